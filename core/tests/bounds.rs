@@ -155,7 +155,7 @@ fn a_node_without_its_index_reserves_space_and_blocks_no_request() {
     ] {
         let is_refused = |effect: &Effect| {
             matches!(effect, Effect::Admin(AdminEffect::Refused { refusal: Refusal { text, .. }, .. })
-                if text.contains("segments left: 100"))
+                if text.contains("segments remaining: 100"))
         };
         assert!(
             told(&mut node, Input::Admin(request))

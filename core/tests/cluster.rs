@@ -55,7 +55,8 @@ fn neither_a_node_with_a_log_nor_one_that_is_away_is_replaced() {
     let mut cluster = Cluster::founded();
     let answer = cluster.ask(3, AdminInput::Rejoin { token: 2 });
     assert!(
-        matches!(&answer, AdminEffect::Refused { refusal, .. } if refusal.text.contains("has a log"))
+        matches!(&answer, AdminEffect::Refused { refusal, .. } if refusal.text.contains("empty data \
+            directory can rejoin"))
     );
     cluster.machines.remove(&2);
     cluster.wait(12_000);
@@ -80,6 +81,46 @@ fn any_node_has_the_leader_carry_out_a_request_and_passes_its_answer_on() {
         "{answer:?}"
     );
     assert_ne!(cluster.roles().0, leader);
+}
+
+#[test]
+fn leadership_moves_to_the_requested_voter() {
+    let mut cluster = Cluster::founded();
+    for id in [1, 2, 3, 3, 1] {
+        let (_, follower) = cluster.roles();
+        let to = NodeId(id);
+        let answer = cluster.ask(follower, AdminInput::TransferLeadershipTo { token: 3, to });
+        assert!(matches!(answer, AdminEffect::Done { .. }), "{answer:?}");
+        assert_eq!(cluster.roles().0, id);
+        cluster.wait(2_000);
+    }
+}
+
+#[test]
+fn leadership_stays_if_the_target_cannot_take_over() {
+    let mut cluster = Cluster::founded();
+    let (leader, stopped) = cluster.roles();
+    cluster.machines.remove(&stopped);
+    cluster.wait(12_000);
+    for (to, reason) in [(9, "is not a member"), (stopped, "is unreachable")] {
+        let to = NodeId(to);
+        let answer = cluster.ask(leader, AdminInput::TransferLeadershipTo { token: 3, to });
+        assert!(
+            matches!(&answer, AdminEffect::Refused { refusal, .. } if refusal.text.contains(reason)),
+            "{answer:?}"
+        );
+    }
+    let status = cluster.status(leader);
+    assert_eq!(status.leader, Some(leader));
+    let margin = "2 of 3 voters are up; one more failure loses quorum";
+    assert!(
+        status
+            .alerts
+            .iter()
+            .any(|alert| alert.text.ends_with(margin)),
+        "{:?}",
+        status.alerts
+    );
 }
 
 #[test]
@@ -123,7 +164,7 @@ fn unreachable_learner_is_not_promoted() {
     let away = cluster.machines.remove(&4).expect("it runs");
     cluster.wait(6_000);
     let refusal = cluster.change(leader, MemberChange::Promote(NodeId(4)));
-    assert!(refusal.is_err_and(|text| text.contains("is not heard of")));
+    assert!(refusal.is_err_and(|text| text.contains("is unreachable")));
     cluster.machines.insert(4, away);
     cluster.wait(2_000);
     assert_eq!(

@@ -40,9 +40,10 @@ fn forward(change: MemberChange) -> (Vec<u8>, Refusal) {
 }
 
 #[test]
-fn refusal_in_the_released_wording_travels_as_the_released_bytes() {
-    let (reply, refusal) = forward(MemberChange::Promote(NodeId(1)));
-    assert_eq!(refusal.code, ErrorCode::AlreadyVoter);
+fn refusal_whose_text_implies_its_code_travels_as_the_released_bytes() {
+    let (id, address) = (NodeId(1), "n4".to_owned());
+    let (reply, refusal) = forward(MemberChange::Add { id, address });
+    assert_eq!(refusal.code, ErrorCode::Rejected);
     let released: ReleasedResult = postcard::from_bytes(&reply).expect("decodable");
     assert_eq!(postcard::to_stdvec(&released), Ok(reply));
 }

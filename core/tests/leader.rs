@@ -216,7 +216,7 @@ fn a_learner_is_promoted_only_when_nearly_caught_up() {
             changes: vec![MemberChange::Promote(NodeId(3))],
         }));
         let why = leader.refused.pop().unwrap_or_default();
-        let expected = format!("node 3 lacks {lacks} entries of the log");
+        let expected = format!("node 3 lags by {lacks} Raft entries");
         assert_eq!(why.contains(&expected), refused, "{lacks}: {why}");
         assert!(refused || why.is_empty(), "{why}");
     }

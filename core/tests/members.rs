@@ -66,7 +66,7 @@ fn what_cannot_be_is_refused_with_the_reason() {
     assert_eq!(refused(&twice), MembersError::DuplicateNodeId(NodeId(4)));
     let all = [remove(1), remove(2), demote(3)];
     assert_eq!(refused(&all), MembersError::NoVoter);
-    for address in ["", "n1", &"x".repeat(256)] {
+    for address in ["", &"x".repeat(256)] {
         let (id, address) = (NodeId(5), address.to_owned());
         let change = MemberChange::Add {
             id,
@@ -74,6 +74,9 @@ fn what_cannot_be_is_refused_with_the_reason() {
         };
         assert_eq!(refused(&[change]), MembersError::Address(address));
     }
+    let (id, address) = (NodeId(5), "n1".to_owned());
+    let in_use = refused(&[MemberChange::Add { id, address }]);
+    assert_eq!(in_use.to_string(), "n1 is already used by node 1");
     let many: Vec<_> = (5..6 + MEMBERS_MAX as u64).map(add).collect();
     assert_eq!(refused(&many), MembersError::TooMany);
     let running = step(&four(), &[remove(1)]);

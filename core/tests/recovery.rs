@@ -408,7 +408,7 @@ fn data_from_a_newer_binary_is_neither_corrupt_nor_truncated() {
             other => panic!("a later program's, not {other:?}"),
         };
         assert!(
-            text.contains("9") && text.contains("use a later kingbus"),
+            text.contains("9") && text.contains("Upgrade kingbus"),
             "{text}"
         );
     }

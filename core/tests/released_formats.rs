@@ -443,7 +443,7 @@ fn version_2_round_trips_and_an_older_binary_reports_the_version() {
         let text = older.expect_err("it is later").to_string();
         assert_eq!(
             text,
-            "a command of version 2, and this program knows versions up to 1: use a later kingbus"
+            "a command has format version 2, but this binary supports only up to 1. Upgrade kingbus"
         );
     }
     assert_eq!(

@@ -231,8 +231,8 @@ fn a_leader_that_cannot_purge_says_why_until_it_can() {
     let (state, text) = alone.disk_after_a_second();
     assert_eq!(state, ok);
     let text = text.expect("it says why it keeps more");
-    assert!(text.contains("more binlog is kept"), "{text}");
-    assert!(text.contains("too many pieces"), "{text}");
+    assert!(text.contains("exceeds the size limit"), "{text}");
+    assert!(text.contains("too many intervals"), "{text}");
     assert!(alone.is_found(true));
     alone.pieces = 1;
     assert_eq!(alone.disk_after_a_second(), (ok, None));

@@ -299,7 +299,7 @@ fn status_says_what_is_waited_for() {
     alone.wait(STEADY_MS + TICK_MS);
     let status = alone.status();
     assert!(
-        status.contains("state: Connecting") && status.contains("looks for the place"),
+        status.contains("state: Connecting") && status.contains("find the start position"),
         "{status}"
     );
     let epoch = alone.epoch;

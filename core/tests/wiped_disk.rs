@@ -158,7 +158,7 @@ fn a_node_missing_acknowledged_entries_reports_only_that() {
     assert_eq!(two.told(says(1, 1, 0, heartbeat(5))), []);
     is_out(
         &mut two,
-        "acknowledged entry 5, and its log ends with entry 0",
+        "acknowledge entry 5, but its Raft log ends at entry 0",
     );
 }
 
@@ -166,7 +166,7 @@ fn a_node_missing_acknowledged_entries_reports_only_that() {
 fn a_node_that_is_known_by_another_disk_says_so_and_nothing_else() {
     let mut two = two();
     assert_eq!(two.told(says(1, 1, 9, heartbeat(0))), []);
-    is_out(&mut two, "data that began as 00000009");
+    is_out(&mut two, "expects disk ID 00000009");
 }
 
 #[test]
@@ -199,12 +199,12 @@ fn a_cluster_begins_with_the_votes_of_all() {
     let status = two.status();
     assert_eq!(status.role, NodeRole::Candidate);
     let because = status.not_serving_because.expect("it has nothing");
-    assert!(because.contains("when all its voters run"), "{because}");
+    assert!(because.contains("once all voters are running"), "{because}");
     let begins = two.told(says(3, 3, 0, votes));
     let status = two.status();
     assert_eq!(status.role, NodeRole::Leader);
     let because = status.not_serving_because.expect("it has nothing");
-    assert!(because.contains("name a source"), "{because}");
+    assert!(because.contains("Configure a source"), "{because}");
     assert_eq!(begins.len(), 2, "the first entry goes to both");
 }
 
@@ -281,7 +281,7 @@ fn a_node_of_another_cluster_is_not_promoted_and_the_reason_is_reported() {
     let (id, address) = (NodeId(1), "n1".to_owned());
     assert_eq!(two.changes(MemberChange::Add { id, address }), None);
     let text = two.changes(MemberChange::Promote(id)).expect("a reason");
-    assert!(text.contains("was not heard of yet"), "{text}");
+    assert!(text.contains("has not connected yet"), "{text}");
     assert_eq!(
         two.told(of_log(1, says(1, 1, 0, grants(ENVELOPE_ONLY, 5)))),
         []
@@ -306,7 +306,7 @@ fn what_cannot_be_read_is_not_taken_and_the_node_says_why() {
     let status = two.status();
     let because = status.not_serving_because.expect("a reason");
     assert!(
-        status.last == 0 && because.contains("too old for its cluster"),
+        status.last == 0 && because.contains("too old for the cluster"),
         "{because}"
     );
 }

@@ -70,7 +70,7 @@ fn clients_are_known_by_their_certificates() {
     assert!(!foreign.contains("let in"), "{foreign}");
     wait::until("the log says why", seconds(10), || {
         let log = node.log();
-        let told = log.contains("showed no certificate") && log.contains("another authority");
+        let told = log.contains("presented no certificate") && log.contains("not issued by a CA");
         told.then_some(())
     });
 
@@ -138,15 +138,15 @@ fn configuration_is_reloaded_without_a_restart() {
         key.display()
     );
     edit(&cluster.nodes[0], &old, &new);
-    read_again(&mut cluster, "the configuration was read again");
+    read_again(&mut cluster, "reloaded the configuration");
     let log = cluster.nodes[0].log();
     assert!(
-        log.contains("from the next start on: replicas.connections_max"),
+        log.contains("after a restart: replicas.connections_max"),
         "{log}"
     );
     wait::until("the end of the certificate is told", seconds(10), || {
         let log = cluster.nodes[0].log();
-        log.contains("more days: renew it").then_some(())
+        log.contains("days. Renew it").then_some(())
     });
 
     // An invalid configuration file has no effect.
@@ -155,7 +155,7 @@ fn configuration_is_reloaded_without_a_restart() {
         "password = \"new\"",
         "pasword = \"newer\"",
     );
-    read_again(&mut cluster, "Nothing changes");
+    read_again(&mut cluster, "previous configuration stays in effect");
     let node = &cluster.nodes[0];
     let refused = ask(node, &[]);
     assert!(refused.contains("1045"), "{refused}");

@@ -172,7 +172,7 @@ fn command_line_makes_and_changes_accounts() {
     assert!(logs_in(&first) && logs_in(&second));
     let listed = made(&["list"]);
     assert!(
-        listed.contains("watch") && listed.contains("old password"),
+        listed.contains("watch") && listed.contains("retained"),
         "{listed}"
     );
     made(&["password", "watch", "--discard-old"]);
@@ -181,7 +181,7 @@ fn command_line_makes_and_changes_accounts() {
     assert!(!logs_in(&second));
     for (arguments, part) in [
         (&["remove", "watch"][..], "no account 'watch'"),
-        (&["add", "repl"], "account of the configuration"),
+        (&["add", "repl"], "defined in the configuration file"),
         (&["add", "x@10.%"], "does not support host names"),
         (&["add", "x", "--rights", "all"], "`all`"),
     ] {

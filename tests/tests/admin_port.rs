@@ -63,18 +63,18 @@ fn node_makes_a_token_that_the_command_line_finds_on_the_same_machine() {
         node.config().display().to_string(),
     );
     let (text, done) = status(node, &["--admin", &at]);
-    assert!(!done && text.contains("needs a token"), "{text}");
+    assert!(!done && text.contains("requires a token"), "{text}");
     for arguments in [
         &["--config", &config][..],
         &["--config", &config, "--admin", &at],
         &["--token-file", &token.display().to_string(), "--admin", &at],
     ] {
         let (text, done) = status(node, arguments);
-        assert!(done && !text.contains("no admin.token"), "{text}");
+        assert!(done && !text.contains("no admin token"), "{text}");
     }
     let (text, done) = run(node, &["health", "--config", &config]);
     assert!(
-        !done && text.contains("not served: the store has no binlog"),
+        !done && text.contains("not serving replicas: no binlog is stored"),
         "{text}"
     );
     // The CLI finds the configuration in its working directory.
@@ -86,7 +86,7 @@ fn node_makes_a_token_that_the_command_line_finds_on_the_same_machine() {
     let other = Cluster::start(&other, 1);
     let at = format!("127.0.0.1:{}", other.nodes[0].admin());
     let (text, done) = status(node, &["--admin", &at]);
-    assert!(done && text.contains("no admin.token: whoever"), "{text}");
+    assert!(done && text.contains("no admin token is set"), "{text}");
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn admin_port_offers_tls_and_can_require_it() {
     let told = String::from_utf8_lossy(&curl.stdout).into_owned();
     let errors = String::from_utf8_lossy(&curl.stderr);
     assert!(
-        told.contains("\"admin_open\":\"no admin.token"),
+        told.contains("\"admin_open\":\"no admin token"),
         "{told} {errors}"
     );
 

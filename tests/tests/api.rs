@@ -155,7 +155,7 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
     }
     assert!(search_key >= 5, "{search_key}");
     let (text, found) = follower.command(&["find", "2099-01-01"], None);
-    assert!(!found && text.contains("then or later"), "{text}");
+    assert!(!found && text.contains("at or after that time"), "{text}");
 
     let purged = done(port, "/v1/purge", &json!({ "to": "binlog.000003" }));
     assert_eq!(purged["state"], "done", "{purged}");
@@ -191,7 +191,7 @@ fn source_is_tested_before_it_is_configured() {
         node.command(&arguments, Some(password))
     };
     let (text, done) = test(REPL);
-    assert!(done && text.contains("can be followed"), "{text}");
+    assert!(done && text.contains("is usable"), "{text}");
     let (text, done) = test("wrong");
     assert!(!done && text.contains("refused the login"), "{text}");
     // The active connection was not disturbed.
@@ -208,9 +208,15 @@ fn source_is_tested_before_it_is_configured() {
         REPL,
     ];
     let (text, done) = node.command(&set, Some("wrong"));
-    assert!(done && text.contains("but it is not followed"), "{text}");
+    assert!(
+        done && text.contains("Cannot replicate from the source"),
+        "{text}"
+    );
     let (text, done) = node.command(&set, Some(REPL));
-    assert!(done && text.contains("the source streams"), "{text}");
+    assert!(
+        done && text.contains("Replicating from the source"),
+        "{text}"
+    );
     for (what, state) in [("pause", "paused"), ("resume", "streaming")] {
         let (text, done) = node.command(&["source", what], None);
         assert!(done, "{text}");

@@ -165,7 +165,7 @@ fn a_full_disk_alerts_corrupts_nothing_and_resumes_when_space_is_freed() {
     });
     wait::until("the log tells of the space", seconds(5), || {
         let log = cluster.nodes[0].log();
-        (log.contains("no space") || log.contains("of space are left")).then_some(())
+        (log.contains("no space") || log.contains("of disk space is left")).then_some(())
     });
     // Given enough time, ingest pauses before the disk is completely full.
     let name = match cluster.nodes[0].text("/disk/state").as_deref() {
@@ -178,7 +178,7 @@ fn a_full_disk_alerts_corrupts_nothing_and_resumes_when_space_is_freed() {
 
     std::fs::remove_file(seen.join("ballast")).expect("the ballast to remove");
     cluster.wait_executed(&source.executed(), seconds(60));
-    wait_disk(&cluster, "there is space again", |state| state == "ok");
+    wait_disk(&cluster, "space is available again", |state| state == "ok");
     alerts::wait_cleared(&scratch, &cluster.nodes[0], name, &text);
 
     // The files are consistent if the node crashes now.
@@ -245,7 +245,7 @@ fn one_full_node_of_three_frees_itself() {
     let (text, done) = cluster.nodes[1].command(&["retention", "set", "--size", "30MB"], None);
     assert!(done, "{text}");
     cluster.wait_executed(&source.executed(), seconds(90));
-    wait_disk(&cluster, "there is space again", |state| state == "ok");
+    wait_disk(&cluster, "space is available again", |state| state == "ok");
 }
 
 #[test]
@@ -268,7 +268,7 @@ fn a_purge_frees_a_nearly_full_disk() {
         state == "nearly full"
     });
     write_mib(&source, 1_000, 100);
-    wait::throughout("binlog waits", seconds(2), || {
+    wait::throughout("ingest is paused", seconds(2), || {
         cluster.nodes[0].text("/disk/state").as_deref() == Some("nearly full")
             && cluster.nodes[0].text("/executed") != Some(source.executed())
     });
@@ -278,7 +278,7 @@ fn a_purge_frees_a_nearly_full_disk() {
         done.then_some(())
     });
     cluster.wait_executed(&source.executed(), seconds(60));
-    wait_disk(&cluster, "there is space again", |state| state == "ok");
+    wait_disk(&cluster, "space is available again", |state| state == "ok");
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn too_many_open_files_are_no_corruption() {
     stage.source.run(&["FLUSH BINARY LOGS"]);
     wait::until("the node tells of it", seconds(30), || {
         node.log()
-            .contains("cannot be used until this is over")
+            .contains("suspended until this error clears")
             .then_some(())
     });
     prlimit(pid, Resource::Nofile, before).expect("the former limit");

@@ -44,7 +44,7 @@ fn source_that_requires_tls_is_replicated_without_plaintext() {
     let foreign = cluster.nodes[0].data().join("ca.pem");
     for (ca, mode, error) in [
         (&own, "verify_ca", None),
-        (&foreign, "verify_ca", Some("another authority")),
+        (&foreign, "verify_ca", Some("not issued by a CA")),
         (&own, "verify_identity", Some("certificate")),
     ] {
         let ca = std::fs::read_to_string(ca).expect("an authority");

@@ -122,11 +122,7 @@ fn what_init_writes_runs_and_what_it_prints_connects_a_replica() {
     let arguments = [&["init", "--source", &address], &place.arguments()[..]].concat();
     let ended = run(&arguments, PASSWORD);
     assert!(ended.ok, "{}", ended.err);
-    assert!(
-        ended.err.contains("can be followed: MySQL"),
-        "{}",
-        ended.err
-    );
+    assert!(ended.err.contains("is usable: MySQL"), "{}", ended.err);
     assert!(!(ended.err + &ended.out).contains(PASSWORD));
     let mode = fs::metadata(&place.config).expect("there").permissions();
     assert_eq!(mode.mode() & 0o777, 0o600);
@@ -137,7 +133,7 @@ fn what_init_writes_runs_and_what_it_prints_connects_a_replica() {
     let before = fs::read(&place.config).expect("there");
     let again = run(&arguments, PASSWORD);
     assert!(
-        !again.ok && again.err.contains("there already"),
+        !again.ok && again.err.contains("already exists"),
         "{}",
         again.err
     );
@@ -178,14 +174,19 @@ fn source_problems_are_reported_and_nothing_is_written() {
     let grant = "GRANT REPLICATION SLAVE ON *.* TO 'idle'@'127.0.0.1';";
     refused(&at, "idle", "idle", &[grant]);
     drop(source);
-    refused(&at, REPL, REPL, &[&at, "refused", "check host and port"]);
+    refused(
+        &at,
+        REPL,
+        REPL,
+        &[&at, "refused", "Check the host and port"],
+    );
     refused(
         "no-such-host.invalid",
         REPL,
         REPL,
         &["no-such-host.invalid:3306", "lookup"],
     );
-    refused("a b", REPL, REPL, &["--source", "no name or address"]);
+    refused("a b", REPL, REPL, &["--source", "not a valid host name"]);
 
     let without_gtids = ["--gtid-mode=OFF", "--enforce-gtid-consistency=OFF"];
     let source = Server::start(&scratch, "no-gtids", &without_gtids);
@@ -206,7 +207,7 @@ fn source_problems_are_reported_and_nothing_is_written() {
 
     let ended = run(&[&["init"], &place.arguments()[..]].concat(), REPL);
     assert!(
-        !ended.ok && ended.err.contains("--source is missing"),
+        !ended.ok && ended.err.contains("--source is required"),
         "{}",
         ended.err
     );
@@ -296,21 +297,21 @@ fn init_prompts_for_missing_flags() {
     let command = format!("{program} init --config {} {ports}", place.config);
 
     let mut typing = Terminal::start(&command);
-    typing.answer("Nodes", "\r");
-    typing.answer("Folder", &format!("{}\r", place.data));
-    typing.answer("Account for replicas", "\r");
-    typing.answer("Its password", "typed-hidden\r");
+    typing.answer("Cluster nodes", "\r");
+    typing.answer("Data directory", &format!("{}\r", place.data));
+    typing.answer("User name to create", "\r");
+    typing.answer("Password for that user (empty", "typed-hidden\r");
     typing.answer("MySQL server", "a b\r");
     typing.answer(
         "MySQL server",
         &format!(" 127.0.0.1:{} \r\n", source.port()),
     );
-    typing.answer("account for kingbus", &format!("{REPL}\r"));
-    typing.answer("Password of that account", "wrong-one\r");
+    typing.answer("Replication user", &format!("{REPL}\r"));
+    typing.answer("Password for that user", "wrong-one\r");
     typing.answer("Try again", "c\r");
     typing.answer("MySQL server", "\r");
-    typing.answer("account for kingbus", "\r");
-    typing.answer("Password of that account", &format!("{REPL}\r"));
+    typing.answer("Replication user", "\r");
+    typing.answer("Password for that user", &format!("{REPL}\r"));
     let (code, seen) = typing.end();
     assert_eq!(code, Some(0), "{seen}");
     assert!(
@@ -326,10 +327,10 @@ fn init_prompts_for_missing_flags() {
 
     fs::remove_file(&place.config).expect("there");
     let mut typing = Terminal::start(&format!("trap : INT; {command}; stty -a"));
-    typing.answer("Nodes", "\r");
-    typing.answer("Folder", "\r");
-    typing.answer("Account for replicas", "\r");
-    typing.answer("Its password", "half\x03");
+    typing.answer("Cluster nodes", "\r");
+    typing.answer("Data directory", "\r");
+    typing.answer("User name to create", "\r");
+    typing.answer("Password for that user (empty", "half\x03");
     let (_, seen) = typing.end();
     assert!(seen.contains(" echo ") && !seen.contains("half"), "{seen}");
     let files = |directory: &Path| -> Vec<PathBuf> {

@@ -145,7 +145,7 @@ fn a_standalone_node_rejects_membership_changes() {
     for change in [vec!["add", "2", "127.0.0.1:1"], vec!["remove", "1"]] {
         let arguments = [vec!["members"], change].concat();
         let (text, done) = cluster.nodes[0].command(&arguments, None);
-        assert!(!done && text.contains("has no [cluster]"), "{text}");
+        assert!(!done && text.contains("is standalone"), "{text}");
     }
 }
 
@@ -160,7 +160,7 @@ fn a_port_that_only_this_machine_reaches_is_named() {
         ports::free(),
     );
     let text = refused("only-here", &config);
-    assert!(text.contains("set replicas.listen to 0.0.0.0:"), "{text}");
+    assert!(text.contains("Set replicas.listen to 0.0.0.0:"), "{text}");
 }
 
 #[test]

@@ -26,15 +26,30 @@ fn leader_transfers_leadership_before_shutdown() {
     let first = stage.cluster.leader();
     let follower = (first + 1) % 3;
     // A follower forwards the request to the leader.
-    let (text, done) = stage.cluster.nodes[follower].command(&["hand-over"], None);
-    assert!(done, "{text}");
+    let kingbus = |arguments: &[&str]| {
+        let (text, done) = stage.cluster.nodes[follower].command(arguments, None);
+        assert!(done, "{text}");
+        text
+    };
+    let text = kingbus(&["leader", "transfer"]);
     let second = stage.cluster.leader_other_than(first);
+    assert_eq!(text, format!("Node {} is now the leader.\n", second + 1));
+    let second = 3 - first - second;
+    let id = (second + 1).to_string();
+    // The target is refused until the new leader has seen it catch up.
+    let text = wait::until("the target becomes the leader", seconds(30), || {
+        let transfer = ["leader", "transfer", &id, "--json"];
+        let (text, done) = stage.cluster.nodes[follower].command(&transfer, None);
+        done.then_some(text)
+    });
+    assert!(text.contains(&format!("\"leader\": {id}")), "{text}");
+    assert!(kingbus(&["leader"]).starts_with(&format!("Node {id} is the leader")));
 
     stage.cluster.nodes[second].stop();
     assert!(
         stage.cluster.nodes[second]
             .log()
-            .contains("another node leads now"),
+            .contains("transferred leadership to another node"),
         "{}",
         stage.cluster.nodes[second].log()
     );

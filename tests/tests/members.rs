@@ -30,11 +30,19 @@ fn members(cluster: &Cluster, arguments: &[&str]) {
     members_at(|| &cluster.nodes[cluster.leader()], arguments);
 }
 
+/// Whether the output of `kingbus members` has a row for this node that contains `text`.
+fn is_listed(list: &str, id: &str, text: &str) -> bool {
+    let mut rows = list
+        .lines()
+        .filter(|row| row.split([' ', '*']).next() == Some(id));
+    rows.any(|row| row.contains(text))
+}
+
 fn members_at<'a>(node: impl Fn() -> &'a Node, arguments: &[&str]) {
     let arguments = [&["members"], arguments].concat();
     wait::until(&format!("{arguments:?} is done"), seconds(60), || {
         let (text, done) = node().command(&arguments, None);
-        let again = ["leads; ask it", "try again", "caught up"];
+        let again = ["is not the leader", "try again", "caught up"];
         assert!(
             done || again.iter().any(|a| text.contains(a)),
             "{arguments:?}: {text}"
@@ -70,13 +78,17 @@ fn a_node_joins_and_replaces_the_leader() {
     // The node has already been added, so `replace` performs only the remaining steps.
     let (text, done) =
         stage.cluster.nodes[3].command(&["members", "replace", &old_id, "4", &address], None);
-    assert!(done && text.contains("in the place of node"), "{text}");
+    assert!(done && text.contains("Replaced node"), "{text}");
     let list = wait::until("the members are listed", seconds(10), || {
         let (text, done) = stage.cluster.nodes[3].command(&["members", "list"], None);
-        (done && !text.contains("a change is running")).then_some(text)
+        (done && !text.contains("changing")).then_some(text)
     });
-    assert!(list.contains("4 voter"), "{list}");
-    assert!(!list.contains(&format!("{old_id} voter")), "{list}");
+    assert!(
+        list.starts_with("NODE") && list.contains("leader"),
+        "{list}"
+    );
+    assert!(is_listed(&list, "4", " voter "), "{list}");
+    assert!(!is_listed(&list, &old_id, ""), "{list}");
     wait_status(&stage.cluster, old, "is outside", |status| {
         status["role"] == "outside" && status["serving"] == false
     });
@@ -184,10 +196,10 @@ fn the_cluster_remembers_pending_promotions() {
     let scratch = Scratch::new("future-voter");
     let mut cluster = Cluster::start(&scratch, 3);
     wait_status(&cluster, 0, "cluster version 3", |s| s["speaks"] == 3);
-    let wait_listed = |cluster: &Cluster, line: &str| {
-        wait::until(line, seconds(30), || {
+    let wait_listed = |cluster: &Cluster, id: &str, text: &str| {
+        wait::until(text, seconds(30), || {
             let (list, _) = cluster.nodes[0].command(&["members", "list"], None);
-            list.contains(line).then_some(())
+            is_listed(&list, id, text).then_some(())
         });
     };
     // The command waits, since the new node is down.
@@ -197,25 +209,25 @@ fn the_cluster_remembers_pending_promotions() {
         cluster.nodes[id - 1].stop();
         let add = ["members", "add", &id.to_string(), &address, "--voter"];
         let waits = cluster.nodes[0].spawn(&add, &output);
-        wait_listed(cluster, &format!("{id} learner {address}, votes when"));
+        wait_listed(cluster, &id.to_string(), "learner, future voter");
         waits
     };
 
     add_voter(&mut cluster, 4).kill();
     cluster.nodes[3].start();
-    wait_listed(&cluster, "4 voter");
+    wait_listed(&cluster, "4", "  voter  ");
 
     // The replacement becomes a voter, although node 5 never did.
     add_voter(&mut cluster, 5).kill();
     let address = cluster.join(&scratch);
     members(&cluster, &["replace", "5", "6", &address]);
-    wait_listed(&cluster, "6 voter");
+    wait_listed(&cluster, "6", "  voter  ");
 
     let _waits = add_voter(&mut cluster, 7);
     members(&cluster, &["demote", "7"]);
     wait::until("the command gives up", seconds(30), || {
         let said = fs::read_to_string(&output).ok()?;
-        said.contains("stays a learner").then_some(())
+        said.contains("remains a learner").then_some(())
     });
 }
 
@@ -238,7 +250,7 @@ fn no_change_locks_the_cluster_out() {
     wait::until("the reason is the majority", seconds(30), || {
         let (text, done) = cluster.nodes[leader].command(&remove, None);
         assert!(!done, "{text}");
-        text.contains("majority").then_some(())
+        text.contains("quorum").then_some(())
     });
     members(&cluster, &["remove", &(dead + 1).to_string()]);
 }

@@ -207,7 +207,9 @@ fn routine_commands_change_nothing_else() {
         });
         node.process().hang_up();
         wait::until("it reloads", TIMEOUT, || {
-            node.log().contains("read again").then_some(())
+            node.log()
+                .contains("reloaded the configuration")
+                .then_some(())
         });
     }
     production.check("reload the configuration");

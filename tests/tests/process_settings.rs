@@ -128,16 +128,16 @@ fn a_node_whose_log_takes_long_to_open_says_so() {
         http::request(node.admin(), "GET", "/healthz", "").ok()
     });
     assert_eq!(healthy.code, 503, "{healthy:?}");
-    assert!(healthy.body.contains("opening its log"), "{healthy:?}");
+    assert!(healthy.body.contains("opening its Raft log"), "{healthy:?}");
     let (text, done) = node.command(&["status"], None);
-    assert!(!done && text.contains("opening its log"), "{text}");
+    assert!(!done && text.contains("opening its Raft log"), "{text}");
     // An error instead of the handshake makes a replica move on to its next source.
     let mut client = TcpStream::connect(("127.0.0.1", node.port())).expect("a connection");
     client.set_read_timeout(Some(seconds(20))).expect("set");
     let mut told = Vec::new();
     client.read_to_end(&mut told).expect("an answer");
     assert_eq!(told.get(4), Some(&0xff));
-    assert!(String::from_utf8_lossy(&told).contains("opening its log"));
+    assert!(String::from_utf8_lossy(&told).contains("opening its Raft log"));
 
     // The node reads nothing from the FIFO, later finds the file missing, and rebuilds the index.
     let pipe = File::options().write(true).open(&volume);

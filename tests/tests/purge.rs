@@ -52,7 +52,7 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
     let (text, done) =
         stage.cluster.nodes[leader].command(&["purge", "--to", "nosuch.000001"], None);
     assert!(
-        !done && text.contains("no binlog file nosuch.000001"),
+        !done && text.contains("binlog file nosuch.000001 does not exist"),
         "{text}"
     );
     let node = &stage.cluster.nodes[leader];
@@ -176,12 +176,12 @@ fn alert_names_the_reader_that_pins_old_binlog() {
     }
     wait_same_executed(&stage.source, &stage.replica, seconds(30));
     let (text, done) = node.command(&["purge", "--to", "now"], None);
-    assert!(!done && text.contains("(the replica repl@"), "{text}");
+    assert!(!done && text.contains("(replica repl@"), "{text}");
     let set = ["retention", "set", "--age", "1s", "--held-age", "1h"];
     let (text, done) = node.command(&set, None);
     assert!(done, "{text}");
     let text = alerts::wait_raised(&stage.scratch, node, "purge-hindered");
-    assert!(text.contains("still reads it"), "{text}");
+    assert!(text.contains("still reading it"), "{text}");
     assert_eq!(node.text("/first_file").as_ref(), Some(&first));
 
     kill_process(reads, Signal::CONT).expect("it runs");

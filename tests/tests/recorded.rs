@@ -75,5 +75,5 @@ fn recorded_nodes_come_to_the_same_state_again() {
     std::fs::write(&again, bytes).expect("written");
     let (text, code) = replay(Path::new(&again));
     assert_eq!(code, Some(2), "{text}");
-    assert!(text.contains("damaged at offset"), "{text}");
+    assert!(text.contains("corrupt at offset"), "{text}");
 }

@@ -122,15 +122,21 @@ fn one_node_of_three_forces_a_new_cluster_and_adds_a_member() {
     serves_alone(&mut stage.cluster.nodes[2]);
 
     let (text, done) = recover(&stage, 2, &[&data(&stage, 1), "--begin"]);
-    assert!(!done && text.contains("has more"), "{text}");
+    assert!(!done && text.contains("has a newer Raft log"), "{text}");
     let (text, done) = recover(&stage, 1, &[&data(&stage, 2)]);
-    assert!(done && text.contains("No log was changed"), "{text}");
+    assert!(done && text.contains("Nothing was changed"), "{text}");
     assert!(
-        text.contains(&format!("This node has {}\n", stage.source.executed())),
+        text.contains(&format!(
+            "Executed GTIDs on this node: {}\n",
+            stage.source.executed()
+        )),
         "{text}"
     );
     let (text, done) = recover(&stage, 1, &[&data(&stage, 2), "--begin"]);
-    assert!(done && text.contains("done: start this node"), "{text}");
+    assert!(
+        done && text.contains("Recovered. Start this node"),
+        "{text}"
+    );
 
     stage.cluster.nodes[1].start();
     let leads =
@@ -156,7 +162,7 @@ fn one_node_of_three_forces_a_new_cluster_and_adds_a_member() {
         let arguments = [&["members", verb, "4"], more].concat();
         wait::until(&format!("members {verb}"), seconds(60), || {
             let (text, done) = stage.cluster.nodes[1].command(&arguments, None);
-            let again = ["try again", "caught up", "not heard of"];
+            let again = ["try again", "caught up", "is unreachable"];
             assert!(
                 done || again.iter().any(|part| text.contains(part)),
                 "{text}"

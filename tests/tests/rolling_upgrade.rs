@@ -35,7 +35,7 @@ fn from_db0419e_the_cli_falls_back_to_plaintext_with_a_warning() {
     let output = status.output().expect("kingbus runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(
-        output.status.success() && text.contains("has no encryption"),
+        output.status.success() && text.contains("does not support TLS"),
         "{text}"
     );
 }
@@ -81,7 +81,7 @@ fn upgrade_under_load(commit: &str, version: u64) {
                 done.then_some(text)
             });
             assert!(
-                text.contains("can join") && text.contains("can go back"),
+                text.contains("can join") && text.contains("can roll back"),
                 "{text}"
             );
         }

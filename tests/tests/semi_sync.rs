@@ -92,7 +92,7 @@ fn semi_synchronous_replicas_acknowledge_and_stay_connected() {
     acknowledged();
     let dumps = || {
         let asked = |replica: &Server| {
-            let line = format!("(server id {}) asks for the binlog", replica.port());
+            let line = format!("(server ID {}) started a binlog dump", replica.port());
             node.log().matches(&line).count()
         };
         replicas.each_ref().map(asked)
@@ -108,7 +108,10 @@ fn semi_synchronous_replicas_acknowledge_and_stay_connected() {
     let [place, _] = acknowledged();
 
     let (text, _) = node.command(&["status"], None);
-    assert!(text.contains(&format!("has all before {place}")), "{text}");
+    assert!(
+        text.contains(&format!("acknowledged up to {place}")),
+        "{text}"
+    );
     for replica in replicas.iter().chain([&plain]) {
         wait_same_executed(&source, replica, seconds(30));
         assert_same_data(&source, replica);

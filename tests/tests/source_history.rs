@@ -30,7 +30,7 @@ fn wait_refused(cluster: &Cluster) {
     wait::until("the source is refused for good", seconds(30), || {
         let status = cluster.nodes[cluster.leader()].status()?;
         let error = status["source"]["error"].as_str()?;
-        let refused = error.contains("lost the end of its binlog");
+        let refused = error.contains("will reuse these GTIDs");
         (refused && status["source"]["state"] == "failed").then_some(())
     });
 }

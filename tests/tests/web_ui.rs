@@ -58,7 +58,7 @@ fn web_ui_shows_cluster_health_and_escapes_names() {
     reader.wait().expect("it ended");
     for part in [
         "Look now",
-        "is not followed",
+        "Cannot replicate from the source",
         "<code>kingbus source set</code>",
     ] {
         assert!(ill.contains(part), "no {part} in\n{ill}");

@@ -224,15 +224,15 @@ impl Kind {
                 "no-leader",
                 Critical,
                 "Without a quorum, ingest has stopped and replicas are disconnected.",
-                "Start the voters that are down, or repair the network between them. If most of them are \
-                 lost for good, continue from a surviving node with `kingbus recover`.",
+                "Start the voters that are down, or repair the network between them. If a quorum is \
+                 permanently lost, run `kingbus recover` on a surviving node.",
             ),
             Kind::NodeUnreachable => (
                 "node-unreachable",
                 Warning,
                 "The cluster has less redundancy. It stops when it no longer has a quorum of voters.",
-                "Check that the machine and `kingbus serve` are running, and that the other nodes can \
-                 reach its address. Replace a node that does not come back.",
+                "Check that the host and `kingbus serve` are running, and that the other nodes can reach \
+                 its address. If the node is permanently lost, replace it with `kingbus members replace`.",
             ),
             Kind::CommitsBlocked => (
                 "commits-blocked",
@@ -257,61 +257,65 @@ impl Kind {
                 "disk-damaged",
                 Warning,
                 "The node neither votes nor serves replicas.",
-                "Look at the disk and at the log of the machine. If the other nodes are a majority, move the \
-                 data folder aside, start the node, and run `kingbus members rejoin` there. Otherwise keep \
-                 the folder: it may have the only copy.",
+                "Check the disk and the kernel log. If the other nodes have quorum, move the data \
+                 directory aside, start the node, and run `kingbus members rejoin` on it. Otherwise keep \
+                 the directory, because it may hold the only copy.",
             ),
             Kind::DiskFull => (
                 "disk-full",
                 Critical,
-                "The node writes nothing.",
-                "Make room: writing goes on by itself.",
+                "The node cannot store new binlog.",
+                "Free up disk space. Writing resumes automatically.",
             ),
             Kind::DiskNearlyFull => (
                 "disk-nearly-full",
                 Warning,
-                "Where a majority of the nodes has no more room, binlog waits at the source.",
-                "Purge old binlog, keep less of it (`kingbus retention`), or make room.",
+                "Ingest pauses when too few nodes have free space to form a quorum.",
+                "Run `kingbus purge`, lower the limits with `kingbus retention set`, or add disk space.",
             ),
             Kind::SourceLost => (
                 "source-lost",
                 Critical,
-                "Replicas get nothing new. Binlog waits at the source, which is tried again by itself.",
-                "Fix the reported error. If the source is dead, check `kingbus source candidates` and \
-                 run `kingbus source switch`. Without candidates, configure a new source with `kingbus \
-                 source set`.",
+                "Ingest has stopped, so replicas receive no new transactions. kingbus keeps trying to \
+                 reconnect.",
+                "Fix the reported error. If the source is dead, check `kingbus candidates` and run \
+                 `kingbus switchover`. Without candidates, configure a new source with `kingbus source \
+                 set`.",
             ),
             Kind::SourceRefused => (
                 "source-refused",
                 Critical,
-                "Replicas get nothing new, and the source is not tried again.",
-                "Name a source that has all transactions of the store with `kingbus source set`.",
+                "Ingest has stopped, so replicas receive no new transactions. kingbus does not reconnect \
+                 to this source.",
+                "Use `kingbus source set` to configure a source that has every stored transaction.",
             ),
             Kind::SourcePaused => (
                 "source-paused",
                 Notice,
-                "Replicas get nothing new. Binlog waits at the source.",
-                "`kingbus source resume` goes on.",
+                "Replicas receive no new transactions, and the source must keep its binlog until \
+                 replication resumes.",
+                "Run `kingbus source resume`.",
             ),
             Kind::NoSource => (
                 "no-source",
                 Notice,
-                "There is no binlog to come.",
-                "Name a source with `kingbus source set`.",
+                "The cluster receives no binlog.",
+                "Configure a source with `kingbus source set`.",
             ),
             Kind::NotServing => (
                 "not-serving",
                 Warning,
-                "Replicas of this node go to other nodes.",
-                "Wait while it catches up. If it does not, look at its log and at its way to the leader.",
+                "Replicas must connect to another node.",
+                "Wait for the node to catch up. If it does not, check its server log and its network \
+                 connection to the leader.",
             ),
             Kind::ErrantGtids => (
                 "replica-ahead",
                 Warning,
-                "Somebody wrote on the replica, or the source lost these transactions. The replica can not \
-                 become a source for others.",
-                "Commit empty transactions with these GTIDs on the source, or give the replica a new copy of \
-                 the data.",
+                "A client wrote to the replica, or the source lost these transactions. The replica cannot \
+                 safely be promoted.",
+                "Commit empty transactions with these GTIDs on the source, or rebuild the replica from a \
+                 backup.",
             ),
             Kind::ReplicaDisconnected => (
                 "replica-disconnected",
@@ -323,29 +327,31 @@ impl Kind {
             Kind::PurgeBlocked => (
                 "purge-hindered",
                 Warning,
-                "The disks fill. What a replica or a node still needs stays for a while; then it goes, too.",
-                "Look at the replica or the node that the text names: let it catch up, or stop it.",
+                "Disk usage is growing. Binlog that a lagging reader or node needs is kept up to the grace \
+                 limits, and then purged anyway.",
+                "Let the reader or node named in the alert catch up, or stop it.",
             ),
             Kind::AmbiguousSetting => (
                 "ambiguous-setting",
                 Warning,
-                "The node deletes no binlog by this value, so its disk may fill up.",
-                "Run `kingbus check-config` on the node to see both readings. Write the one you mean, and \
-                 reload the configuration with SIGHUP.",
+                "This retention limit is not enforced, so the disk may fill up.",
+                "Run `kingbus check-config` on the node to see both interpretations. Write the one you \
+                 mean, and reload the configuration with SIGHUP.",
             ),
             Kind::ClusterMismatch => (
                 "stranger",
                 Warning,
-                "The two clusters do not mix, and the node that was meant is missing.",
-                "Remove the node where it was added, or start it again with `join = true` and an empty data \
-                 folder.",
+                "Messages between the two clusters are ignored, so their data cannot mix. The node does \
+                 not take part in this cluster.",
+                "Restart the node with `join = true` and an empty data directory, or remove it with \
+                 `kingbus members remove`.",
             ),
             Kind::IdentityMismatch => (
                 "impostor",
                 Critical,
-                "Nothing that it said was heard. Either a certificate was copied to another node, or \
-                 somebody knows the cluster's secret.",
-                "Look which machine it is. If you do not know it, change the secret.",
+                "Its messages were discarded. Either a certificate was copied to another node, or the \
+                 cluster secret is compromised.",
+                "Identify the host. If it is not one of yours, rotate the cluster secret.",
             ),
             Kind::MalformedMessage => (
                 "malformed-message",
@@ -357,39 +363,38 @@ impl Kind {
             Kind::OlderVersion => (
                 "older-program",
                 Notice,
-                "What is new is not used before all members can read it.",
-                "Install the same version on all nodes, one after the other.",
+                "Features of the newer version stay disabled until all nodes are upgraded.",
+                "Complete the rolling upgrade.",
             ),
             Kind::SourceLag => (
                 "source-behind",
                 Warning,
-                "What the source committed meanwhile is there alone, and lost with it if it dies. Replicas \
-                 get it later.",
-                "Look at the way to the source, and how long the disks of the nodes take: a majority must \
-                 write as fast as the source commits.",
+                "The newest transactions exist only on the source, and are lost if it dies. Replicas lag \
+                 as well.",
+                "Check the network to the source and the nodes' disk latency. A quorum must write as fast \
+                 as the source commits.",
             ),
             Kind::SourceDoesNotWait => (
                 "source-does-not-wait",
                 Warning,
-                "Clients are told of a commit before the store has it. It is lost if the source dies at that \
-                 moment.",
-                "Check `SHOW VARIABLES LIKE 'rpl_semi_sync%'` on the source. After a timeout it stops \
-                 waiting, and starts again when kingbus has caught up.",
+                "Commits return before kingbus has stored them, so they can be lost if the source dies.",
+                "Check `SHOW VARIABLES LIKE 'rpl_semi_sync%'` on the source. After a semi-sync timeout, \
+                 MySQL replicates asynchronously until kingbus has caught up.",
             ),
             Kind::NotAMember => (
                 "not-a-member",
                 Warning,
-                "The node gets nothing, and serves no replicas.",
-                "Add a new node with `kingbus members add`. Stop one that was removed: it can come back \
-                 under a new number, with an empty data folder.",
+                "The node receives no binlog and serves no replicas.",
+                "If the node is new, add it with `kingbus members add`. If it was removed, stop it. It can \
+                 be added again with a new node ID and an empty data directory.",
             ),
             Kind::FailoverBlocked => (
                 "no-successor",
                 Critical,
                 "The source must be replaced, but the failover cannot start or complete, so applications \
                  may be unable to write. It continues as soon as the cause is fixed.",
-                "Run `kingbus source candidates` and fix the cause. To override a blocker or accept the \
-                 loss of transactions, run `kingbus source switch --force`.",
+                "Run `kingbus candidates` and fix the cause. To override a blocker or accept the loss of \
+                 transactions, run `kingbus switchover --force`.",
             ),
             Kind::CandidateDiverged => (
                 "candidate-diverged",
@@ -402,47 +407,47 @@ impl Kind {
             Kind::DuplicateNode => (
                 "node-doubled",
                 Critical,
-                "Only one of the two may have what it acknowledged. So the others count neither of them, for \
-                 commits or for votes, until 10 s after one has stopped.",
-                "Stop the one that you did not mean to run. A node is restored from a copy of its disk only \
-                 while the original is gone for good.",
+                "The two processes have different data, so neither counts toward quorum until 10 s after \
+                 one of them has stopped.",
+                "Stop the duplicate. Restore a node from a copy of its disk only if the original is \
+                 permanently gone.",
             ),
             Kind::DataCorrupt => (
                 "data-damaged",
                 Warning,
-                "The node votes, and serves all but this part. It repairs the part from another node or from \
-                 the archive.",
-                "If this lasts, start the nodes that are down, or make room. Replace a disk that does it \
-                 again.",
+                "The node still votes, and serves everything except the corrupt range. It repairs the \
+                 range from another node or from the archive.",
+                "If the alert persists, start the nodes that are down or free up disk space. Replace the \
+                 disk if corruption recurs.",
             ),
             Kind::DataLost => (
                 "data-lost",
                 Critical,
-                "No node and no archive has this part. A replica that needs it gets error 1236, and a new \
-                 node does not get past it.",
-                "Put back a copy of the segment, or purge up to the next binlog file. Make anew the replicas \
-                 that lack these transactions.",
+                "Neither a node nor the archive has an intact copy. Replicas that need this range get \
+                 error 1236, and a new node cannot catch up past it.",
+                "Restore the segment from a backup, or purge up to the next binlog file. Rebuild the \
+                 replicas that are missing these transactions.",
             ),
             Kind::NoUsableCandidate => (
                 "no-usable-candidate",
                 Warning,
                 "If the source fails now, no candidate replaces it.",
-                "Run `kingbus source candidates` and fix the blockers, or add a candidate with `kingbus \
-                 source add`.",
+                "Run `kingbus candidates` and fix the blockers, or add a candidate with `kingbus \
+                 candidates add`.",
             ),
             Kind::MultipleWritable => (
                 "multiple-writable-servers",
                 Critical,
                 "Writes to a server other than the source are not replicated, and the servers diverge.",
                 "Run `SET GLOBAL super_read_only = ON` on every server except the source. With `kingbus \
-                 source failover --promote`, kingbus does this itself.",
+                 failover enable --promote`, kingbus does this itself.",
             ),
             Kind::NoWritable => (
                 "no-writable-server",
                 Critical,
                 "Applications cannot write to the source.",
-                "Make the source writable with `SET GLOBAL read_only = OFF`, or replace it with \
-                 `kingbus source switch`.",
+                "Make the source writable with `SET GLOBAL read_only = OFF`, or replace it with `kingbus \
+                 switchover`.",
             ),
             Kind::SemiSyncLost => (
                 "semi-sync-lost",
@@ -456,14 +461,13 @@ impl Kind {
                 Critical,
                 "The operation is incomplete, and applications may still use the old source. The hook is \
                  retried.",
-                "Fix the hook, or do its work by hand and run `kingbus source skip-hook`.",
+                "Fix the hook, or do its work by hand and run `kingbus failover skip-hook`.",
             ),
             Kind::SourceLeftGroup => (
                 "source-left-group",
                 Critical,
                 "The source no longer receives the group's transactions, so replicas get nothing new.",
-                "Run `START GROUP_REPLICATION` on it, or move to another member with `kingbus source \
-                 switch`.",
+                "Run `START GROUP_REPLICATION` on it, or move to another member with `kingbus switchover`.",
             ),
             Kind::EventsDisabled => (
                 "events-disabled",
@@ -475,9 +479,9 @@ impl Kind {
             Kind::NotArchived => (
                 "not-archived",
                 Warning,
-                "Binlog is kept for the archive, and the disks fill. Without `archive.required`, it is \
-                 purged after a while all the same, and the archive has a gap.",
-                "Mend what the text says. It is tried again within a minute.",
+                "Unarchived binlog is not purged, so disk usage grows. Without `archive.required`, it is \
+                 purged anyway at the grace limits, which leaves a gap in the archive.",
+                "Fix the reported error. The upload is retried within a minute.",
             ),
         }
     }

@@ -44,15 +44,16 @@ pub fn in_words_of_5_7(text: &str) -> String {
 /// Formats the error for a position inside an event. The next event starts at `begins`.
 pub fn inside_of_event_text(file: &str, position: u64, begins: u64) -> String {
     format!(
-        "log event entry exceeded max_allowed_packet; Increase max_allowed_packet on source; the first event \
-         '{file}' at {position}: no event begins there, one begins at {begins}"
+        "log event entry exceeded max_allowed_packet; Increase max_allowed_packet on source; the first \
+         event '{file}' at {position}: this position is not an event boundary; an event starts at {begins}"
     )
 }
 
 /// Formats the error for a requested file that is only partly stored.
 pub fn hole_text(file: &str, begins: u64) -> String {
     format!(
-        "the store has no events of '{file}' before position {begins}: begin there, or with a later file"
+        "the events of '{file}' before position {begins} are not stored. Start at that position, or with a \
+         later file"
     )
 }
 

@@ -74,7 +74,7 @@ impl Report {
                 kind: Kind::DiskCorrupt,
                 node: node.0,
                 for_ms: 0,
-                text: format!("node {node}: {text}"),
+                text: format!("Node {node}: {text}"),
             }],
         }
     }

@@ -20,7 +20,7 @@ pub enum SearchKey {
 
 impl SearchKey {
     /// The error for a search by time that reaches the end of the log.
-    pub const NOTHING_SINCE: &str = "nothing that was committed then or later is in the store";
+    pub const NOTHING_SINCE: &str = "no stored transaction was committed at or after that time";
 
     /// Returns the key for a position, if the index can look it up directly.
     pub fn of(position: &Position) -> Option<SearchKey> {

@@ -69,7 +69,7 @@ impl Unreadable {
         supported_version: impl fmt::Display,
     ) -> Unreadable {
         Unreadable::Later(format!(
-            "{what} of version {is}, and this program knows versions up to {supported_version}"
+            "{what} has format version {is}, but this binary supports only up to {supported_version}"
         ))
     }
 
@@ -94,7 +94,7 @@ impl From<&str> for Unreadable {
 impl fmt::Display for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unreadable::Later(what) => write!(f, "{what}: use a later kingbus"),
+            Unreadable::Later(what) => write!(f, "{what}. Upgrade kingbus"),
             Unreadable::Malformed(what) => f.write_str(what),
         }
     }

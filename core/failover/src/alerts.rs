@@ -263,11 +263,11 @@ pub(crate) fn fence_error(watch: &Watch) -> String {
             session.id
         ),
         (None, Some(grant)) => format!(
-            " A running write or a table lock is in the way. SHOW PROCESSLIST shows it, and kingbus can name \
-             it after {grant};"
+            " A running write or a table lock is blocking it. Check SHOW PROCESSLIST. To let kingbus \
+             identify the session, run {grant};"
         ),
         (None, None) => {
-            " A table lock or a backup is in the way. SHOW PROCESSLIST shows it.".to_owned()
+            " A table lock or a backup is blocking it. Check SHOW PROCESSLIST.".to_owned()
         }
     };
     format!("{error}.{remedy}")

@@ -94,7 +94,10 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         match topology.servers.get(server).and_then(|watch| watch.error()) {
             Some(error) => checks.forbid(
                 CheckCode::Unreachable,
-                format!("Check failed: {error}. To correct its settings, run `kingbus source add` again."),
+                format!(
+                    "Check failed: {error}. To correct its settings, run `kingbus candidates add` \
+                         again."
+                ),
             ),
             None => checks.forbid(
                 CheckCode::NotChecked,
@@ -111,7 +114,7 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
     };
     if Some(seen.uuid) == topology.source_uuid() {
         let text = "Has the server_uuid of the source. If this is another address of the source, remove it \
-                    with `kingbus source remove`. A copy of the source needs a server_uuid of its own.";
+                    with `kingbus candidates remove`. A copy of the source needs a server_uuid of its own.";
         checker
             .checks
             .forbid(CheckCode::SameServer, text.to_owned());
@@ -317,7 +320,7 @@ impl Checker<'_> {
         {
             let (name, host, port) = (&channel.name, &channel.host, channel.port);
             let text =
-                format!("Channel {name:?} replicates from {host}:{port}, and is left as it is.");
+                format!("Channel {name:?} replicates from {host}:{port}, and will not be changed.");
             checks.warn(CheckCode::OtherChannel, text);
         }
         for channel in &own {

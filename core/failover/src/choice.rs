@@ -107,7 +107,7 @@ impl Chooser<'_> {
             };
         };
         if self.is_recent(self.setbacks.vetoed_at) {
-            return Verdict::Blocked("The failover is retried in half a minute.".to_owned());
+            return Verdict::Blocked("The failover will be retried in 30 s.".to_owned());
         }
         let cause = match problem {
             Problem::Unreachable => Cause::Unreachable,
@@ -121,8 +121,8 @@ impl Chooser<'_> {
             return Verdict::Blocked(obstacle);
         }
         if problem == Problem::Refused && self.may_acknowledge() {
-            let text = "The source has lost transactions, and may have acknowledged others since. To give \
-                        those up, run `kingbus source switch`.";
+            let text = "The source has lost transactions, and may have acknowledged others since. To \
+                        discard the newer ones, run `kingbus switchover`.";
             return Verdict::Blocked(text.to_owned());
         }
         Verdict::Start(Box::new(Operation {
@@ -163,8 +163,7 @@ impl Chooser<'_> {
                 "{witness} is still connected to the source, which may be alive."
             ));
         }
-        let remedy =
-            "Bring the source back, or accept the loss with `kingbus source switch --force`.";
+        let remedy = "Bring the source back, or accept the loss with `kingbus switchover --force`.";
         let known = self.known_loss(&target.executed);
         if !known.is_empty() {
             return Some(format!(
@@ -174,8 +173,8 @@ impl Chooser<'_> {
         }
         (!self.liveness.is_current()).then(|| {
             format!(
-                "kingbus was not caught up at the source's last sign of life, so transactions after {} may \
-                 exist only there. {remedy}",
+                "kingbus was lagging when the source was last seen, so transactions after {} may exist \
+                 only there. {remedy}",
                 gtids(&topology.view.applied.executed)
             )
         })
@@ -324,7 +323,8 @@ impl Chooser<'_> {
                 if to.is_service()
                     || view.applied.catalog.failover_state.candidate(to).is_none() =>
             {
-                let text = format!("{to} is not a candidate. Add it with `kingbus source add`.");
+                let text =
+                    format!("{to} is not a candidate. Add it with `kingbus candidates add`.");
                 return Err(Refusal::new(ErrorCode::NotFound, text));
             }
             Some(to) => to.clone(),
@@ -371,7 +371,7 @@ impl Chooser<'_> {
             );
         }
         Refusal::rejected(match lines.is_empty() {
-            true => "There is no candidate. Add one with `kingbus source add`.".to_owned(),
+            true => "There is no candidate. Add one with `kingbus candidates add`.".to_owned(),
             false => format!(
                 "No candidate is usable. Nothing was changed.{}",
                 lines.concat()

@@ -115,8 +115,7 @@ impl Reconciler {
                 None => Refusal::new(ErrorCode::NoLeader, "The leader changed. Try again."),
                 Some(_) => Refusal::new(
                     ErrorCode::Timeout,
-                    "The leader changed, and the switchover may have started. See `kingbus source \
-                     candidates`.",
+                    "The leader changed, and the switchover may have started. See `kingbus candidates`.",
                 ),
             };
             self.out

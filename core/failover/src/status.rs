@@ -128,7 +128,7 @@ fn failover_fence(view: &View<'_>, source: Option<&Observation>) -> (Fence, Opti
         source => {
             let gap = source.and_then(|seen| seen.semi_sync_gap(1));
             let text = format!(
-                "A source that kingbus cannot reach could go on acknowledging writes after a failover{}.",
+                "An unreachable source could keep acknowledging writes after a failover{}.",
                 gap.map_or_else(String::new, |gap| format!(", because {gap}"))
             );
             (Fence::None, Some(text))
@@ -163,7 +163,7 @@ fn candidate_status(chooser: Chooser<'_>, candidate: &Candidate) -> CandidateSta
                 let listed = all
                     .filter(|one| one.named_by.as_ref() == Some(&server))
                     .count();
-                format!("SRV records, which name {listed} of these servers")
+                format!("SRV records, which list {listed} of these servers")
             }
         },
         (Some(blocker), _) => format!("blocked: {}", blocker.text),

@@ -343,9 +343,11 @@ impl From<ChunkError> for Unreadable {
 impl std::fmt::Display for ChunkError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            ChunkError::Kind => f.write_str("not a chunk"),
-            ChunkError::Version(v) => write!(f, "a chunk of version {v}; this program knows 1"),
-            ChunkError::Malformed => f.write_str("a malformed chunk"),
+            ChunkError::Kind => f.write_str("invalid chunk header"),
+            ChunkError::Version(v) => {
+                write!(f, "chunk format version {v} is not supported; expected 1")
+            }
+            ChunkError::Malformed => f.write_str("malformed chunk"),
         }
     }
 }

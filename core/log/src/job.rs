@@ -178,7 +178,7 @@ pub(super) fn batch(
         let more = store.rows(Index(from), Index(next))?;
         if !more.iter().map(|row| row.index.0).eq(from..next) {
             return Err(format!(
-                "it lacks rows of the entries {from} to {}",
+                "the index is missing entries {from} to {}",
                 next - 1
             ));
         }

@@ -70,7 +70,10 @@ pub(super) fn patch(
         .try_for_each(|write| write.to(store, !repair_copies.is_empty()));
     let mut checked = check(log, store, first, last)?;
     if let (Err(error), Some(corrupt_range)) = (written, checked.flaws.first_mut()) {
-        corrupt_range.what = format!("{}, and it cannot be written: {error}", corrupt_range.what);
+        corrupt_range.what = format!(
+            "{}, and the repair could not be written: {error}",
+            corrupt_range.what
+        );
     }
     Ok(checked)
 }

@@ -213,7 +213,7 @@ pub(super) fn unknown_kind(bytes: &[u8], place: (SegmentId, u64, u32)) -> Option
     bytes[60..].copy_from_slice(&crc.to_le_bytes());
     let header = RecordHeader::parse(&bytes)?;
     let is_here = (header.segment, header.offset, header.previous) == place;
-    let what = format!("a record of kind {kind}, which this program does not know");
+    let what = format!("unknown record type {kind}");
     is_here.then_some(Unreadable::Later(what))
 }
 
@@ -263,7 +263,7 @@ impl SegmentHeader {
     /// Parses a header. The magic number and the checksum are the same in every version.
     pub fn parse(bytes: &[u8]) -> Result<SegmentHeader, Unreadable> {
         let Some(bytes) = bytes.get(..SEGMENT_HEADER_LEN as usize) else {
-            return Err("shorter than a segment header".into());
+            return Err("truncated segment header".into());
         };
         if &bytes[..8] != MAGIC {
             return Err("not a kingbus segment".into());
@@ -272,7 +272,7 @@ impl SegmentHeader {
         let mut word = || reader.u32().unwrap_or_default();
         let (version, _) = (word(), word());
         if header_crc(bytes) != crc32c::crc32c(&bytes[..60]) {
-            return Err("segment header with a wrong checksum".into());
+            return Err("segment header checksum mismatch".into());
         }
         if !(SEGMENT_VERSION_MIN..=SEGMENT_VERSION).contains(&version) {
             return Err(Unreadable::later("a segment", version, SEGMENT_VERSION));
@@ -287,7 +287,7 @@ impl SegmentHeader {
             cluster: Uuid(cluster),
             segment,
             first_index,
-            disk: disk.ok_or("segment header without the number of a disk")?,
+            disk: disk.ok_or("segment header has no disk ID")?,
         })
     }
 }

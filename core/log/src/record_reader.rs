@@ -50,7 +50,7 @@ impl RecordReader<'_> {
         let from = (at.1 - self.start.1) as usize;
         match from + len <= self.bytes.len() {
             true => Ok(self.bytes.slice(from..from + len)),
-            false => Err("the file is shorter than the record".to_owned()),
+            false => Err("truncated record".to_owned()),
         }
     }
 
@@ -58,8 +58,8 @@ impl RecordReader<'_> {
     pub(super) fn header(&mut self, at: LogPosition) -> Result<RecordHeader, String> {
         match RecordHeader::parse(&self.get(at, RECORD_HEADER_LEN as usize)?) {
             Some(header) if (header.segment, header.offset) == at => Ok(header),
-            Some(_) => Err("a record of another place".to_owned()),
-            None => Err("a record header with a wrong checksum".to_owned()),
+            Some(_) => Err("misdirected record".to_owned()),
+            None => Err("record header checksum mismatch".to_owned()),
         }
     }
 
@@ -71,7 +71,7 @@ impl RecordReader<'_> {
         )?;
         match header.body_is(&body) {
             true => Ok(body),
-            false => Err("a record body with a wrong checksum".to_owned()),
+            false => Err("record body checksum mismatch".to_owned()),
         }
     }
 
@@ -82,7 +82,7 @@ impl RecordReader<'_> {
             == (Kind::Entry, row.index, row.term, row.span.len)
         {
             true => Ok(header),
-            false => Err("another record than the index names".to_owned()),
+            false => Err("the record does not match the index".to_owned()),
         }
     }
 

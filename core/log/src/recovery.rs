@@ -235,7 +235,7 @@ impl Recovery {
                 };
             }
             Tail::Open(offset, _) => {
-                let what = "the segment ends without a seal".to_owned();
+                let what = "the segment is not sealed".to_owned();
                 return Err(Corruption {
                     segment: id,
                     offset,
@@ -289,7 +289,10 @@ impl Recovery {
         let end = (state.end.segment, state.end.offset);
         let is_gone = |row: &&Row| record_start(row.span) >= end;
         if let Some(row) = last_row.filter(|row| row.index > last || is_gone(row)) {
-            let what = format!("the index has entry {}, the log ends before it", row.index);
+            let what = format!(
+                "the index has entry {}, but the Raft log ends before it",
+                row.index
+            );
             return Err(Corruption {
                 segment: row.span.segment,
                 offset: row.span.offset,
@@ -414,7 +417,7 @@ fn entry(
     let first = state.applied.index.next();
     let after_last = Index(first.0 + state.metas.len() as u64);
     if header.index > after_last {
-        return Err(format!("entry {} where {after_last} was due", header.index).into());
+        return Err(format!("found entry {}, expected {after_last}", header.index).into());
     }
     // A later record with the same index replaces that entry and all after it, even if the
     // checkpoint already covers the record's entry.
@@ -445,7 +448,7 @@ fn entry(
         2 => EntryType::EntryConfChangeV2,
         other => {
             return Err(Unreadable::Later(format!(
-                "an entry of Raft's type {other}"
+                "unknown Raft entry type {other}"
             )));
         }
     };

@@ -21,7 +21,7 @@ static EMPTY: [u8; 4096] = [0; 4096];
 const CLAIM_BYTES_INJECTED: usize = 1024;
 
 /// The error for a record that breaks the checksum chain.
-pub(super) const UNCHAINED: &str = "a record that does not follow the one before it";
+pub(super) const UNCHAINED: &str = "broken checksum chain";
 
 /// Reads a segment: `read(offset, len)` returns `len` bytes, fewer only at the end of the file.
 pub type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, String> + 'a;
@@ -42,7 +42,7 @@ impl std::fmt::Display for Corruption {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let is = match self.later {
             true => "cannot be read",
-            false => "is damaged",
+            false => "is corrupt",
         };
         write!(
             f,
@@ -162,11 +162,13 @@ pub(super) fn wrong_header(head: &[u8], cluster: Uuid, segment: SegmentId) -> Op
     match SegmentHeader::parse(head) {
         Err(what) => Some(what),
         Ok(header) if header.segment != segment => {
-            Some(format!("its header says segment {}", header.segment).into())
+            Some(format!("its header has segment number {}", header.segment).into())
         }
         Ok(header) if header.cluster != cluster => {
             let other = header.cluster;
-            Some(format!("it belongs to cluster {other}, this node to {cluster}").into())
+            Some(
+                format!("it belongs to cluster {other}, but this node belongs to {cluster}").into(),
+            )
         }
         Ok(_) => None,
     }
@@ -184,12 +186,12 @@ fn record_at(
     let head = window.get(offset, RECORD_HEADER_LEN as usize)?;
     let Some(header) = RecordHeader::parse(&head) else {
         let later = unknown_kind(&head, (segment, offset, previous));
-        return Ok(Err(later.unwrap_or_else(|| {
-            "a record header with a wrong checksum".into()
-        })));
+        return Ok(Err(
+            later.unwrap_or_else(|| "record header checksum mismatch".into())
+        ));
     };
     if header.segment != segment || header.offset != offset {
-        return Ok(Err("a record of another place".into()));
+        return Ok(Err("misdirected record".into()));
     }
     if header.previous != previous {
         return Ok(Err(UNCHAINED.into()));
@@ -198,7 +200,7 @@ fn record_at(
     Ok(if header.body_is(&body) {
         Ok((header, header_crc(&head), body))
     } else {
-        Err("a record body with a wrong checksum".into())
+        Err("record body checksum mismatch".into())
     })
 }
 

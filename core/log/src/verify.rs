@@ -7,15 +7,15 @@ use super::record::{RECORD_HEADER_LEN, RecordHeader};
 /// Checks that `head` and `body`, as read from disk, are the record whose body was written to
 /// `span`.
 pub fn check_body(span: Span, head: &[u8], body: &[u8]) -> Result<(), &'static str> {
-    let header = RecordHeader::parse(head).ok_or("a record header with a wrong checksum")?;
+    let header = RecordHeader::parse(head).ok_or("record header checksum mismatch")?;
     let is_here = header.segment == span.segment
         && header.offset + RECORD_HEADER_LEN == span.offset
         && header.len == span.len;
     if !is_here {
-        return Err("a record of another place or length");
+        return Err("misdirected record, or wrong record length");
     }
     if !header.body_is(body) {
-        return Err("a record body with a wrong checksum");
+        return Err("record body checksum mismatch");
     }
     Ok(())
 }

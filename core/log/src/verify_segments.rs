@@ -194,7 +194,7 @@ impl Gap {
             true => Ok(previous),
             false => Err((
                 self.from.1,
-                "records that do not lead to the next entry".to_owned(),
+                "the records do not end where the next entry starts".to_owned(),
             )),
         }
     }

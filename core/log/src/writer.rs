@@ -205,7 +205,7 @@ impl Writer {
         }
         assert!(
             self.in_flight.is_empty(),
-            "a segment begins when all before it is durable"
+            "a segment starts only once all earlier ones are durable"
         );
         let SegmentStart {
             hard,
@@ -375,7 +375,7 @@ impl Writer {
     fn write(&mut self, batch: Batch, sync: bool, out: &mut Vec<DiskEffect>) {
         let offset = self.end;
         self.end += batch.len;
-        assert!(self.end <= self.capacity, "room was made for it");
+        assert!(self.end <= self.capacity, "space was reserved for it");
         self.last_seq += 1;
         if sync {
             self.in_flight.push_back((self.last_seq, self.end));

@@ -87,7 +87,7 @@ impl AmbiguousKeys {
     /// The keys whose ambiguous values earlier releases accepted, so that a node must start with them.
     pub const NAMES: [&str; 4] = [
         "retain_bytes",
-        "retain_slack_bytes",
+        "retain_grace_bytes",
         "retain_for",
         "scrub_within",
     ];

@@ -2,13 +2,14 @@
 //! only what is on its own disk and acknowledges only slightly ahead of that, so a single full or
 //! stuck disk would soon block the whole cluster.
 
-use kingbus_api::refusal::ErrorCode;
-use kingbus_base::types::Tick;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::types::{NodeId, Tick};
 use serde::Serialize;
 
 use crate::admin::{RequestHandler, Requests};
-use crate::config::LEADER_TRANSFER_MS_MAX;
+use crate::config::{LEADER_TRANSFER_MS_MAX, PROMOTION_LAG_ENTRIES_MAX};
 use crate::consensus::{Consensus, Replication};
+use crate::health::Health;
 use crate::peers::Peers;
 use crate::state::{Effects, NodeState};
 
@@ -21,6 +22,8 @@ pub(crate) struct LeaderTransfer {
 #[derive(Debug, Serialize)]
 struct PendingTransfer {
     token: u64,
+    /// `None` stands for the most up-to-date voter.
+    to: Option<NodeId>,
     deadline: Tick,
 }
 
@@ -39,53 +42,98 @@ pub(crate) struct TransferHandler<'a> {
     pub(crate) consensus: &'a mut Consensus,
     pub(crate) replication: &'a Replication,
     pub(crate) peers: &'a Peers,
+    pub(crate) health: &'a Health,
     pub(crate) requests: &'a mut Requests,
     pub(crate) out: &'a mut Effects,
 }
 
 impl TransferHandler<'_> {
-    pub(crate) fn request(&mut self, token: u64) {
-        if self.transfer.pending.is_some() {
-            return self.request_handler().refuse(
-                token,
-                ErrorCode::InProgress,
-                "this node is handing over already",
-            );
-        }
-        if !self.consensus.is_leader() {
-            let refusal = self.consensus.not_leader_error(self.node);
+    /// Starts a transfer to the voter `to`, or else to the most up-to-date one.
+    pub(crate) fn request(&mut self, token: u64, to: Option<NodeId>) {
+        if let Err(refusal) = self.check(to) {
             return self.request_handler().answer(token, Some(refusal));
         }
-        let own = self.node.config.id;
-        if self.node.members().voters().all(|voter| voter == own) {
-            return self.request_handler().refuse(
-                token,
-                ErrorCode::Rejected,
-                "this node is the only voter; nobody else can lead",
-            );
+        if to == Some(self.node.config.id) {
+            return self.request_handler().answer_done(token);
         }
         let deadline = self.node.now.after_ms(LEADER_TRANSFER_MS_MAX);
-        self.transfer.pending = Some(PendingTransfer { token, deadline });
-        self.consensus.transfer_leadership(self.node);
+        self.transfer.pending = Some(PendingTransfer {
+            token,
+            to,
+            deadline,
+        });
+        self.retry_requested();
+    }
+
+    fn check(&self, to: Option<NodeId>) -> Result<(), Refusal> {
+        if self.transfer.pending.is_some() {
+            let text = "a leadership transfer is already in progress";
+            return Err(Refusal::new(ErrorCode::InProgress, text));
+        }
+        if !self.consensus.is_leader() {
+            return Err(self.consensus.not_leader_error(self.node));
+        }
+        let own = self.node.config.id;
+        match to {
+            Some(to) if to != own => self.check_target(to),
+            None if self.node.members().voters().all(|voter| voter == own) => Err(
+                Refusal::rejected("this node is the only voter, so it cannot transfer leadership"),
+            ),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Refuses a target that cannot take over at once, because commits wait during the attempt.
+    fn check_target(&self, to: NodeId) -> Result<(), Refusal> {
+        let matched = self
+            .consensus
+            .progress(to)
+            .map_or(0, |progress| progress.matched.0);
+        let lag = self.consensus.log().last().0.saturating_sub(matched);
+        let (code, problem) = if self.node.members().get(to).is_none() {
+            (ErrorCode::NotFound, "is not a member")
+        } else if !self.node.members().is_voter(to) {
+            (ErrorCode::Rejected, "is not a voter")
+        } else if !self.health.is_reachable(self.node, to) {
+            (ErrorCode::Rejected, "is unreachable")
+        } else if self.node.is_excluded_for_space(to) {
+            (ErrorCode::Rejected, "is low on disk space")
+        } else if lag > PROMOTION_LAG_ENTRIES_MAX {
+            (ErrorCode::NotCaughtUp, "is lagging")
+        } else {
+            return Ok(());
+        };
+        let text = format!(
+            "cannot transfer leadership to node {to}, which {problem}; see `kingbus members`"
+        );
+        Err(Refusal::new(code, text))
     }
 
     /// Answers the request once this node knows of another leader, or when it times out.
     pub(crate) fn answer(&mut self) {
-        let Some(pending) = &self.transfer.pending else {
+        let Some(PendingTransfer {
+            token,
+            to,
+            deadline,
+        }) = self.transfer.pending
+        else {
             return;
         };
-        let (token, leads) = (pending.token, self.consensus.is_leader());
-        if !leads && self.consensus.leader().is_some() {
-            self.transfer.pending = None;
-            self.request_handler().answer_done(token);
-        } else if pending.deadline < self.node.now {
-            self.transfer.pending = None;
-            self.request_handler().refuse(
-                token,
-                ErrorCode::Timeout,
-                "no other voter took the lead in time; look at the status of the others",
-            );
-        }
+        let leader = self.consensus.leader();
+        let refusal = if !self.consensus.is_leader() && leader.is_some() {
+            let other = leader.zip(to).filter(|(leader, to)| leader != to);
+            other.map(|(leader, to)| {
+                Refusal::rejected(format!("node {leader} was elected instead of node {to}"))
+            })
+        } else if deadline < self.node.now {
+            let text =
+                "the leadership transfer timed out. Check the other nodes with `kingbus status`";
+            Some(Refusal::new(ErrorCode::Timeout, text))
+        } else {
+            return;
+        };
+        self.transfer.pending = None;
+        self.request_handler().answer(token, refusal);
     }
 
     /// Retries a requested transfer, and starts one if the disk is stuck.
@@ -96,8 +144,11 @@ impl TransferHandler<'_> {
 
     /// Retries a requested transfer that has not succeeded.
     fn retry_requested(&mut self) {
-        if self.transfer.pending.is_some() && self.consensus.is_leader() {
-            self.consensus.transfer_leadership(self.node);
+        if let Some(PendingTransfer { to, .. }) = self.transfer.pending
+            && self.consensus.is_leader()
+        {
+            self.consensus
+                .transfer_leadership_to(self.node, |id| to.is_none_or(|to| to == id));
         }
     }
 

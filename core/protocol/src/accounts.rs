@@ -93,7 +93,8 @@ impl PasswordHash {
         match plugin {
             Plugin::CachingSha2 => crypt::check(&text)?,
             Plugin::Native if Verifier::of_native_text(&text).is_none() => {
-                let text = "is not what MySQL keeps of a mysql_native_password: `*` and 40 digits";
+                let text = "is not a mysql_native_password hash, which is `*` followed by 40 hexadecimal \
+                            digits";
                 return Err(text.to_owned());
             }
             Plugin::Native => {}

@@ -45,7 +45,7 @@ impl FromStr for SslMode {
         let found = MODES.iter().find(|(_, known)| *known == name);
         found.map(|(mode, _)| *mode).ok_or_else(|| {
             format!(
-                "`{text}` is none of disabled, preferred, required, verify_ca and verify_identity"
+                "unknown mode `{text}`; expected disabled, preferred, required, verify_ca or verify_identity"
             )
         })
     }
@@ -101,10 +101,8 @@ impl Encryption {
             (None, None) => SslMode::default(),
         };
         if mode >= SslMode::VerifyCa && ca.is_none() {
-            let text = format!(
-                "missing, and ssl_mode = {mode} needs it: the file with the certificate authority of the \
-                 source"
-            );
+            let text =
+                format!("missing: ssl_mode = {mode} requires the CA certificate of the source");
             return Err(("ssl_ca", text));
         }
         let missing = match (&certificate, &key) {
@@ -113,7 +111,7 @@ impl Encryption {
             (Some(_), Some(_)) | (None, None) => None,
         };
         if let Some(missing) = missing {
-            let text = "missing: a certificate and its private key are given together";
+            let text = "missing: a certificate and its private key must be set together";
             return Err((missing, text.to_owned()));
         }
         Ok(Encryption {

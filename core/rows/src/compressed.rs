@@ -18,7 +18,7 @@ const DECODER_BYTES: usize = 96 << 10;
 /// The event buffer is freed after a longer event.
 const EVENT_BYTES_KEPT: usize = 32 << 10;
 
-const CORRUPT: &str = "a compressed transaction that is cut or damaged";
+const CORRUPT: &str = "the compressed transaction is truncated or corrupt";
 
 /// The unread part of a compressed transaction.
 pub(super) struct CompressedTransaction {
@@ -37,7 +37,7 @@ pub(super) struct CompressedTransaction {
 impl CompressedTransaction {
     /// Opens a complete TRANSACTION_PAYLOAD event.
     pub(super) fn new(event: &[u8], checksum: Checksum) -> Result<CompressedTransaction, String> {
-        let text = "a transaction that is compressed in a way that is not known here";
+        let text = "the transaction uses an unknown compression algorithm";
         CompressedTransaction::open(event, checksum).ok_or_else(|| text.to_owned())
     }
 
@@ -83,7 +83,7 @@ impl CompressedTransaction {
         }
         let len = Header::parse(&self.event).ok_or(CORRUPT)?.len as usize;
         if len > EVENT_BYTES_MAX {
-            return Err("a compressed transaction with an event that is too long to be read");
+            return Err("an event in the compressed transaction is too large to decode");
         }
         self.read_bytes += len;
         self.next_len = Some(len);

@@ -38,7 +38,7 @@ impl std::str::FromStr for Filter {
         for (number, pattern) in patterns.enumerate() {
             if number == PATTERNS_MAX {
                 return Err(InvalidPattern(format!(
-                    "more than {PATTERNS_MAX} tables are named"
+                    "too many table patterns; the maximum is {PATTERNS_MAX}"
                 )));
             }
             let (list, name) = match pattern.strip_prefix('!') {

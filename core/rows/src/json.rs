@@ -327,7 +327,7 @@ fn put_opaque(out: &mut Vec<u8>, of: u8, bytes: &[u8]) -> Option<()> {
         Some(with) => put_json_time(out, bytes, with)?,
         None => {
             let mut head = Vec::new();
-            write!(head, "base64:type{of}:").expect("a vector takes everything");
+            write!(head, "base64:type{of}:").expect("writing to a vector cannot fail");
             put_escaped(out, &String::from_utf8_lossy(&head));
             put_base64_digits(out, bytes);
         }

@@ -38,7 +38,9 @@ impl std::str::FromStr for Format {
             "kingbus" => Ok(Format::Kingbus),
             "debezium" => Ok(Format::Debezium),
             "maxwell" => Ok(Format::Maxwell),
-            _ => Err(format!("`{text}` is not kingbus, debezium or maxwell")),
+            _ => Err(format!(
+                "unknown format `{text}`; expected kingbus, debezium or maxwell"
+            )),
         }
     }
 }

@@ -34,7 +34,7 @@ pub fn behind(status: &Status, scn: Scn) -> Result<Option<GtidSet>, ResumeError>
     let (first, last) = (status.first_scn, status.scn);
     if scn.number() > last.number() || scn.generation() > last.generation() {
         Err(ResumeError::Ahead(format!(
-            "there is no transaction with scn {scn} yet: the last has {last}"
+            "SCN {scn} has not been received yet; the newest is {last}"
         )))
     } else if scn == last {
         Ok(Some(status.executed.clone()))
@@ -42,7 +42,7 @@ pub fn behind(status: &Status, scn: Scn) -> Result<Option<GtidSet>, ResumeError>
         Ok(Some(status.purged.clone()))
     } else if scn.number() < first.number() {
         let text = format!(
-            "what follows scn {scn} is purged: the first transaction that is there has {first}"
+            "the transactions after SCN {scn} have been purged; the oldest stored SCN is {first}"
         );
         Err(ResumeError::Purged(text))
     } else {
@@ -54,8 +54,8 @@ pub fn behind(status: &Status, scn: Scn) -> Result<Option<GtidSet>, ResumeError>
 pub fn executed_through_found(scn: Scn, found: FoundTransaction) -> Result<GtidSet, ResumeError> {
     if found.scn.generation() > scn.generation() {
         return Err(ResumeError::Diverged(format!(
-            "the transaction with scn {scn} is not in the store: another source was followed before it came. \
-             Begin behind the GTIDs that you have"
+            "SCN {scn} is not in this cluster's history, because the source changed before that \
+             transaction arrived. Resume after the GTID set that you have processed"
         )));
     }
     let mut executed = found.before;

@@ -136,7 +136,7 @@ impl Row<'_> {
                 }
                 (Cell::Null, _) => out.extend_from_slice(b"null"),
                 (Cell::Value(bytes), _) => {
-                    let malformed = || self.malformed(at, "a malformed value");
+                    let malformed = || self.malformed(at, "malformed value");
                     let charset = put_value(out, column, bytes).ok_or_else(malformed)?;
                     compat::convert(self.format, out, value, column, bytes)
                         .ok_or_else(malformed)?;
@@ -146,8 +146,12 @@ impl Row<'_> {
                     encoded.extend(charset.map(|charset| (at, charset)));
                 }
                 (Cell::Patched(patches), Some(bytes)) => {
-                    let malformed =
-                        || self.malformed(at, "a change that does not fit the document");
+                    let malformed = || {
+                        self.malformed(
+                            at,
+                            "partial JSON update that does not apply to the document",
+                        )
+                    };
                     let mut document = Document::parse(bytes).ok_or_else(malformed)?;
                     patches.apply(&mut document).ok_or_else(malformed)?;
                     document.put(out);
@@ -199,7 +203,9 @@ impl Row<'_> {
             MetadataLevel::Signs => put_string(out, "unknown", "names"),
             MetadataLevel::Types => put_string(out, "unknown", "names, signs, character sets"),
         }
-        failed.map_or(Ok(()), |at| Err(self.malformed(at, "a malformed change")))
+        failed.map_or(Ok(()), |at| {
+            Err(self.malformed(at, "malformed partial JSON update"))
+        })
     }
 
     fn malformed(&self, at: usize, what: &str) -> String {

@@ -183,7 +183,7 @@ fn short_text<'a>(r: &mut Reader<'a>) -> Option<&'a [u8]> {
 impl Table {
     /// Parses the body of a TABLE_MAP. The error describes what is malformed or unsupported.
     pub(super) fn parse(body: &[u8]) -> Result<Table, String> {
-        let short = || "a table map that ends too early".to_owned();
+        let short = || "truncated table map".to_owned();
         let (_, database, name) = names(body).ok_or_else(short)?;
         let mut r = Reader::new(body);
         let before = 8 + 2 + database.len() + 2 + name.len();
@@ -192,7 +192,7 @@ impl Table {
         let count = usize::try_from(count)
             .ok()
             .filter(|count| *count <= COLUMNS_MAX);
-        let count = count.ok_or("a table map with more columns than a table can have")?;
+        let count = count.ok_or("the table map has too many columns")?;
         let types = r.bytes(count).ok_or_else(short)?;
         let mut shapes = Reader::new(r.lenenc_bytes().ok_or_else(short)?);
         let _nullable = r.bytes(count.div_ceil(8)).ok_or_else(short)?;
@@ -207,9 +207,7 @@ impl Table {
             let kind = kind(*code, &mut shapes).ok_or_else(|| {
                 let (database, name) = (&table.database, &table.name);
                 let number = number + 1;
-                format!(
-                    "column {number} of {database}.{name} has type {code}, which is not known here"
-                )
+                format!("column {number} of {database}.{name} has unsupported type {code}")
             })?;
             table
                 .columns

@@ -96,7 +96,7 @@ impl Tables {
 
     /// Registers a table map of transaction `number`.
     pub(super) fn describe(&mut self, body: &[u8], number: u64) -> Result<(), String> {
-        let (id, database, name) = table::names(body).ok_or("a malformed table map")?;
+        let (id, database, name) = table::names(body).ok_or("malformed table map")?;
         if self
             .described
             .get(&id)

@@ -129,7 +129,7 @@ pub(super) fn put_real<N: Copy + Into<f64> + Display + LowerExp>(out: &mut Vec<u
         _ if size != 0.0 && !(1e-5..1e17).contains(&size) => write!(out, "{number:e}"),
         _ => write!(out, "{number}"),
     };
-    written.expect("a vector takes everything");
+    written.expect("writing to a vector cannot fail");
 }
 
 #[cfg(test)]

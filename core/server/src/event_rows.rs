@@ -91,7 +91,7 @@ impl EventRows {
     pub fn rows(self) -> Result<Vec<EventRow>, String> {
         match self.too_many {
             true => Err(format!(
-                "more than {} MiB of events: add LIMIT, and FROM to go on",
+                "The result is larger than {} MiB. Use LIMIT and FROM to page through the events",
                 ROWS_BYTES_MAX >> 20
             )),
             false => Ok(self.rows),

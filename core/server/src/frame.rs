@@ -103,7 +103,10 @@ impl Framer {
 
     /// Sets the sequence number of the next packet.
     pub(super) fn number_from(&mut self, seq: u8) {
-        assert!(self.between_events(), "the packets of an event count on");
+        assert!(
+            self.between_events(),
+            "an event's packets have consecutive sequence numbers"
+        );
         self.seq = seq;
     }
 
@@ -131,7 +134,7 @@ impl Framer {
     pub(super) fn frame<'a>(&mut self, mut events: &'a [u8], room: &mut [u8]) -> Framed<'a> {
         assert!(
             room.len() >= PACKETS_BUFFER_MIN,
-            "there is room for headers"
+            "the buffer has space for headers"
         );
         // Finish an event whose last fragment was sent directly.
         let mut filled = self.end(room);
@@ -217,7 +220,7 @@ impl Framer {
     /// Advances the sequence number past packets of whole events that were sent without this
     /// framer.
     pub(super) fn passed(&mut self, packets: usize) {
-        assert!(self.between_events(), "nothing comes into an event");
+        assert!(self.between_events(), "no packet interrupts an event");
         self.seq = self.seq.wrapping_add(packets as u8);
     }
 

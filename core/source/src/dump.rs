@@ -27,7 +27,7 @@ const ERROR_BYTES_MAX: usize = 64 * 1024;
 const FATAL_ERROR_READING_BINLOG: u16 = 1236;
 const NO_PRIVILEGE: u16 = 1227;
 
-const MALFORMED: &str = "the source's stream of events is malformed: its packets do not fit";
+const MALFORMED: &str = "the source sent a malformed binlog stream: inconsistent packet lengths";
 
 /// Builds the command that requests all transactions except these.
 pub(super) fn command(server_id: u32, executed: &GtidSet) -> Vec<u8> {
@@ -312,8 +312,8 @@ fn ended(payload: &[u8], len: usize, asked_last: bool) -> Result<usize, Failure>
     };
     if is_eof(whole) {
         return Err(
-            "the source ended the stream of events: it shuts down, or another replica \
-                    with our server_uuid connected to it"
+            "the source ended the binlog dump. It is shutting down, or another replica with this cluster's \
+             server_uuid has connected"
                 .into(),
         );
     }
@@ -331,10 +331,10 @@ fn refused(error: &ServerError, asked_last: bool) -> Failure {
     let text = match error.code {
         FATAL_ERROR_READING_BINLOG if has("same server_uuid") => {
             let text = format!(
-                "another replica with this cluster's server_uuid follows the source, and they throw each \
-                 other off: {error}. If that is an old copy of this cluster, stop it; else begin one of the \
-                 two anew, with empty data folders and without identity.server_uuid in its configuration. It \
-                 is tried again after some minutes"
+                "another replica with this cluster's server_uuid is connected to the source, and the two \
+                 keep disconnecting each other: {error}. If it is an old copy of this cluster, stop it. \
+                 Otherwise reinitialize one of the two with empty data directories and without \
+                 identity.server_uuid. Retrying in a few minutes"
             );
             let retry = Retry::Late;
             return Failure {
@@ -343,7 +343,8 @@ fn refused(error: &ServerError, asked_last: bool) -> Failure {
             };
         }
         FATAL_ERROR_READING_BINLOG if has("purged") && asked_last => {
-            let text = "the source has no more the last transaction that the store has; going on without it";
+            let text = "the source has purged the last stored transaction, so it cannot be verified; \
+                        continuing after it";
             let mismatch = Some(HistoryMismatch::LastIsGone);
             return Failure {
                 mismatch,
@@ -351,15 +352,15 @@ fn refused(error: &ServerError, asked_last: bool) -> Failure {
             };
         }
         FATAL_ERROR_READING_BINLOG if has("anonymous transaction") => format!(
-            "the source has binlog from before gtid_mode=ON: {error}. Begin after it with start = \"now\", \
-             or delete those files there with PURGE BINARY LOGS"
+            "the source has binlog from before gtid_mode=ON: {error}. Start after it with start = \"now\", \
+             or delete those files on the source with PURGE BINARY LOGS"
         ),
         FATAL_ERROR_READING_BINLOG => format!("the source cannot send its binlog: {error}"),
         NO_PRIVILEGE => format!(
-            "the source does not send its binlog to this account: {error}; \
-             GRANT REPLICATION SLAVE ON *.* to it"
+            "the account is not allowed to read the binlog: {error}. Run GRANT REPLICATION SLAVE ON *.* \
+             for it on the source"
         ),
-        _ => format!("the source ended the stream of events: {error}"),
+        _ => format!("the source ended the binlog dump: {error}"),
     };
     match has("Binary log is not open") {
         true => Failure::from(text).caused_by(Misconfiguration::BinlogOff),

@@ -228,10 +228,10 @@ pub fn lost_text(lost: &GtidSet) -> String {
         false => format!(": {lost}"),
     };
     format!(
-        "the source lacks transactions that the store has{what}. They are its own: it lost the end of its \
-         binlog in a crash, was restored from a copy, or was reset, and gives their numbers to others. It is \
-         not followed before an operator names a source: take a replica that has all of them. Name this one \
-         again only when it has got the very same transactions back"
+        "the source is missing transactions that kingbus has stored{what}. It lost them in a crash, a \
+         restore or a reset, and will reuse these GTIDs. Replication stays stopped until you run `kingbus \
+         source set` with a replica that has all of them. Reuse this server only after it has recovered \
+         exactly these transactions"
     )
 }
 
@@ -239,8 +239,8 @@ pub fn lost_text(lost: &GtidSet) -> String {
 /// replicated.
 pub fn purged_text(missing: &GtidSet) -> String {
     format!(
-        "the source purged transactions that the store needs: {missing}. Take a source that has them, or \
-         begin a new store. To go on without them, name this one again and have it start after these GTIDs: \
-         replicas that lack them get error 1236"
+        "the source has purged transactions that kingbus needs: {missing}. Use a source that has them, or \
+         start over with an empty cluster. To skip them, run `kingbus source set --start` with these \
+         GTIDs; replicas that need them then get error 1236"
     )
 }

@@ -26,18 +26,18 @@ const PACKET_BYTES_MAX: u32 = 1 << 30;
 /// An SSL request consists of this many bytes from the start of the handshake response.
 const REQUEST_LEN: usize = 32;
 
-const MALFORMED: &str = "the source's part of the handshake is malformed: is it a MySQL server?";
+const MALFORMED: &str = "malformed handshake from the source. Is it a MySQL server?";
 
-const NO_KEY: &str = "the source asks for the password itself, and the connection is not encrypted, so \
-    whoever answers in its place would get it. Give the source a certificate (ssl_cert, ssl_key), or name it \
-    again with --public-key and its public_key.pem, or with --get-public-key on a network that you trust";
+const NO_KEY: &str = "the source requested the cleartext password, which is unsafe on an unencrypted \
+                      connection. Enable TLS on the source (ssl_cert, ssl_key), or use --public-key with \
+                      its public_key.pem, or --get-public-key on a trusted network";
 
 const TLS: CapabilityFlags = CapabilityFlags::CLIENT_SSL;
 const ZLIB: CapabilityFlags = CapabilityFlags::CLIENT_COMPRESS;
 const ZSTD: CapabilityFlags = CapabilityFlags::CLIENT_ZSTD_COMPRESSION_ALGORITHM;
 
-const COMPRESSION_REMEDY: &str = "name the source again with --compression-algorithms that its \
-                                  protocol_compression_algorithms has";
+const COMPRESSION_REMEDY: &str = "set --compression-algorithms to one of the source's \
+    protocol_compression_algorithms";
 
 /// Error codes for which a remedy can be suggested.
 const ACCESS_DENIED: u16 = 1045;
@@ -109,7 +109,7 @@ impl Login {
         if !greeting.capabilities.contains(required) {
             let version = String::from_utf8_lossy(greeting.version);
             return Err(format!(
-                "the source ({version}) is too old or not MySQL: it lacks {:?} of the protocol",
+                "the source ({version}) is too old or is not MySQL: it does not support {:?}",
                 required.difference(greeting.capabilities)
             ));
         }
@@ -166,7 +166,7 @@ impl Login {
 fn encrypted_password(key: &[u8], nonce: &Nonce, settings: &Settings) -> Result<Next, String> {
     auth::encrypt_password(key, nonce, &settings.password, settings.rsa_encrypt)
         .map(Next::Send)
-        .map_err(|error| format!("the password cannot be sent to the source: {error}"))
+        .map_err(|error| format!("cannot send the password to the source: {error}"))
 }
 
 /// The fields of the server greeting that are used.
@@ -229,7 +229,7 @@ fn compression(
     });
     found.ok_or_else(|| {
         format!(
-            "the source has none of the wanted compression algorithms ({}): {COMPRESSION_REMEDY}",
+            "the source supports none of the requested compression algorithms ({}); {COMPRESSION_REMEDY}",
             wanted.algorithms
         )
     })
@@ -244,8 +244,8 @@ fn encrypted(mode: SslMode, has: CapabilityFlags) -> Result<bool, String> {
             Ok(true)
         }
         SslMode::Required | SslMode::VerifyCa | SslMode::VerifyIdentity => Err(format!(
-            "the source does not encrypt connections, and ssl_mode = {mode} asks for it: give the source a \
-             certificate (ssl_cert, ssl_key), or name it again with --ssl-mode preferred"
+            "the source does not support TLS, which ssl_mode = {mode} requires. Enable TLS on the source \
+             (ssl_cert, ssl_key), or use --ssl-mode preferred"
         )),
     }
 }
@@ -257,7 +257,7 @@ fn response(
     login: &Login,
 ) -> Result<Vec<u8>, String> {
     if settings.user.contains('\0') {
-        return Err("the source's user must not contain a NUL".to_owned());
+        return Err("the user name must not contain a NUL character".to_owned());
     }
     let (compressed, zstd_level) = match login.compression {
         None => (CapabilityFlags::empty(), None),
@@ -305,7 +305,10 @@ fn response(
 
 /// Appends a string with a one-byte length prefix.
 fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
-    assert!(bytes.len() <= 250, "longer ones have a longer length");
+    assert!(
+        bytes.len() <= 250,
+        "longer values use a longer length prefix"
+    );
     out.push(bytes.len() as u8);
     out.extend_from_slice(bytes);
 }
@@ -314,9 +317,8 @@ fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
 /// its plugins.
 fn unknown_plugin(name: &[u8], settings: &Settings) -> Failure {
     let failure = Failure::from(format!(
-        "the account '{}' is not there, or uses the authentication plugin '{}', which kingbus does not \
-         know: make it, or give it caching_sha2_password with ALTER USER .. IDENTIFIED WITH \
-         caching_sha2_password BY '..'",
+        "the account '{}' does not exist, or uses the unsupported authentication plugin '{}'. Create it, \
+         or run ALTER USER ... IDENTIFIED WITH caching_sha2_password BY '...'",
         settings.user,
         String::from_utf8_lossy(name)
     ));
@@ -332,32 +334,32 @@ fn refused(error: &ServerError, settings: &Settings, encrypted: bool) -> Failure
     let user = &settings.user;
     let (remedy, retry) = match error.code {
         ACCESS_DENIED | ACCESS_DENIED_WITHOUT_PASSWORD if encrypted => (
-            "correct the user or the password with `kingbus source set`. If both are right, look at the \
-             account with SHOW CREATE USER: one with REQUIRE X509 gets this error, too, unless the source is \
-             named with --ssl-cert and --ssl-key",
+            "correct the user or the password with `kingbus source set`. If both are right, check SHOW \
+             CREATE USER: an account with REQUIRE X509 also needs --ssl-cert and --ssl-key",
             Retry::Seldom,
         ),
         ACCESS_DENIED | ACCESS_DENIED_WITHOUT_PASSWORD => (
-            "correct the user or the password with `kingbus source set`. If both are right, look at the \
-             account with SHOW CREATE USER: one with REQUIRE SSL gets this error, too, and this connection \
-             is not encrypted, since the source has no TLS or ssl_mode is disabled",
+            "correct the user or the password with `kingbus source set`. If both are right, check SHOW \
+             CREATE USER: an account with REQUIRE SSL cannot log in, because the source has no TLS or \
+             ssl_mode is disabled",
             Retry::Seldom,
         ),
         PASSWORD_EXPIRED => (
-            "reset the account's password there, ALTER USER .. IDENTIFIED BY .. PASSWORD EXPIRE NEVER",
+            "reset the password on the source with ALTER USER ... IDENTIFIED BY '...' PASSWORD EXPIRE NEVER",
             Retry::Seldom,
         ),
         ACCOUNT_LOCKED | ACCOUNT_BLOCKED => ("ALTER USER .. ACCOUNT UNLOCK there", Retry::Seldom),
         SECURE_TRANSPORT_REQUIRED => (
-            "this connection is not encrypted: name the source again with --ssl-mode preferred",
+            "the connection is not encrypted. Use --ssl-mode preferred",
             Retry::Seldom,
         ),
         HOST_BLOCKED => (
-            "FLUSH HOSTS there, or TRUNCATE TABLE performance_schema.host_cache, lets it in again",
+            "unblock this host on the source with FLUSH HOSTS or TRUNCATE TABLE \
+             performance_schema.host_cache",
             Retry::Seldom,
         ),
         HOST_DENIED => (
-            "let the account connect from this node's address",
+            "allow the account to connect from this node's address",
             Retry::Soon,
         ),
         WRONG_COMPRESSION_ALGORITHM => (COMPRESSION_REMEDY, Retry::Seldom),

@@ -190,10 +190,10 @@ impl Session {
             }
             Input::ConnectionLost(text) => Err(Failure::from(match &self.phase {
                 Phase::Login(login) if !login.is_greeted() => {
-                    format!("no connection to the source: {text}")
+                    format!("cannot connect to the source: {text}")
                 }
                 _ => format!(
-                    "the connection to the source is lost {}: {text}",
+                    "lost the connection to the source {}: {text}",
                     self.during()
                 ),
             })),
@@ -242,8 +242,8 @@ impl Session {
         let text = match &self.phase {
             Phase::Login(login) if login.is_greeted() => {
                 let text = format!(
-                    "the source did not answer for {silent_ms} ms while logging in: it hangs, or has the \
-                     plugin connection_control, which delays answers after wrong passwords"
+                    "the source did not respond for {silent_ms} ms during login. It is hung, or its \
+                     connection_control plugin is delaying logins after failed attempts"
                 );
                 return Err(Failure {
                     retry: Retry::Seldom,
@@ -251,16 +251,16 @@ impl Session {
                 });
             }
             Phase::Dump(dump) if !dump.is_begun() => format!(
-                "the source was asked for its binlog and sent nothing for {silent_ms} ms: it has very many \
-                 binlog files to look through, or hangs"
+                "the source sent nothing for {silent_ms} ms after the binlog request. It is hung, or is \
+                 searching a large number of binlog files"
             ),
             Phase::Dump(_) => format!(
-                "nothing came from the source for {silent_ms} ms, not even the heartbeats it \
-                 should send every {} ms: the connection or the source hangs",
+                "received nothing from the source for {silent_ms} ms, although heartbeats are due every {} \
+                 ms. The source is hung or the network is down",
                 self.settings.heartbeat_ms
             ),
             _ => format!(
-                "the source did not answer for {silent_ms} ms {}",
+                "the source did not respond for {silent_ms} ms {}",
                 self.during()
             ),
         };
@@ -317,7 +317,7 @@ impl Session {
             };
             let payload = payload.map_err(|error| {
                 format!(
-                    "the source's answer cannot be read {}: {error}",
+                    "malformed response from the source {}: {error}",
                     self.during()
                 )
             })?;
@@ -340,7 +340,7 @@ impl Session {
             Some(Ok(())) => Ok(true),
             Some(Err(error)) => {
                 let during = self.during();
-                Err(format!("what the source sends cannot be read {during}: {error}").into())
+                Err(format!("malformed data from the source {during}: {error}").into())
             }
         }
     }
@@ -384,9 +384,7 @@ impl Session {
                 login::Next::Send(answer) => self.send(seq, &answer),
                 login::Next::Encrypt { request, answer } => {
                     if !self.input.is_empty() {
-                        return Err(
-                            "something was put into the connection before it was encrypted".into(),
-                        );
+                        return Err("unexpected data before the TLS handshake".into());
                     }
                     self.encrypted = true;
                     self.send(seq, &request);
@@ -421,8 +419,8 @@ impl Session {
             },
             Phase::Ready { .. } => {
                 let text = match ServerError::parse(bytes) {
-                    Some(error) => format!("the source ended the connection: {error}"),
-                    None => "the source speaks without being asked".to_owned(),
+                    Some(error) => format!("the source closed the connection: {error}"),
+                    None => "unexpected packet from the source".to_owned(),
                 };
                 return Err(text.into());
             }
@@ -444,9 +442,9 @@ impl Session {
                 Some(Ok(Answer::Refused(error))) => {
                     // Quoted text may be a password.
                     let what = now.split('\'').next().unwrap_or_default();
-                    return Err(format!("`{what}` was refused: {error}").into());
+                    return Err(format!("`{what}` failed: {error}").into());
                 }
-                Some(Err(Malformed)) => return Err("its answer to a statement is malformed".into()),
+                Some(Err(Malformed)) => return Err("malformed response to a statement".into()),
             },
             Phase::Dump(_) | Phase::Over => unreachable!("payloads are read before the dump only"),
         }
@@ -485,15 +483,15 @@ impl Session {
 
     fn during(&self) -> String {
         match &self.phase {
-            Phase::Login(_) => "while logging in".to_owned(),
+            Phase::Login(_) => "during login".to_owned(),
             Phase::Setup(setup) => format!("during {}", setup.what()),
-            Phase::Ready { .. } => "before the dump".to_owned(),
+            Phase::Ready { .. } => "before the binlog dump".to_owned(),
             Phase::Dump(_) => {
                 let (file, position) = self.assembler.place();
                 format!("at {file}:{position}")
             }
-            Phase::Running(_) => "while it carries out a statement".to_owned(),
-            Phase::Over => "after its end".to_owned(),
+            Phase::Running(_) => "while executing a statement".to_owned(),
+            Phase::Over => "after the session ended".to_owned(),
         }
     }
 }

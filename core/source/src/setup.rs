@@ -95,8 +95,9 @@ impl Setup {
         let Some(answer) = self.reader.feed(bytes) else {
             return Ok(Next::Wait);
         };
-        let answer = answer
-            .map_err(|Malformed| format!("the source's answer to {} is malformed", self.what()))?;
+        let answer = answer.map_err(|Malformed| {
+            format!("malformed response from the source to {}", self.what())
+        })?;
         match self.next(settings, answer)? {
             Some(step) => {
                 self.step = step;
@@ -111,15 +112,15 @@ impl Setup {
     /// Describes the current step, for error messages.
     pub(super) fn what(&self) -> &'static str {
         match self.step {
-            Step::Facts => "the question for its version and GTIDs",
-            Step::Variables => "the question for the form of its binlog",
-            Step::Kind => "the question for its kind",
-            Step::Heartbeat => "the setting of the heartbeat period",
-            Step::Checksum => "the setting of the checksum",
-            Step::Uuid => "the setting of the replica's UUID",
-            Step::Register => "the registration as a replica",
-            Step::SemiSyncSource | Step::SemiSyncMaster => "the question for semi-sync",
-            Step::SemiSync(_) => "the setting of semi-sync",
+            Step::Facts => "the version and GTID query",
+            Step::Variables => "the binlog format query",
+            Step::Kind => "the server type query",
+            Step::Heartbeat => "the heartbeat setup",
+            Step::Checksum => "the checksum setup",
+            Step::Uuid => "the replica UUID setup",
+            Step::Register => "the replica registration",
+            Step::SemiSyncSource | Step::SemiSyncMaster => "the semi-sync query",
+            Step::SemiSync(_) => "the semi-sync setup",
         }
     }
 
@@ -197,7 +198,7 @@ impl Setup {
             (_, Answer::Refused(error)) => error,
             (_, Answer::Done | Answer::Rows(_)) => {
                 return Err(
-                    format!("the source answers {} with something else", self.what()).into(),
+                    format!("unexpected response from the source to {}", self.what()).into(),
                 );
             }
         };
@@ -274,7 +275,7 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, Failure> {
         purged,
     ] = row
     else {
-        return Err("the source's answer to the question for its version is malformed".into());
+        return Err("malformed response from the source to the version query".into());
     };
     let text = |name: &str, value: &Value| match value {
         Some(bytes) => String::from_utf8(bytes.clone()).map_err(|_| unexpected_value(name, bytes)),
@@ -290,8 +291,8 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, Failure> {
     if gtid_mode != "ON" {
         let release = Release::of(&text("version", version)?);
         let text = format!(
-            "the source has gtid_mode={gtid_mode}, and only transactions with GTIDs can be \
-             followed: set gtid_mode=ON there (with enforce_gtid_consistency=ON)"
+            "the source has gtid_mode={gtid_mode}, but kingbus requires GTIDs. Set gtid_mode=ON and \
+             enforce_gtid_consistency=ON on the source"
         );
         return Err(Failure::from(text).caused_by(Misconfiguration::GtidsOff { release }));
     }
@@ -327,14 +328,14 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, Failure> {
     };
     if facts.server_id == settings.server_id {
         return Err(format!(
-            "the source has our server_id, {}: set another one in [identity]",
+            "the source has the same server_id as this cluster ({}). Set a different one in [identity]",
             settings.server_id
         )
         .into());
     }
     if facts.server_uuid == settings.uuid {
         return Err(format!(
-            "the source has our server_uuid, {}: set another one in [identity]",
+            "the source has the same server_uuid as this cluster ({}). Set a different one in [identity]",
             settings.uuid
         )
         .into());
@@ -358,7 +359,7 @@ fn without_owners(owned: &str) -> String {
 
 fn unexpected_value(name: &str, value: &[u8]) -> String {
     let value: String = String::from_utf8_lossy(value).chars().take(200).collect();
-    format!("the source's {name} cannot be understood: '{value}'")
+    format!("cannot parse the source's {name}: '{value}'")
 }
 
 /// Explains why a server that is missing a variable is unsupported, based on its version comment.
@@ -371,18 +372,20 @@ fn unsupported_source(lacks: &ServerError, kind: &Answer) -> String {
     let kind: String = String::from_utf8_lossy(&kind).chars().take(200).collect();
     if kind.starts_with("kingbus") {
         return format!(
-            "the source is another kingbus, of a version that cannot be followed ({lacks}): upgrade it, or \
-             follow the MySQL server that it follows"
+            "the source is an older kingbus that cannot act as a source ({lacks}). Upgrade it, or \
+             replicate directly from its MySQL server"
         );
     }
-    format!("the source ('{kind}') is not MySQL 5.6 or later ({lacks}); MariaDB cannot be followed")
+    format!(
+        "the source ('{kind}') is not MySQL 5.6 or later ({lacks}). MariaDB is not supported as a source"
+    )
 }
 
 fn refused(step: Step, what: &str, error: &ServerError) -> Failure {
     match step {
         Step::Register => {
             let text = format!(
-                "the source refused {what}: {error}; GRANT REPLICATION SLAVE ON *.* to the account"
+                "the source refused {what}: {error}. Run GRANT REPLICATION SLAVE ON *.* for the account"
             );
             let account = error.denied_account().map(str::to_owned);
             Failure::from(text).caused_by(Misconfiguration::RegistrationRefused { account })

@@ -59,7 +59,7 @@ impl StoredFile {
         match has {
             true => Ok(true),
             false => Err(format!(
-                "an event of kind {} begins at {start}, and the store has this file up to {}",
+                "an event of type {} starts at {start}, but this file is stored up to {}",
                 head.kind, self.position
             )),
         }

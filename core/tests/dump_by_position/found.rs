@@ -72,13 +72,13 @@ proptest! {
 fn what_is_not_there_is_said() {
     let (_, store) = stored(&[Shape::Small(3)], 0, false);
     let refused = |search_key| store.find(search_key, 2).expect_err("not there");
-    assert!(refused(gtid(4)).contains("no source has sent it"));
+    assert!(refused(gtid(4)).contains("has not been received"));
     let later = refused(SearchKey::Time(COMMITTED_US + 4));
-    assert!(later.contains("then or later"), "{later}");
+    assert!(later.contains("at or after that time"), "{later}");
     let first = store.find(SearchKey::Time(0), 2).expect("the first one");
     assert!(first.is_first && first.gtid.gno == 1);
-    assert!(refused(SearchKey::Scn(Scn(4))).contains("the last is 3"));
-    assert!(refused(SearchKey::Scn(Scn(0))).contains("the first is 1"));
+    assert!(refused(SearchKey::Scn(Scn(4))).contains("the newest is 3"));
+    assert!(refused(SearchKey::Scn(Scn(0))).contains("the oldest stored SCN is 1"));
 }
 
 /// Builds a busy store of 300 transactions with these commit times.

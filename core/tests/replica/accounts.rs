@@ -303,7 +303,7 @@ fn what_cannot_be_is_said() {
         ("DROP USER other", 1396, "DROP USER failed"),
         ("GRANT ALL ON *.* TO other", 1396, "GRANT failed"),
         ("ALTER USER repl IDENTIFIED BY 'p'", 1396, "configuration"),
-        ("CREATE USER x IDENTIFIED BY ''", 1819, "empty password"),
+        ("CREATE USER x IDENTIFIED BY ''", 1819, "must not be empty"),
         (
             "CREATE USER x IDENTIFIED WITH caching_sha2_password AS 'y'",
             1827,

@@ -189,7 +189,7 @@ fn end_of_a_dump_is_a_plain_eof() {
     let mut client = dumping();
     client.step(Input::Eof);
     assert_eq!(client.take_packets(), [(1, vec![0xfe, 0, 0, 2, 0])]);
-    assert_eq!(client.closed.as_deref(), Some("end of the dump"));
+    assert_eq!(client.closed.as_deref(), Some("end of binlog"));
     client.step(Input::Eof);
     assert_eq!(client.sent, b"");
 }

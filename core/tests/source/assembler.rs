@@ -378,7 +378,7 @@ fn a_format_description_without_checksums_may_have_a_wrong_one_of_its_own() {
         let last = binlog.stream[1].last_mut().expect("a checksum");
         *last = last.wrapping_add(1);
         match checksum {
-            true => assert!(refused(&binlog.stream).contains("does not match its checksum")),
+            true => assert!(refused(&binlog.stream).contains("checksum mismatch")),
             false => {
                 let sink = store(&binlog, None);
                 assert!(sink.bytes.starts_with(&right), "it is made anew");
@@ -434,7 +434,7 @@ fn what_cannot_be_followed_is_refused_with_its_reason() {
     let mut cut = Binlog::new(true);
     let gtid = cut.begin();
     cut.next_file();
-    assert!(refused(&cut.stream).contains(&format!("ends inside of transaction {gtid}")));
+    assert!(refused(&cut.stream).contains(&format!("ends in the middle of transaction {gtid}")));
 
     let binlog = Binlog::new(true);
     assert!(refused(&binlog.stream[1..]).contains("ROTATE"));
@@ -442,11 +442,11 @@ fn what_cannot_be_followed_is_refused_with_its_reason() {
 
     let mut huge = Binlog::new(true);
     huge.event(kind::IGNORABLE, &vec![0; CHUNK_BYTES_MAX]);
-    assert!(refused(&huge.stream).contains("too many"));
+    assert!(refused(&huge.stream).contains("too large"));
 
     // Together with the format description it would exceed a chunk.
     let huge = with_previous_gtids(CHUNK_BYTES_MAX - 100);
-    assert!(refused(&huge.stream).contains("too many"));
+    assert!(refused(&huge.stream).contains("too large"));
 
     let cut_short = event(kind::XID, &[0; 8], 4, true)[..30].to_vec();
     assert!(refused(&[cut_short]).contains("length"));

@@ -140,7 +140,7 @@ fn source_is_given_a_minute_to_find_the_position() {
 
     let mut wire = Wire::dumping(settings());
     wire.step(Input::Tick(60_001));
-    assert!(wire.failure().contains("very many binlog files"));
+    assert!(wire.failure().contains("large number of binlog files"));
 }
 
 /// In Group Replication, transactions carry the group's UUID, and a view change is also a
@@ -178,12 +178,12 @@ fn refusals_say_what_to_do_and_when_to_try_again() {
     for (text, words, retry) in [
         (
             "A replica with the same server_uuid/server_id as this replica has connected to the source",
-            "begin one of the two anew",
+            "reinitialize one of the two",
             Retry::Late,
         ),
         (
             "A slave with the same server_uuid/server_id as this slave has connected to the master",
-            "begin one of the two anew",
+            "reinitialize one of the two",
             Retry::Late,
         ),
         (

@@ -172,8 +172,8 @@ fn a_refused_login_tells_what_and_what_to_do() {
         (false, b"\xfesha256_password\0nonce", "ALTER USER"),
         (false, b"\xfe", "malformed"),
         (false, b"\x01\x09", "malformed"),
-        (true, b"SSH-2.0-OpenSSH", "is it a MySQL server?"),
-        (true, b"", "is it a MySQL server?"),
+        (true, b"SSH-2.0-OpenSSH", "Is it a MySQL server?"),
+        (true, b"", "Is it a MySQL server?"),
     ] {
         let mut wire = Wire::new(settings());
         if !at_once {
@@ -214,16 +214,16 @@ fn with_facts(change: impl FnOnce(&mut [&str; 8])) -> Wire {
 fn a_source_that_cannot_be_followed_is_refused_with_its_reason() {
     let wire = with_facts(|facts| facts[3] = "OFF");
     assert!(
-        wire.failure().contains("gtid_mode=OFF") && wire.failure().contains("set gtid_mode=ON")
+        wire.failure().contains("gtid_mode=OFF") && wire.failure().contains("Set gtid_mode=ON")
     );
     let wire = with_facts(|facts| facts[1] = "33070");
-    assert!(wire.failure().contains("server_id, 33070"));
+    assert!(wire.failure().contains("server_id as this cluster (33070)"));
     let wire = with_facts(|facts| facts[2] = "11111111-1111-1111-1111-111111111111");
-    assert!(wire.failure().contains("server_uuid, 1111"));
+    assert!(wire.failure().contains("server_uuid as this cluster (1111"));
     let wire = with_facts(|facts| facts[6] = "nonsense");
     assert!(
         wire.failure()
-            .contains("gtid_executed cannot be understood: 'nonsense'")
+            .contains("cannot parse the source's gtid_executed: 'nonsense'")
     );
     let wire = with_facts(|facts| facts[4] = "SHA");
     assert!(wire.failure().contains("binlog_checksum"));
@@ -232,12 +232,12 @@ fn a_source_that_cannot_be_followed_is_refused_with_its_reason() {
     wire.log_in();
     wire.says(1, UNKNOWN_VARIABLE);
     wire.row(&["Debian n/a"]);
-    assert!(wire.failure().contains("MariaDB cannot be followed"));
+    assert!(wire.failure().contains("MariaDB is not supported"));
     let mut wire = Wire::new(settings());
     wire.log_in();
     wire.says(1, UNKNOWN_VARIABLE);
     wire.row(&["kingbus"]);
-    assert!(wire.failure().contains("another kingbus"));
+    assert!(wire.failure().contains("older kingbus"));
 }
 
 #[test]
@@ -293,12 +293,15 @@ fn silence_ends_the_connection_in_every_phase_but_one() {
     let mut wire = Wire::new(settings());
     wire.log_in();
     wire.step(Input::Tick(5_001));
-    assert!(wire.failure().contains("did not answer for 5001 ms during"));
+    assert!(
+        wire.failure()
+            .contains("did not respond for 5001 ms during")
+    );
     let mut wire = Wire::new(settings());
     wire.step(Input::Tick(30_001));
     assert!(
         wire.failure()
-            .contains("did not answer for 30001 ms while logging in")
+            .contains("did not respond for 30001 ms during login")
     );
 
     let mut wire = Wire::new(settings());
@@ -311,7 +314,7 @@ fn silence_ends_the_connection_in_every_phase_but_one() {
     wire.step(Input::Tick(65_000));
     assert_eq!(wire.failed, None);
     wire.step(Input::Tick(65_100));
-    assert!(wire.failure().contains("not even the heartbeats"));
+    assert!(wire.failure().contains("although heartbeats are due"));
 }
 
 #[test]
@@ -322,7 +325,7 @@ fn a_lost_connection_says_where() {
     ));
     assert!(
         wire.failure()
-            .contains("no connection to the source: Connection refused")
+            .contains("cannot connect to the source: Connection refused")
     );
     let mut wire = Wire::dumping(settings());
     wire.step(Input::ConnectionLost("closed by the source".to_owned()));
@@ -425,7 +428,7 @@ fn what_comes_before_the_encryption_is_not_taken_for_encrypted() {
     write_packet(&mut both, &mut 0, &greeting("9.7.4", Plugin::CachingSha2));
     write_packet(&mut both, &mut 2, OK);
     wire.receives(&both);
-    assert!(wire.failure().contains("before it was encrypted"));
+    assert!(wire.failure().contains("before the TLS handshake"));
     assert_eq!(wire.encrypted_at, None);
 }
 

@@ -276,7 +276,7 @@ fn the_end_of_the_stream_tells_its_reason() {
             "GRANT REPLICATION",
         ),
         (b"\xff\x1d\x07#08S01shutting down", "error 1821"),
-        (b"\xfe\0\0\x02\0", "ended the stream of events"),
+        (b"\xfe\0\0\x02\0", "ended the binlog dump"),
         (b"", "malformed"),
         (b"\x07", "malformed"),
         (b"\0short", "malformed"),

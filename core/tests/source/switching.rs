@@ -251,7 +251,7 @@ fn purged_gtids_are_distinguished_from_never_logged_ones() {
     assert_eq!(missing.mismatch, None);
     let text = missing.text;
     assert!(
-        text.contains("purged transactions that the store needs"),
+        text.contains("purged transactions that kingbus needs"),
         "{text}"
     );
     let never = resume_with(&stored, 4, &started_after(2), history()).err();

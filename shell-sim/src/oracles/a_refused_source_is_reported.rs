@@ -8,15 +8,15 @@ use kingbus_core::binlog::gtid::GtidSet;
 use super::{Violation, number};
 
 /// The error prefix for a source that is missing stored GTIDs.
-pub const SOURCE_MISSING_GTIDS: &str = "the source lacks transactions that the store has";
+pub const SOURCE_MISSING_GTIDS: &str = "the source is missing transactions that kingbus has stored";
 /// The error prefix for a source that has purged required GTIDs. Takes precedence.
-pub const PURGED: &str = "the source purged transactions that the store needs";
+pub const PURGED: &str = "the source has purged transactions that kingbus needs";
 
 /// Part of the error for a source that stays refused until an operator configures one.
-pub const SOURCE_REFUSED_PERMANENTLY: &str = "They are its own";
+pub const SOURCE_REFUSED_PERMANENTLY: &str = "will reuse these GTIDs";
 
 /// The error for a source that is accepted but has to wait.
-const NOT_NOW: &str = "nothing new is taken now";
+const NOT_NOW: &str = "ingest is paused, because";
 
 /// The GTID state that a source reported to a node that already has data.
 #[derive(Debug)]

@@ -61,7 +61,7 @@ pub fn has_settled(status: &Status, committed: Option<Index>) -> Result<(), Viol
         ));
     }
     match &status.disk.error {
-        Some(text) if text.contains("still reads it") => {
+        Some(text) if text.contains("still reading it") => {
             wrong(format!("node {}: {text}", status.node))
         }
         Some(_) | None => Ok(()),

@@ -47,6 +47,7 @@ impl Requests {
             | AdminInput::Find { token, .. }
             | AdminInput::ChangeMembers { token, .. }
             | AdminInput::TransferLeadership { token }
+            | AdminInput::TransferLeadershipTo { token, .. }
             | AdminInput::StepDown { token }
             | AdminInput::ChangeFailover { token, .. }
             | AdminInput::Consume { token, .. }

@@ -35,7 +35,7 @@ impl AdminEndpoint {
         let listen = admin.listen.as_deref().unwrap_or(ADMIN_DEFAULT);
         let found = listen.to_socket_addrs().ok();
         let found = found.and_then(|mut found| found.next());
-        let mut address = found.ok_or("admin.listen names no address of this machine")?;
+        let mut address = found.ok_or("admin.listen does not resolve to an address")?;
         match address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
             IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),

@@ -66,7 +66,7 @@ fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
 fn missing_program(command: &str) -> Option<String> {
     if !Path::new(SHELL).exists() {
         return Some(format!(
-            "{SHELL} does not exist here. Use hooks.url instead"
+            "{SHELL} does not exist on this host. Use hooks.url instead"
         ));
     }
     let program = command.split_whitespace().next()?.trim_end_matches(';');

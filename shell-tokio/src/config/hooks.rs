@@ -25,18 +25,21 @@ pub(super) fn read(section: HooksSection) -> Result<Hooks, (&'static str, &'stat
     } = section;
     let is_http = |url: &String| url.starts_with("http://") || url.starts_with("https://");
     if !url.iter().all(is_http) {
-        return Err(("hooks.url", "must begin with http:// or https://"));
+        return Err(("hooks.url", "must start with http:// or https://"));
     }
     let promote = promote.unwrap_or(false);
     if promote && command.is_none() && url.is_none() {
         return Err((
             "hooks.promote",
-            "needs a `command` or a `url` that promotes",
+            "requires a `command` or a `url` that performs the promotion",
         ));
     }
     let fence = fence.unwrap_or(false);
     if fence && command.is_none() && url.is_none() {
-        return Err(("hooks.fence", "needs a `command` or a `url` that fences"));
+        return Err((
+            "hooks.fence",
+            "requires a `command` or a `url` that performs the fencing",
+        ));
     }
     Ok(Hooks {
         command,

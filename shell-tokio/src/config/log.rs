@@ -52,14 +52,20 @@ pub(super) fn read(section: LogSection) -> Result<Log, (&'static str, String)> {
     let level = section.level.map(|level| level.to_lowercase());
     let level = level.unwrap_or_else(|| Log::default().level);
     if !LEVELS.contains(&level.as_str()) {
-        let text = format!("`{level}` is none of {}", LEVELS.join(", "));
+        let text = format!(
+            "unknown level `{level}`; expected one of {}",
+            LEVELS.join(", ")
+        );
         return Err(("log.level", text));
     }
     let json = match section.format.as_deref() {
         None | Some("text") => false,
         Some("json") => true,
         Some(other) => {
-            return Err(("log.format", format!("`{other}` is neither text nor json")));
+            return Err((
+                "log.format",
+                format!("unknown format `{other}`; expected text or json"),
+            ));
         }
     };
     Ok(Log { level, json })

@@ -238,7 +238,9 @@ impl Config {
             key: String::new(),
             text: match error.kind() {
                 std::io::ErrorKind::InvalidData => error.to_string(),
-                _ => format!("cannot be read: {error}. Name the configuration with --config FILE"),
+                _ => format!(
+                    "cannot be read: {error}. Give the configuration file with --config FILE"
+                ),
             },
         })?;
         Config::parse(file, &text, &|name| std::env::var(name).ok()).map(Config::renumbered)
@@ -261,7 +263,7 @@ impl Config {
 
 /// Parses where an empty store starts: `earliest`, `now` or after a GTID set.
 pub fn parse_start(text: &str) -> Result<Start, String> {
-    let wrong = "is neither `earliest` nor `now` nor a GTID set";
+    let wrong = "must be `earliest`, `now` or a GTID set";
     match Position::parse(text, &timestamp::clock()) {
         Ok(Position::Earliest) => Ok(Start::Earliest),
         Ok(Position::Latest) => Ok(Start::Now),

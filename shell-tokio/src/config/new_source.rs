@@ -346,7 +346,7 @@ mod tests {
             ),
             (
                 r#"{"host":"h","user":"u","password":"hunter2","compression_algorithms":"lz4"}"#,
-                "compression_algorithms: `lz4` is no compression algorithm: give one or more of zlib, zstd",
+                "compression_algorithms: unknown compression algorithm `lz4`",
             ),
             (
                 r#"{"host":"h","user":"u","password":"hunter2","zstd_compression_level":23}"#,

@@ -28,7 +28,8 @@ pub(crate) struct File {
     /// How much extra to retain for a lagging replica or node. Set the same value on every node.
     /// Default: `"16GiB"`
     #[cfg_attr(test, schemars(with = "Option<String>", extend("format" = "size")))]
-    pub(super) retain_slack_bytes: Option<toml::Value>,
+    #[serde(alias = "retain_slack_bytes")]
+    pub(super) retain_grace_bytes: Option<toml::Value>,
     /// How long to retain binlog, such as `"7d"` or `"12h"`. Files closed earlier are purged whole,
     /// unless a replica or node still needs them. Set the same value on every node, since the
     /// leader's applies.
@@ -344,10 +345,12 @@ pub(super) struct ClusterSection {
     #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) secret_file: Option<PathBuf>,
     /// The previous secret, during a rotation.
-    pub(super) secret_before: Option<String>,
+    #[serde(alias = "secret_before")]
+    pub(super) previous_secret: Option<String>,
     /// File containing the previous secret.
     #[cfg_attr(test, schemars(extend("format" = "path")))]
-    pub(super) secret_before_file: Option<PathBuf>,
+    #[serde(alias = "secret_before_file")]
+    pub(super) previous_secret_file: Option<PathBuf>,
     /// File containing the CA of the nodes' certificates. Set it together with the next two keys,
     /// or not at all.
     /// Default: each node generates its own certificate from the secret

@@ -86,6 +86,26 @@ fn example_can_be_used_and_shows_every_key() {
 }
 
 #[test]
+fn released_spellings_of_keys_are_accepted() {
+    let with = |grace, secret| {
+        read(&format!(
+            "{grace} = '1GB'\n{ALONE}{CLUSTER}{secret} = 'old'"
+        ))
+    };
+    let current = with("retain_grace_bytes", "previous_secret").expect("accepted");
+    assert_eq!(with("retain_slack_bytes", "secret_before"), Ok(current));
+    for variable in [
+        "KINGBUS_CLUSTER_PREVIOUS_SECRET",
+        "KINGBUS_CLUSTER_SECRET_BEFORE",
+    ] {
+        let env = |name: &str| (name == variable).then(|| "old".to_owned());
+        let config = Config::parse(Path::new("k.toml"), &format!("{ALONE}{CLUSTER}"), &env);
+        let cluster = config.expect("accepted").cluster.expect("a cluster");
+        assert_eq!(cluster.secret_before, Some(Secret::new("old")));
+    }
+}
+
+#[test]
 fn cluster_listens_on_its_own_address() {
     let cluster = read(&format!("{ALONE}{CLUSTER}"))
         .expect("accepted")
@@ -114,7 +134,7 @@ fn errors_name_the_key_and_the_remedy() {
         ],
     );
     let twice = ALONE.replace("password = ", "password_file = \"f\"\npassword = ");
-    refused(&twice, &["replicas.password", "twice"]);
+    refused(&twice, &["replicas.password", "conflicts"]);
     let unreadable = ALONE.replace("password = \"p\"", "password_file = \"/none\"");
     refused(&unreadable, &["replicas.password_file", "/none"]);
     refused(
@@ -192,22 +212,19 @@ fn certificates_that_cannot_be_used_are_named_with_their_files() {
         let [cert, private] = ["ssl_cert", "ssl_key"].map(|key| format!("{section}.{key}"));
         refused(
             &with("/none.pem", &key),
-            &[&cert, "/none.pem", "cannot be read"],
+            &[&cert, "/none.pem", "cannot read"],
         );
         refused(
             &with(&empty, &key),
-            &[&cert, &empty, "holds no certificate"],
+            &[&cert, &empty, "contains no certificate"],
         );
         refused(
             &with(&right, &empty),
-            &[&private, &empty, "holds no private key"],
+            &[&private, &empty, "contains no private key"],
         );
-        refused(
-            &with(&right, &other),
-            &[&private, &other, "does not go with"],
-        );
+        refused(&with(&right, &other), &[&private, &other, "does not match"]);
         let alone = with(&right, &key).replace("ssl_key", "#");
-        refused(&alone, &[&private, "given together"]);
+        refused(&alone, &[&private, "set together"]);
     }
 }
 
@@ -246,7 +263,7 @@ fn client_certificates_need_a_ca() {
 fn empty_password_of_replicas_is_refused() {
     refused(
         &ALONE.replace("\"p\"", "\"\""),
-        &["replicas.password", "anybody"],
+        &["replicas.password", "must not be empty"],
     );
 }
 
@@ -271,7 +288,7 @@ fn cluster_errors_name_the_key_and_the_remedy() {
         &with("secret =", "secret_file = \"/none\" #"),
         &["cluster.secret_file"],
     );
-    refused(&with("id = 1,", "id = 2,"), &["cluster.nodes", "id 2"]);
+    refused(&with("id = 1,", "id = 2,"), &["cluster.nodes", "ID 2"]);
     refused(&with("a:7307", "b:7307"), &["cluster.nodes", "b:7307"]);
 }
 
@@ -358,8 +375,8 @@ fn ambiguous_retention_is_ignored_and_reported() {
         ("retain_bytes = 20", "retain_bytes", "20 gigabytes"),
         ("retain_bytes = '0'", "retain_bytes", "keep everything"),
         (
-            "retain_bytes = '1GB'\nretain_slack_bytes = 50",
-            "retain_slack_bytes",
+            "retain_bytes = '1GB'\nretain_grace_bytes = 50",
+            "retain_grace_bytes",
             "50 gigabytes",
         ),
     ] {

@@ -21,11 +21,11 @@ impl Config {
         let token = token.map_err(|error| {
             let file = file.display();
             format!(
-                "admin.token_file = {file}: is missing and cannot be made: {error}. Name a file in a folder \
-                 that this user may write to"
+                "admin.token_file = {file}: cannot create the file: {error}. Choose a directory that this \
+                 user can write to"
             )
         })?;
-        tracing::info!("admin.token_file: made {}", file.display());
+        tracing::info!("admin.token_file: created {}", file.display());
         self.admin.token = Some(Secret::new(user_input::secret(&token)));
         Ok(self)
     }

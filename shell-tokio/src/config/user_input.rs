@@ -100,12 +100,11 @@ pub fn path(path: &Path, home: Option<String>) -> Result<PathBuf, String> {
             Ok(Path::new(&home).join(rest))
         }
         (Some(""), None) => Err(format!(
-            "`{}`: ~ is the home folder, and HOME is not set: write the whole path",
+            "`{}`: cannot expand ~ because HOME is not set. Use an absolute path",
             path.display()
         )),
         (Some(_), _) => Err(format!(
-            "`{0}`: only a shell knows whose home folder this is: write the whole path, or ./{0} for a name \
-             that begins with ~",
+            "`{0}`: ~USER is not expanded. Use an absolute path, or ./{0} for a name that starts with ~",
             path.display()
         )),
     }
@@ -119,7 +118,9 @@ pub fn server(text: &str, port: u16) -> Result<(String, u16), String> {
         (host, Some(named)) if port == named || port == MYSQL_PORT => Ok((host, named)),
         (_, Some(named)) => {
             let text = text.trim();
-            Err(format!("`{text}` has the port {named}, and port is {port}"))
+            Err(format!(
+                "`{text}` includes port {named}, which conflicts with port = {port}"
+            ))
         }
     }
 }
@@ -138,12 +139,14 @@ pub fn host(text: &str) -> Result<(String, Option<u16>), String> {
     };
     if host.is_empty() || host.contains(['/', '@']) || host.contains(char::is_whitespace) {
         return Err(format!(
-            "`{text}` is no name or address of a server, such as db1.example.com"
+            "`{text}` is not a valid host name or address, such as db1.example.com"
         ));
     }
     let port = named.map(|named| match named.parse::<u16>() {
         Ok(port) if port != 0 => Ok(port),
-        Ok(_) | Err(_) => Err(format!("`{named}` in `{text}` is no port: 1 to 65535")),
+        Ok(_) | Err(_) => Err(format!(
+            "`{named}` in `{text}` is not a valid port (1 to 65535)"
+        )),
     });
     Ok((host.to_owned(), port.transpose()?))
 }
@@ -151,7 +154,8 @@ pub fn host(text: &str) -> Result<(String, Option<u16>), String> {
 /// Parses name server addresses.
 pub fn name_servers(texts: &[String]) -> Result<Vec<std::net::SocketAddr>, String> {
     let read = |text: &String| {
-        let wrong = || format!("`{text}` is no address such as 10.0.0.2 or 127.0.0.1:8600");
+        let wrong =
+            || format!("`{text}` is not a valid address, such as 10.0.0.2 or 127.0.0.1:8600");
         crate::os::srv::name_server(text.trim()).ok_or_else(wrong)
     };
     texts.iter().map(read).collect()
@@ -204,7 +208,7 @@ mod tests {
         ] {
             assert_eq!(meant(text), Ok(PathBuf::from(expected)), "{text}");
         }
-        assert!(meant("~you/a").is_err_and(|text| text.contains("whole path")));
+        assert!(meant("~you/a").is_err_and(|text| text.contains("absolute path")));
         assert!(path(Path::new("~/a"), None).is_err_and(|text| text.contains("HOME")));
     }
 

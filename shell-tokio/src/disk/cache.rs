@@ -56,7 +56,7 @@ impl Cache {
                 crc: header.body_crc,
             };
             let before = held.bodies.insert(place, stored);
-            assert!(before.is_none(), "a place is written once");
+            assert!(before.is_none(), "an offset is written only once");
             held.order.push_back(place);
         });
     }

@@ -41,13 +41,13 @@ impl Directory {
     pub fn open(path: &Path) -> Result<Directory, String> {
         let failed = |what: &str, error: &io::Error| {
             format!(
-                "data = {}: {what}: {error}. Name a folder that this user may write to",
+                "data = {}: {what}: {error}. Choose a directory that this user can write to",
                 path.display()
             )
         };
-        make(path).map_err(|error| failed("cannot be made", &error))?;
-        let lock =
-            private(&path.join("lock"), false).map_err(|error| failed("cannot be used", &error))?;
+        make(path).map_err(|error| failed("cannot create the directory", &error))?;
+        let lock = private(&path.join("lock"), false)
+            .map_err(|error| failed("cannot open its lock file", &error))?;
         let began = Instant::now();
         loop {
             match os::lock(&lock) {
@@ -58,12 +58,12 @@ impl Directory {
                 }
                 Err(error) if is_taken(&error) => {
                     return Err(format!(
-                        "data = {}: in use by another kingbus. Stop it, or give this node a folder of \
-                         its own",
+                        "data = {}: in use by another kingbus process. Stop it, or give this node its own \
+                         data directory",
                         path.display()
                     ));
                 }
-                Err(error) => return Err(failed("cannot be locked", &error)),
+                Err(error) => return Err(failed("cannot lock the directory", &error)),
             }
         }
         Ok(Directory {
@@ -97,7 +97,7 @@ impl StateFile {
             Ok(text) if text.is_empty() => Ok(None),
             Ok(text) => Ok(Some(text)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(format!("{}: cannot be read: {error}", self.0.display())),
+            Err(error) => Err(format!("cannot read {}: {error}", self.0.display())),
         }
     }
 
@@ -109,10 +109,9 @@ impl StateFile {
             out.write_all(text.as_ref())?;
             out.sync_all()?;
             os::rename(&new, &self.0)?;
-            os::sync_directory(self.0.parent().expect("it lies in a folder"))
+            os::sync_directory(self.0.parent().expect("it has a parent directory"))
         };
-        keep()
-            .map_err(|error: io::Error| format!("{}: cannot be written: {error}", self.0.display()))
+        keep().map_err(|error: io::Error| format!("cannot write {}: {error}", self.0.display()))
     }
 }
 

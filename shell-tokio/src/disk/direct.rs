@@ -64,7 +64,7 @@ impl Direct {
         }
         match self.write_past_cache(files, segment, file, offset, parts) {
             Err(error) if is_refusal(&error) => {
-                info!("segments are written through the page cache: direct writes: {error}");
+                info!("O_DIRECT is not available, falling back to the page cache: {error}");
                 (self.refused, self.open) = (true, None);
                 files::write_at(file, offset, parts)
             }

@@ -147,7 +147,7 @@ impl LogThread {
             let begun = Instant::now();
             os::sync_data(&file)
                 .await
-                .map_err(|error| self.broken("made durable", segment, &error))?;
+                .map_err(|error| self.broken("synced", segment, &error))?;
             histogram::SYNC.observe(begun.elapsed().as_secs_f64());
         }
         self.answer(DiskInput::Written { seq });

@@ -19,7 +19,7 @@ pub(super) async fn run(files: Arc<Files>, mut lengths: Receiver<u64>) {
         let has_room =
             os::free_bytes(files.directory()).is_ok_and(|free| free / SEGMENTS_FREE_MIN >= len);
         if has_room && let Err(error) = files.prepare_next(len) {
-            debug!("the next segment cannot be made early: {error}");
+            debug!("cannot preallocate the next segment: {error}");
             files.discard_next();
         }
     }

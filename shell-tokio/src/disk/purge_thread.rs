@@ -21,7 +21,7 @@ pub(super) async fn run(files: Arc<Files>, mut purged: UnboundedReceiver<Segment
         let gone = match files.list() {
             Ok(files) => files.into_keys().take_while(|id| *id < before).collect(),
             Err(error) => {
-                warn!("purged segments before {before} cannot be listed: {error}");
+                warn!("cannot list the purged segments before {before}: {error}");
                 Vec::new()
             }
         };
@@ -33,7 +33,7 @@ pub(super) async fn run(files: Arc<Files>, mut purged: UnboundedReceiver<Segment
             if let Err(error) = files.delete(&[segment]) {
                 let path = files.path(segment);
                 warn!(
-                    "{} is purged and cannot be deleted: {error}",
+                    "cannot delete the purged segment {}: {error}",
                     path.display()
                 );
                 break;

@@ -251,7 +251,7 @@ impl Windows {
             bytes,
             bodies,
         };
-        let body = window.body(span).ok_or("a record of another length")?;
+        let body = window.body(span).ok_or("wrong record length")?;
         let mut held = self.held();
         held.windows.push_front(window);
         // There may have been nothing to evict when they started waiting.
@@ -338,13 +338,13 @@ fn bodies(segment: SegmentId, start: u64, bytes: &[u8]) -> Result<Vec<(Span, u32
     let wrong = loop {
         let body_at = at + RECORD_HEADER_LEN as usize;
         let Some(head) = bytes.get(at..body_at) else {
-            break "the file is shorter than the record";
+            break "truncated record";
         };
         let Some(header) = RecordHeader::parse(head) else {
-            break "a record header with a wrong checksum";
+            break "record header checksum mismatch";
         };
         let Some(body) = bytes.get(body_at..body_at + header.len as usize) else {
-            break "the file is shorter than the record";
+            break "truncated record";
         };
         let span = Span {
             segment,

@@ -172,7 +172,7 @@ impl Shared {
         let len = record_bytes(span);
         self.read_file(span, &mut bytes, len)?;
         if bytes.len() < len {
-            return Err("the file is shorter than the record".to_owned());
+            return Err("truncated record".to_owned());
         }
         let mut body = Bytes::from(bytes);
         let head = body.split_to(RECORD_HEADER_LEN as usize);
@@ -193,7 +193,7 @@ impl Shared {
         read.map_err(|what| {
             if !self.files.is_purged(span.segment) {
                 let text = format!(
-                    "segment {} is damaged at offset {}: {what} ({})",
+                    "segment {} is corrupt at offset {}: {what} ({})",
                     span.segment,
                     start_of(span),
                     self.files.path(span.segment).display()

@@ -21,7 +21,7 @@ pub(super) fn retry_on_emfile<T>(mut work: impl FnMut() -> io::Result<T>) -> io:
                 ) =>
             {
                 if !std::mem::replace(&mut is_told, true) {
-                    warn!("the disk cannot be used until this is over: {error}");
+                    warn!("disk access is suspended until this error clears: {error}");
                 }
                 std::thread::sleep(PAUSE);
             }

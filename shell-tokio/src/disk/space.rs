@@ -21,7 +21,7 @@ pub(super) async fn watch(directory: PathBuf, answers: DiskResponses) {
             Ok(bytes) if answers.send(DiskInput::Free(bytes)).is_err() => return,
             Ok(_) => {}
             Err(error) => debug!(
-                "{}: its free space is not known: {error}",
+                "cannot determine the free space of {}: {error}",
                 directory.display()
             ),
         }

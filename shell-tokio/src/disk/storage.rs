@@ -102,7 +102,7 @@ impl Store for Storage {
 
     fn resume_index(&mut self) {
         self.is_gone = false;
-        info!("the index was made anew");
+        info!("the index was rebuilt");
     }
 
     fn keep_notes(&mut self, notes: &[u8]) {

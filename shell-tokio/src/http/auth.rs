@@ -115,8 +115,8 @@ impl Admission {
 
     /// Returns a warning if the port needs no token, otherwise `None`.
     pub(super) fn open(&self) -> Option<String> {
-        let text = "no admin.token: whoever has an account on this machine can purge, and change the source \
-             and the members. admin.token_file = \"PATH\" makes a token";
+        let text = "no admin token is set, so any local user can purge binlog and change the source and \
+                    the members. Set admin.token_file = \"PATH\" to generate one";
         let is_open = self.terms.borrow().token.is_none();
         is_open.then(|| text.to_owned())
     }
@@ -129,8 +129,8 @@ impl Admission {
         if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
             *warned = Some(Instant::now());
             warn!(
-                "admin.token came from {from} without encryption, so that it can be read on the way: choose \
-                 another one, and use https://; admin.require_tls = true refuses http://"
+                "admin.token was sent unencrypted from {from} and may have been intercepted. Rotate it and \
+                 use https://; admin.require_tls = true rejects http://"
             );
         }
     }
@@ -161,7 +161,7 @@ async fn admitted(
 ) -> Response {
     let terms = admission.terms.borrow().clone();
     if terms.requires_tls && !arrival.encrypted {
-        let text = "this port wants encryption (admin.require_tls): ask with https://";
+        let text = "this port requires TLS (admin.require_tls). Use https://";
         let mut refused = error(StatusCode::UPGRADE_REQUIRED, text);
         refused
             .headers_mut()

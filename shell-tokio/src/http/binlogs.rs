@@ -184,7 +184,7 @@ impl Wanted {
             (None, Some(time), None, None) => timestamp::parse(time).map(Position::Time),
             (None, None, Some(scn), None) => Ok(Position::Scn(Scn(scn))),
             (None, None, None, Some(text)) => Ok(parse(text)?),
-            _ => Err("give one of at=..., gtid=..., time=... and scn=...".to_owned()),
+            _ => Err("give exactly one of at=..., gtid=..., time=... and scn=...".to_owned()),
         }
     }
 }

@@ -117,7 +117,7 @@ async fn begin(
 ) -> Result<Stream, Rejection> {
     if let Some(name) = wanted.filter.outside_of(&wanted.rights) {
         let text =
-            format!("this token may not read {name}: see admin.readers of the configuration");
+            format!("this token may not read {name}; see admin.readers in the configuration");
         return Err((
             StatusCode::FORBIDDEN,
             Refusal::new(ErrorCode::Forbidden, text),
@@ -184,7 +184,7 @@ async fn start(
         .as_ref()
         .filter(|_| !status.serving)
     {
-        return Err(unavailable(format!("{text}: ask another node")));
+        return Err(unavailable(format!("{text}. Use another node")));
     }
     let after = asked.place(&status).map_err(|text| {
         (
@@ -223,8 +223,8 @@ async fn served(
         status.first_file.as_deref().unwrap_or_default(),
     );
     let text = format!(
-        "what follows is purged: the first transaction that is there has scn {first}, in {file}. \
-         Missing: {missing}"
+        "the requested changes have been purged; the oldest stored SCN is {first}, in {file}. Missing: \
+         {missing}"
     );
     Err((StatusCode::GONE, Refusal::new(ErrorCode::Purged, text)))
 }
@@ -239,8 +239,8 @@ impl WantedChanges {
                 let known = status.consumers.iter().find(|known| known.name == *name);
                 let known = known.map(|known| known.scn.to_string());
                 known.ok_or_else(|| {
-                    let ask = format!("PUT /v1/consumers/{name}, or give after=...");
-                    format!("no consumer {name} has told how far it is: {ask}")
+                    let ask = format!("Store one with PUT /v1/consumers/{name}, or give after=...");
+                    format!("consumer {name} has no stored position. {ask}")
                 })
             }
         }
@@ -255,7 +255,9 @@ impl WantedChanges {
             tolerant: match self.errors.as_deref() {
                 None => false,
                 Some("skip") => true,
-                Some(other) => return Err(format!("errors: `{other}` is not skip")),
+                Some(other) => {
+                    return Err(format!("errors: unknown value `{other}`; expected skip"));
+                }
             },
             ..StreamOptions::default()
         })

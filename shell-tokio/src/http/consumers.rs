@@ -40,7 +40,8 @@ pub(super) async fn put(
     let is_name = |byte: u8| byte.is_ascii_graphic() && byte != b'/';
     if name.is_empty() || name.len() > CONSUMER_NAME_BYTES_MAX || !name.bytes().all(is_name) {
         let text = format!(
-            "{name:?} cannot be a name: take 1 to {CONSUMER_NAME_BYTES_MAX} letters, digits or signs"
+            "invalid consumer name {name:?}: use 1 to {CONSUMER_NAME_BYTES_MAX} letters, digits or \
+             punctuation characters"
         );
         return Err(bad_request(text));
     }
@@ -71,7 +72,7 @@ pub(super) async fn put(
 async fn entry_of(requests: &NodeHandle, status: &Status, scn: Scn) -> Result<Index, Refusal> {
     let (first, last) = (status.first_scn, status.scn);
     if scn.number() > last.number() || scn.generation() > last.generation() {
-        let text = format!("there is no transaction with scn {scn} yet: the last has {last}");
+        let text = format!("SCN {scn} has not been received yet; the newest is {last}");
         return Err(Refusal::new(ErrorCode::NotReceived, text));
     }
     if scn.number() == last.number() {

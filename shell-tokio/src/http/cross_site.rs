@@ -24,17 +24,17 @@ pub(super) fn refusal(
     };
     let host = text(header::HOST);
     if text(SEC_FETCH_SITE).is_some_and(|site| !["same-origin", "none"].contains(&site)) {
-        return Some("another site's page sent this request");
+        return Some("cross-site requests are not allowed");
     }
     let of_page = text(header::ORIGIN).map(|origin| origin.split_once("://").map(|(_, host)| host));
     if of_page.is_some_and(|page| page.is_none() || page != host) {
-        return Some("another site's page sent this request (header Origin)");
+        return Some("cross-site requests are not allowed (Origin header)");
     }
     // DNS rebinding: to the browser, the attacker's site and this port are the same origin.
     match open && host.is_some_and(|host| !is_loopback(host) && !is_own(name(host))) {
         true => Some(
-            "the header Host names another machine: ask for 127.0.0.1 or localhost, give the name a loopback \
-             address in /etc/hosts, or set admin.token",
+            "the Host header is not a loopback name. Use 127.0.0.1 or localhost, map the name to a \
+             loopback address in /etc/hosts, or set admin.token",
         ),
         false => None,
     }

@@ -128,7 +128,7 @@ pub(super) async fn add(
         named_by: None,
     });
     info!(
-        "an operator adds the candidate {}",
+        "request to add the candidate {}",
         candidate.definition.server()
     );
     change(&port, FailoverChange::Add(candidate)).await
@@ -139,7 +139,7 @@ pub(super) async fn remove(
     Path(named): Path<String>,
 ) -> Result<Json<Done>, Response> {
     let server = server(&named).map_err(bad_request)?;
-    info!("an operator removes the candidate {server}");
+    info!("request to remove the candidate {server}");
     change(&port, FailoverChange::Remove(server)).await
 }
 
@@ -162,7 +162,7 @@ pub(super) async fn failover(
             "attach_old_source requires promotes.",
         ));
     }
-    info!("an operator changes the failover policy");
+    info!("request to change the failover policy");
     let policy = Policy {
         after_ms,
         promotes,
@@ -201,7 +201,7 @@ pub(super) async fn switch(
     };
     let what = format!("{verb} to {target}");
     info!(
-        "an operator begins: {what}{}",
+        "request to {what}{}",
         if new.force { ", with --force" } else { "" }
     );
     let request = Request::Switchover(Switchover {
@@ -215,7 +215,7 @@ pub(super) async fn switch(
         let before = this
             .status()
             .await
-            .map_err(|_| Refusal::unavailable("the node is being stopped"))?;
+            .map_err(|_| Refusal::unavailable("the node is shutting down"))?;
         match this.node().await?.failover(request).await {
             Err(refusal) if new.dry_run && refusal.code == ErrorCode::UpgradeRequired => {
                 return Ok(
@@ -232,7 +232,7 @@ pub(super) async fn switch(
 }
 
 pub(super) async fn skip_hook(State(port): State<Port>) -> Result<Json<Done>, Response> {
-    info!("an operator skips the failing hook");
+    info!("request to skip the failing hook");
     port.done(|node| async move { node.failover(Request::SkipHook).await })
         .await
 }
@@ -283,7 +283,7 @@ impl Port {
                 (_, Some(Some(error))) => {
                     return Err(Refusal::rejected(format!(
                         "The source is now {address}, but the `after` hook failed: {error}. It is retried \
-                         until it succeeds or you run `kingbus source skip-hook`."
+                         until it succeeds or you run `kingbus failover skip-hook`."
                     )));
                 }
                 (_, None) => {
@@ -295,7 +295,7 @@ impl Port {
                 }
             }
         }
-        let text = "The switchover has not finished yet. See `kingbus source candidates`.";
+        let text = "The switchover has not finished yet. See `kingbus candidates`.";
         Err(Refusal::new(ErrorCode::Timeout, text))
     }
 }

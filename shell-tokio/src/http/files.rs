@@ -216,14 +216,17 @@ impl File {
     async fn answer(mut self, name: String) -> Result<FileContent, Response> {
         let counted = CountGuard::new(&SENT);
         if SENT.load(Ordering::Relaxed) > SENT_MAX {
-            let text = format!("{SENT_MAX} files are being sent already: ask another node");
+            let text = format!(
+                "this node is already sending {SENT_MAX} files. Try again later, or use \
+                                another node"
+            );
             let refusal = Refusal::new(ErrorCode::TooManyRequests, text);
             return Err(refused(StatusCode::SERVICE_UNAVAILABLE, refusal));
         }
         let mut next = self.next().await.map_err(|refusal| match refusal.code {
             ErrorCode::NotFound => error(
                 StatusCode::NOT_FOUND,
-                &format!("the store has no binlog file {name}"),
+                &format!("binlog file {name} does not exist; see `kingbus binlogs`"),
             ),
             _ => unavailable(refusal),
         })?;
@@ -235,7 +238,7 @@ impl File {
                 next = match self.next().await {
                     Ok(next) => next,
                     Err(text) => {
-                        warn!("{name} was not sent whole: {text}");
+                        warn!("the download of {name} was interrupted: {text}");
                         return to.send(None).await;
                     }
                 };

@@ -105,7 +105,7 @@ fn body<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
 async fn status(port: &Port) -> Result<Box<Status>, ApiError> {
     let requests = port.node().await.map_err(internal_error)?;
     let status = requests.status().await;
-    status.ok_or_else(|| internal_error(Refusal::unavailable("the node does not answer")))
+    status.ok_or_else(|| internal_error(Refusal::unavailable("the node is not responding")))
 }
 
 fn member(member: &MemberStatus, id: Value) -> Value {
@@ -147,7 +147,7 @@ struct Member {
 impl Member {
     fn node(&self) -> Result<u64, ApiError> {
         let number = self.name.parse::<u64>().ok().filter(|number| *number > 0);
-        let text = "name: give the number that the node has as `cluster.id` in its configuration";
+        let text = "name: must be the node's `cluster.id`";
         number.ok_or_else(|| bad(text))
     }
 }
@@ -165,7 +165,7 @@ async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
     let new: Member = body(&bytes)?;
     let (node, status) = (new.node()?, status(&port).await?);
     if status.members.iter().any(|member| member.node == node) {
-        let text = format!("member {node} exists already");
+        let text = format!("member {node} already exists");
         return Err(ApiError::new(StatusCode::CONFLICT, text));
     }
     let address = new
@@ -176,7 +176,7 @@ async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
         .to_owned();
     if !crate::config::is_address(&address) {
         return Err(bad(
-            "peer_url: give http://HOST:PORT, as the other nodes reach it",
+            "peer_url: must be http://HOST:PORT, with the node's peer address",
         ));
     }
     let id = NodeId(node);
@@ -185,7 +185,7 @@ async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
 
 async fn change_member() -> Answer {
     let text =
-        "the address of a member cannot be changed: remove it, and add it with another number";
+        "a member's address cannot be changed. Remove the member, and add it with a new node ID";
     Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, text))
 }
 
@@ -193,7 +193,7 @@ async fn remove_member(State(port): State<Port>, bytes: Bytes) -> Answer {
     let gone: Member = body(&bytes)?;
     let (node, status) = (gone.node()?, status(&port).await?);
     if !status.members.iter().any(|member| member.node == node) {
-        let text = format!("there is no member {node}");
+        let text = format!("member {node} does not exist");
         return Err(ApiError::new(StatusCode::NOT_FOUND, text));
     }
     change(&port, MemberChange::Remove(NodeId(node))).await
@@ -303,13 +303,13 @@ async fn start_server(State(port): State<Port>) -> Answer {
     if status(&port).await?.serving {
         return success("");
     }
-    let text = "replicas are served at `replicas.listen` of the configuration as soon as the node can: see \
-                GET /binlog/server/status";
+    let text = "the node starts serving on `replicas.listen` automatically once it is ready; see GET \
+                /binlog/server/status";
     Err(ApiError::new(StatusCode::CONFLICT, text))
 }
 
 async fn stop_server() -> Answer {
-    let text = "a node serves replicas as long as it runs: stop the node";
+    let text = "serving cannot be stopped separately. Stop the node instead";
     Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, text))
 }
 

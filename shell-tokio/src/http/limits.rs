@@ -81,9 +81,9 @@ impl Limits {
     /// Renders the metrics of the memory budget and the reader slots.
     pub(super) fn metrics(&self) -> String {
         let (mut page, usage) = (Exposition::default(), self.budget.usage());
-        let help = "The memory budget of all clients: client_memory";
+        let help = "Memory budget shared by all clients (client_memory)";
         page.one("client_memory_limit_bytes", help, usage.limit_bytes);
-        let help = "Memory of the budget that clients hold";
+        let help = "Client memory in use";
         page.one("client_memory_used_bytes", help, usage.used_bytes);
         let accounts = self.budget.accounts().into_iter();
         let accounts: Vec<_> = accounts
@@ -91,10 +91,10 @@ impl Limits {
             .collect();
         page.gauge(
             "client_memory_account_bytes",
-            "Memory of the budget that an account or token holds",
+            "Client memory in use by an account or token",
             accounts.iter().map(|(labels, bytes)| (&labels[..], *bytes)),
         );
-        let help = "Requests for memory that the budget denied, including retries";
+        let help = "Denied client memory requests, including retries";
         page.counter("client_memory_denials_total", help, usage.denials);
         let readers: usize = self.readers.lock().values().sum();
         page.one("change_streams", "Open streams of /v1/changes", readers);

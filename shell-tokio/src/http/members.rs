@@ -1,18 +1,42 @@
 //! Serves the endpoints for membership changes and leadership transfer.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use kingbus_core::api::status::MemberStatus;
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
+use kingbus_core::api::status::{MemberStatus, Status};
 use kingbus_core::base::types::NodeId;
 use kingbus_core::log::members::MemberChange;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use tracing::info;
 
 use super::operations::Started;
 use super::signature::JsonBody;
-use super::{Done, Port, bad_request};
+use super::{Done, Port, bad_request, node_refusal};
 use crate::config;
+
+/// How long a node waits to see the new leader after a transfer.
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The target of a leadership transfer.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct LeaderTransfer {
+    /// ID of the voter that becomes the leader. By default it is the most up-to-date one.
+    to: Option<u64>,
+}
+
+/// The result of a leadership transfer.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct NewLeader {
+    /// ID of the new leader.
+    leader: u64,
+}
 
 /// One change in the body of `POST /members`, for example `{"add": {"node": 4, "address": "h:7307"}}` or
 /// `{"promote": 4}`.
@@ -62,8 +86,8 @@ impl Port {
     fn changes(&self, body: &JsonBody<Vec<Change>>) -> Result<Vec<MemberChange>, String> {
         let changes = body.parse()?;
         if !self.clustered {
-            let text = "this node stands alone: its configuration has no [cluster]. Add one with this node, \
-                        and restart it";
+            let text = "this node is standalone. Add a [cluster] section that lists only this node, and \
+                        restart it";
             return Err(text.to_owned());
         }
         let changes: Vec<MemberChange> = changes.into_iter().map(MemberChange::from).collect();
@@ -77,7 +101,7 @@ impl Port {
             }
         }
         let said: Vec<String> = changes.iter().map(MemberChange::to_string).collect();
-        info!("an operator changes the members: {}", said.join(", "));
+        info!("request to change the membership: {}", said.join(", "));
         Ok(changes)
     }
 }
@@ -96,14 +120,47 @@ pub(super) async fn post_members(
 }
 
 pub(super) async fn rejoin(State(port): State<Port>) -> Result<Json<Done>, Response> {
-    info!("an operator lets this node come back with a new disk");
+    info!("request to rejoin the cluster with a new disk");
     port.done(|requests| async move { requests.rejoin().await })
         .await
 }
 
-pub(super) async fn transfer_leadership(State(port): State<Port>) -> Result<Json<Done>, Response> {
-    info!("an operator has this node hand over");
-    port.done(|requests| async move { requests.transfer_leadership().await })
+pub(super) async fn transfer_leadership(
+    State(port): State<Port>,
+    body: JsonBody<LeaderTransfer>,
+) -> Result<Json<NewLeader>, Response> {
+    let to = match body.is_empty() {
+        true => None,
+        false => body.parse().map_err(bad_request)?.to,
+    };
+    let (node, old) = (
+        port.node().await.map_err(node_refusal)?,
+        port.status().await?.leader,
+    );
+    info!("request to transfer leadership");
+    node.transfer_leadership(to.map(NodeId))
+        .await
+        .map_err(node_refusal)?;
+    // The old leader's answer can arrive before the new leader's first message.
+    let is_known = |status: &Status| match to {
+        Some(_) => status.leader == to,
+        None => status.leader.is_some() && status.leader != old,
+    };
+    let status = node
+        .status_when(Instant::now() + NEW_LEADER_TIMEOUT, is_known)
+        .await;
+    let leader = to.or(status
+        .filter(|status| is_known(status))
+        .and_then(|status| status.leader));
+    let unknown = "leadership was transferred, but this node has not seen the new leader yet";
+    let leader = leader.ok_or_else(|| node_refusal(Refusal::new(ErrorCode::Timeout, unknown)))?;
+    Ok(Json(NewLeader { leader }))
+}
+
+/// Serves `POST /handover`.
+pub(super) async fn handover(State(port): State<Port>) -> Result<Json<Done>, Response> {
+    info!("request to transfer leadership");
+    port.done(|requests| async move { requests.transfer_leadership(None).await })
         .await
 }
 
@@ -113,7 +170,7 @@ pub(super) async fn begin_change(
 ) -> Result<Started, Response> {
     let changes = port.changes(&body).map_err(bad_request)?;
     let this = port.clone();
-    port.begin("change the members".to_owned(), async move {
+    port.begin("change the membership".to_owned(), async move {
         let requests = this.node().await?;
         requests
             .change_members(changes)
@@ -122,12 +179,16 @@ pub(super) async fn begin_change(
     })
 }
 
-pub(super) async fn begin_transfer(State(port): State<Port>) -> Result<Started, Response> {
+/// Serves `POST /v1/handover`.
+pub(super) async fn begin_handover(State(port): State<Port>) -> Result<Started, Response> {
     let this = port.clone();
-    info!("an operator has another node lead");
-    port.begin("hand over".to_owned(), async move {
+    info!("request to transfer leadership");
+    port.begin("transfer leadership".to_owned(), async move {
         let requests = this.node().await?;
-        requests.transfer_leadership().await.map(|()| String::new())
+        requests
+            .transfer_leadership(None)
+            .await
+            .map(|()| String::new())
     })
 }
 

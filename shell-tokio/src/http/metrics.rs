@@ -131,7 +131,7 @@ fn source(page: &mut Exposition, status: &Status) {
     };
     page.one(
         "source_lag_seconds",
-        "Time from the last transaction's commit on the source to its arrival, by the two clocks",
+        "Time from the last transaction's commit on the source to its arrival; includes clock skew",
         lag.as_secs_f64(),
     );
     if let Some(behind_ms) = status.source.behind_ms {

@@ -159,7 +159,7 @@ impl Port {
             Err(text) => Err(Refusal::unavailable(text)),
             Ok(Backend::Node(requests)) => Ok(requests.clone()),
             Ok(Backend::Corrupt(_)) => Err(Refusal::unavailable(
-                "this node's disk cannot be trusted; ask another node",
+                "this node's data is corrupt. Use another node",
             )),
         }
     }
@@ -168,10 +168,12 @@ impl Port {
         match self.backend().await {
             Err(text) => Err(error(StatusCode::SERVICE_UNAVAILABLE, text)),
             Ok(Backend::Corrupt(status)) => Ok(Box::new((**status).clone())),
-            Ok(Backend::Node(requests)) => requests
-                .status()
-                .await
-                .ok_or_else(|| error(StatusCode::SERVICE_UNAVAILABLE, "the node does not answer")),
+            Ok(Backend::Node(requests)) => requests.status().await.ok_or_else(|| {
+                error(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "the node is not responding",
+                )
+            }),
         }
     }
 

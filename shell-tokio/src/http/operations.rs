@@ -69,7 +69,7 @@ impl Operations {
                 let over = all
                     .iter()
                     .position(|one| one.state != OperationState::Running);
-                let over = over.ok_or("too many operations run; wait for them")?;
+                let over = over.ok_or("too many operations are running; try again later")?;
                 all.remove(over);
             }
             *last += 1;
@@ -101,12 +101,12 @@ impl Operations {
         one.ended = Some(timestamp::now());
         match result {
             Ok(text) => {
-                info!("done: {}", one.what);
+                info!("operation succeeded: {}", one.what);
                 one.state = OperationState::Done;
                 one.text = Some(text).filter(|text| !text.is_empty());
             }
             Err(Refusal { code, text }) => {
-                warn!("not done: {}: {text}", one.what);
+                warn!("operation failed: {}: {text}", one.what);
                 one.state = OperationState::Failed;
                 (one.code, one.text) = (Some(code), Some(text));
             }
@@ -164,7 +164,8 @@ pub(super) async fn operation(
     match port.operations.all().into_iter().find(|one| one.id == id) {
         Some(operation) => Ok(Json(operation)),
         None => {
-            let text = format!("this node knows no operation {id}: ask the node that began it");
+            let text =
+                format!("operation {id} is unknown on this node. Query the node that started it");
             Err(error(StatusCode::NOT_FOUND, &text))
         }
     }

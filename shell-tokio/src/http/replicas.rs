@@ -50,6 +50,6 @@ pub(super) async fn forget(
         .map_err(|_| bad_request(text.to_owned()))?;
     let done = port.done(|node| async move { node.forget_replica(server_id).await });
     let done = done.await?;
-    info!("an operator forgot the replica with server ID {server_id}");
+    info!("forgot the replica with server ID {server_id}");
     Ok(done)
 }

@@ -56,7 +56,7 @@ pub(super) async fn put(
 ) -> Result<Json<Done>, Response> {
     let new = body.parse().map_err(bad_request)?;
     let limits = Limits::from(new);
-    info!("an operator sets the retention: {limits}");
+    info!("request to set the retention: {limits}");
     port.done(|requests| async move { requests.set_limits(Some(limits)).await })
         .await
 }
@@ -73,13 +73,13 @@ pub(super) async fn patch(
     let status = port.status().await?;
     let limits = change.apply(status.retention, status.capacity_bytes());
     let limits = limits.map_err(|(field, error)| bad_request(format!("{field}: {error}")))?;
-    info!("an operator sets the retention: {limits}");
+    info!("request to set the retention: {limits}");
     let done = port.done(|requests| async move { requests.set_limits(Some(limits)).await });
     done.await.map(|_| Json(limits))
 }
 
 pub(super) async fn delete(State(port): State<Port>) -> Result<Json<Done>, Response> {
-    info!("an operator has each leader keep what its configuration says");
+    info!("request to reset the retention to the configured limits");
     port.done(|requests| async move { requests.set_limits(None).await })
         .await
 }
@@ -98,7 +98,7 @@ pub(super) async fn purge(
     body: JsonBody<NewPurge>,
 ) -> Result<Json<Done>, Response> {
     let new = body.parse().map_err(bad_request)?;
-    info!("an operator purges what is before {}", new.to);
+    info!("request to purge the binlog before {}", new.to);
     port.done(|requests| async move { requests.purge(new.to).await })
         .await
 }
@@ -109,7 +109,7 @@ pub(super) async fn begin_purge(
 ) -> Result<Started, Response> {
     let new = body.parse().map_err(bad_request)?;
     let (this, what) = (port.clone(), format!("purge before {}", new.to));
-    info!("an operator begins: {what}");
+    info!("request to {what}");
     port.begin(what, async move {
         let requests = this.node().await?;
         requests.purge(new.to).await.map(|()| String::new())

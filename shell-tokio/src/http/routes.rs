@@ -28,16 +28,28 @@ pub struct Route {
 
 /// Builds the router for all endpoints.
 pub(super) fn router() -> Router<Port> {
-    let router = all().into_iter().fold(ui::routes(), |router, route| {
-        let (_, path) = route.request.split_once(' ').expect("method and path");
-        router.route(path, route.handler)
-    });
+    let router = all()
+        .into_iter()
+        .chain(aliases())
+        .fold(ui::routes(), |router, route| {
+            let (_, path) = route.request.split_once(' ').expect("method and path");
+            router.route(path, route.handler)
+        });
     router.fallback(not_found)
 }
 
-/// Returns all endpoints.
+/// Returns all documented endpoints.
 pub fn all() -> Vec<Route> {
     unversioned().into_iter().chain(v1_routes()).collect()
+}
+
+/// Returns the released spellings of renamed endpoints, which keep working but are not documented.
+pub(super) fn aliases() -> Vec<Route> {
+    vec![
+        route("GET /v1/findings", status::alerts, ""),
+        route("POST /handover", members::handover, ""),
+        route("POST /v1/handover", members::begin_handover, ""),
+    ]
 }
 
 /// Returns the unversioned endpoints. They never change, because scripts depend on them.
@@ -46,64 +58,73 @@ fn unversioned() -> Vec<Route> {
         route(
             "GET /livez",
             status::livez,
-            "`ok` while the process works; otherwise 503: start it again",
+            "Liveness probe: `ok`, or 503 if the process is hung and needs a restart",
         ),
         route(
             "GET /readyz",
             status::healthz,
-            "`ok` while replicas are served; otherwise 503 and the reason",
+            "Readiness probe: `ok` while the node serves replicas, or 503 with the reason",
         ),
-        route("GET /healthz", status::healthz, "The same as `/readyz`"),
+        route("GET /healthz", status::healthz, "Same as `/readyz`"),
         route(
             "GET /writer/{server}",
             writer::by_name,
-            "200 if the MySQL server `HOST:PORT` may take writes now; otherwise 503. Needs no token",
+            "Returns 200 if the MySQL server `HOST:PORT` may accept writes now, and 503 otherwise. Needs \
+             no token",
         ),
         route(
             "GET /writer",
             writer::by_haproxy_state,
-            "The same for the server in the header that HAProxy adds with `http-check send-state`",
+            "Same, for the server in the header that HAProxy adds with `http-check send-state`",
         ),
         route(
             "GET /metrics",
             status::metrics,
-            "The state of the node and the cluster, as Prometheus reads it",
+            "Returns node and cluster metrics in Prometheus format",
         ),
-        route("GET /status", status::status, "The [status](status.md)"),
-        route("GET /source", source::source, "`source` of the status"),
+        route(
+            "GET /status",
+            status::status,
+            "Returns the [status](status.md)",
+        ),
+        route(
+            "GET /source",
+            source::source,
+            "Returns the `source` field of the status",
+        ),
         route(
             "GET /sources",
             databus::sources,
-            "The tables of the schema history, as a relay of Databus lists them",
+            "Lists the tables of the schema history, in the format of a Databus relay",
         ),
         route(
             "GET /containerStats/inbound/events/total",
             databus::inbound,
-            "`numDataEvents` (transactions here), `minScn` and `maxScn`, as a relay of Databus names them",
+            "Returns `numDataEvents` (the number of transactions), `minScn` and `maxScn`, in the format of \
+             a Databus relay",
         ),
-        route("PUT /source", source::put_source, "Names the source"),
+        route("PUT /source", source::put_source, "Configures the source"),
         route(
             "DELETE /source",
             source::delete_source,
-            "Follows no source any more. What is stored stays",
+            "Removes the source and stops replication. The stored binlog is kept",
         ),
         route(
             "POST /purge",
             retention::purge,
-            "Purges old binlog files, on all nodes",
+            "Purges old binlog files on all nodes",
         ),
         route(
-            "POST /handover",
-            members::transfer_leadership,
-            "Has another voter lead",
+            "GET /members",
+            members::members,
+            "Returns the `members` field of the status",
         ),
-        route("GET /members", members::members, "`members` of the status"),
         route(
             "POST /members",
             members::post_members,
-            "Changes the members, in one step. Body: a list of changes such as \
-             `[{\"add\": {\"node\": 4, \"address\": \"10.0.0.4:7307\"}}, {\"promote\": 3}, {\"demote\": 2}, \
-             {\"remove\": 1}]`. With `\"voter\": true` in `add`, the leader promotes the node when it has \
+            "Changes the membership atomically. The body is a list of changes, such as `[{\"add\": \
+             {\"node\": 4, \"address\": \"10.0.0.4:7307\"}}, {\"promote\": 3}, {\"demote\": 2}, \
+             {\"remove\": 1}]`. With `\"voter\": true` in `add`, the leader promotes the node once it has \
              caught up",
         ),
     ]
@@ -115,20 +136,28 @@ fn v1_routes() -> Vec<Route> {
         route(
             "GET /v1/openapi.json",
             openapi,
-            "These requests as OpenAPI 3.1 describes them",
+            "Returns the OpenAPI 3.1 description of this API",
         ),
-        route("GET /v1/status", status::status, "The [status](status.md)"),
         route(
-            "GET /v1/findings",
+            "GET /v1/status",
+            status::status,
+            "Returns the [status](status.md)",
+        ),
+        route(
+            "GET /v1/alerts",
             status::alerts,
-            "What is wrong with the cluster, the most urgent first",
+            "Lists the active alerts, most severe first",
         ),
         route(
             "GET /v1/source",
             source::source_of_leader,
-            "The source as the leader sees it",
+            "Returns the source's state, as the leader sees it",
         ),
-        route("PUT /v1/source", source::put_source, "Names the source"),
+        route(
+            "PUT /v1/source",
+            source::put_source,
+            "Configures the source",
+        ),
         route(
             "PATCH /v1/source",
             source::patch_source,
@@ -137,22 +166,22 @@ fn v1_routes() -> Vec<Route> {
         route(
             "GET /v1/source/settings",
             source::settings,
-            "The settings of the source, without its secrets",
+            "Returns the source's settings, without secrets",
         ),
         route(
             "DELETE /v1/source",
             source::delete_source,
-            "Follows no source any more. What is stored stays",
+            "Removes the source and stops replication. The stored binlog is kept",
         ),
         route(
             "POST /v1/source/test",
             source::test_source,
-            "Logs in to a source as the store would, and says what is wrong. Body: as of `PUT /source`",
+            "Tests the connection to a source and reports any problem. Takes the same body as `PUT /source`",
         ),
         route(
             "GET /v1/source/candidates",
             failover::candidates,
-            "The failover candidates with their blockers and warnings, as the leader sees them",
+            "Lists the failover candidates with their blockers and warnings, as the leader sees them",
         ),
         route(
             "POST /v1/source/candidates",
@@ -182,17 +211,17 @@ fn v1_routes() -> Vec<Route> {
         route(
             "POST /v1/source/pause",
             source::pause,
-            "Does not follow the source for a while",
+            "Pauses replication from the source",
         ),
         route(
             "POST /v1/source/resume",
             source::resume,
-            "Follows the source again",
+            "Resumes replication from the source",
         ),
         route(
             "GET /v1/replicas",
             replicas::replicas,
-            "The clients that read binlog, of all nodes",
+            "Lists the clients that read binlog from any node",
         ),
         route(
             "DELETE /v1/replicas/{server_id}",
@@ -202,27 +231,27 @@ fn v1_routes() -> Vec<Route> {
         route(
             "GET /v1/binlogs",
             binlogs::binlogs,
-            "The stored binlog files",
+            "Lists the stored binlog files",
         ),
         route(
             "GET /v1/binlogs/{name}",
             files::bytes,
-            "The bytes of a binlog file, from this node or the archive",
+            "Downloads a binlog file from this node or the archive",
         ),
         route(
             "GET /v1/archive",
             files::archive,
-            "What is archived, and what waits for that",
+            "Returns the archive's status and backlog",
         ),
         route(
             "GET /v1/archive/files",
             files::archived,
-            "The archived binlog files",
+            "Lists the archived binlog files",
         ),
         route(
             "GET /v1/archive/files/{name}",
             files::archived_bytes,
-            "The bytes of a binlog file, from the archive",
+            "Downloads a binlog file from the archive",
         ),
         route(
             "GET /v1/transaction",
@@ -237,7 +266,7 @@ fn v1_routes() -> Vec<Route> {
         route(
             "POST /v1/purge",
             retention::begin_purge,
-            "Begins to purge old binlog files, on all nodes. Body: as of `POST /purge`",
+            "Starts purging old binlog files on all nodes. Takes the same body as `POST /purge`",
         ),
         route(
             "GET /v1/changes",
@@ -248,42 +277,42 @@ fn v1_routes() -> Vec<Route> {
         route(
             "GET /v1/schema",
             schema::get,
-            "The tables of the schema history",
+            "Lists the tables in the schema history",
         ),
         route(
             "POST /v1/schema",
             schema::read,
-            "Begins to read the source's tables, whose history is kept from then on",
+            "Takes a snapshot of the source's schema, and tracks DDL from then on",
         ),
         route(
             "DELETE /v1/schema",
             schema::delete,
-            "Keeps no schema history any more",
+            "Deletes the schema history and stops tracking DDL",
         ),
         route(
             "GET /v1/consumers",
             consumers::list,
-            "The programs that read changes under a name, and how far they are",
+            "Lists the consumers with their positions and lag",
         ),
         route(
             "PUT /v1/consumers/{name}",
             consumers::put,
-            "Says how far a program is. Binlog that it still needs is kept, as for a replica",
+            "Stores a consumer's position. The binlog after it is retained, as for a replica",
         ),
         route(
             "DELETE /v1/consumers/{name}",
             consumers::delete,
-            "Keeps nothing for a program any more",
+            "Removes a consumer, and stops retaining binlog for it",
         ),
         route(
             "GET /v1/retention",
             retention::get,
-            "How much binlog is kept",
+            "Returns the retention limits",
         ),
         route(
             "GET /v1/retention/configured",
             retention::configured,
-            "The retention limits in this node's configuration file",
+            "Returns the retention limits in this node's configuration file",
         ),
         route(
             "PUT /v1/retention",
@@ -298,30 +327,34 @@ fn v1_routes() -> Vec<Route> {
         route(
             "DELETE /v1/retention",
             retention::delete,
-            "Has each leader keep what its configuration says",
+            "Reverts to the retention limits in the leader's configuration file",
         ),
         route(
-            "POST /v1/handover",
-            members::begin_transfer,
-            "Begins to have another voter lead",
+            "POST /v1/leader/transfer",
+            members::transfer_leadership,
+            "Transfers leadership to another voter, and returns the new leader",
         ),
         route(
             "POST /v1/rejoin",
             members::rejoin,
-            "Lets this node, whose disk was replaced, come back under a new number",
+            "Rejoins this node under a new node ID after its disk was replaced",
         ),
         route(
             "GET /v1/members",
             members::members,
-            "`members` of the status",
+            "Returns the `members` field of the status",
         ),
         route(
             "POST /v1/members",
             members::begin_change,
-            "Begins to change the members. Body: as of `POST /members`",
+            "Starts a membership change. Takes the same body as `POST /members`",
         ),
-        route("GET /v1/users", users::list, "The accounts of the log"),
-        route("POST /v1/users", users::add, "Makes an account"),
+        route(
+            "GET /v1/users",
+            users::list,
+            "Lists the accounts, except those in the configuration file",
+        ),
+        route("POST /v1/users", users::add, "Creates an account"),
         route(
             "POST /v1/users/{name}",
             users::password,
@@ -335,17 +368,17 @@ fn v1_routes() -> Vec<Route> {
         route(
             "GET /v1/history",
             status::history,
-            "Samples of the last hour, for the charts of the page",
+            "Returns samples from the last hour, for the charts of the web UI",
         ),
         route(
             "GET /v1/operations",
             operations::operations,
-            "What was begun at this node, the newest last",
+            "Lists the operations started on this node, oldest first",
         ),
         route(
             "GET /v1/operations/{id}",
             operations::operation,
-            "One of them",
+            "Returns one operation",
         ),
     ]
 }
@@ -376,6 +409,6 @@ async fn openapi() -> JsonDocument {
 
 /// Responds with 404 to an unknown path.
 async fn not_found() -> Response {
-    let text = "there is no such request: GET /v1/openapi.json has all of them";
+    let text = "no such endpoint; see GET /v1/openapi.json";
     super::error(StatusCode::NOT_FOUND, text)
 }

@@ -48,7 +48,7 @@ impl Port {
             .await
             .map_err(|refusal| unavailable(refusal.text))?;
         let history = self.tracker.current(&requests).await.map_err(unavailable)?;
-        let text = "the source's tables are not known: `kingbus schema read` reads them";
+        let text = "there is no schema history. Run `kingbus schema snapshot`";
         history.ok_or_else(|| error(StatusCode::NOT_FOUND, text))
     }
 }
@@ -58,22 +58,22 @@ pub(super) async fn get(State(port): State<Port>) -> Result<Json<Vec<KnownTable>
 }
 
 pub(super) async fn read(State(port): State<Port>) -> Result<Started, Response> {
-    info!("an operator has the source's tables read");
+    info!("request to take a schema snapshot");
     let this = port.clone();
-    port.begin("read the source's tables".to_owned(), async move {
+    port.begin("take a schema snapshot".to_owned(), async move {
         let history = this.tracker.read_source(&*this.node().await?, None).await;
         let history = history.map_err(Refusal::rejected)?;
         let all = tables(&history);
         let known = all.iter().filter(|one| !one.columns.is_empty()).count();
         Ok(format!(
-            "from now on the columns of {known} of {} tables have names: kingbus schema show\n",
+            "Tracking the column names of {known} of {} tables. List them with `kingbus schema`.\n",
             all.len()
         ))
     })
 }
 
 pub(super) async fn delete(State(port): State<Port>) -> Result<Json<Done>, Response> {
-    info!("an operator ends the schema history");
+    info!("request to remove the schema history");
     port.done(|requests| async move { requests.set_schemas(None).await })
         .await
 }

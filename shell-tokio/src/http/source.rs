@@ -79,7 +79,7 @@ impl Port {
     async fn change_source(&self, new: Result<NewSource, String>) -> Result<Json<Done>, Response> {
         let change = self.source_change(new).await?;
         info!(
-            "an operator configures the source {}",
+            "request to configure the source {}",
             change.definition.server()
         );
         self.done(|node| async move { change.store(&node).await })
@@ -127,19 +127,19 @@ pub(super) async fn patch_source(
 }
 
 pub(super) async fn delete_source(State(port): State<Port>) -> Result<Json<Done>, Response> {
-    info!("an operator ends the following of the source");
+    info!("request to remove the source");
     port.done(|node| async move { node.set_source(None).await })
         .await
 }
 
 pub(super) async fn pause(State(port): State<Port>) -> Result<Json<Done>, Response> {
-    info!("an operator pauses the following of the source");
+    info!("request to pause replication");
     port.done(|requests| async move { requests.follow(false).await })
         .await
 }
 
 pub(super) async fn resume(State(port): State<Port>) -> Result<Json<Done>, Response> {
-    info!("an operator has the source followed again");
+    info!("request to resume replication");
     port.done(|requests| async move { requests.follow(true).await })
         .await
 }
@@ -158,7 +158,7 @@ pub(super) async fn test_source(
         .parse_redacted()
         .and_then(NewSource::with_defaults_if_complete);
     let definition = port.source_change(new).await?.definition;
-    let what = format!("try the source {}:{}", definition.host, definition.port);
+    let what = format!("test the source {}:{}", definition.host, definition.port);
     let this = port.clone();
     port.begin(what, async move {
         let (text, facts) = check::check(&definition, &this.keys)
@@ -171,7 +171,8 @@ pub(super) async fn test_source(
         lacks.subtract(&facts.owned);
         match status.first_file {
             Some(_) if !lacks.is_empty() => Err(Refusal::rejected(format!(
-                "{text}It would be refused: it lacks transactions that the store has: {lacks}"
+                "{text}It would be refused, because it is missing transactions that kingbus has stored: \
+                 {lacks}"
             ))),
             Some(_) | None => Ok(text),
         }

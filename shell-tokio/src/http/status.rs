@@ -40,7 +40,10 @@ pub(super) async fn livez(State(port): State<Port>) -> Text {
     };
     match timeout(LIVENESS_TIMEOUT, requests.status()).await {
         Ok(Some(_)) => Text::new("ok\n"),
-        Ok(None) | Err(_) => Text::new((StatusCode::SERVICE_UNAVAILABLE, "the node hangs\n")),
+        Ok(None) | Err(_) => Text::new((
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the node is not responding\n",
+        )),
     }
 }
 

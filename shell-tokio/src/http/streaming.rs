@@ -16,7 +16,7 @@ pub(super) struct StreamAborted;
 
 impl std::fmt::Display for StreamAborted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the stream ended too early")
+        f.write_str("the stream ended prematurely")
     }
 }
 

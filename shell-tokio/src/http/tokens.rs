@@ -19,13 +19,14 @@ use crate::metrics::counters::TOKENS_REFUSED;
 
 /// The paths that the monitoring token may `GET`. None of them returns binlog, rows, table
 /// definitions or accounts.
-const MONITORING_PATHS: [&str; 16] = [
+const MONITORING_PATHS: &[&str] = &[
     "/metrics",
     "/status",
     "/source",
     "/members",
     "/v1/openapi.json",
     "/v1/status",
+    "/v1/alerts",
     "/v1/findings",
     "/v1/source",
     "/v1/source/candidates",
@@ -190,7 +191,7 @@ mod tests {
 
     #[test]
     fn every_monitoring_path_is_routed() {
-        let routes = routes::all();
+        let routes: Vec<_> = routes::all().into_iter().chain(routes::aliases()).collect();
         for path in MONITORING_PATHS {
             let request = format!("GET {path}");
             assert!(

@@ -123,7 +123,7 @@ fn host_not_found(text: String) -> Response {
 /// cannot be changed here.
 fn unknown(name: &str) -> Response {
     let text = format!(
-        "There is no account '{}'. `kingbus user list` shows all accounts.",
+        "There is no account '{}'. `kingbus users` lists all accounts.",
         printable(name)
     );
     error(StatusCode::NOT_FOUND, &text)
@@ -153,7 +153,7 @@ async fn changed(
     let change = change.map_err(bad_request)?;
     if is_configured(port, &change.name) {
         let text = format!(
-            "'{}' is an account of the configuration: change it there, in [replicas], on every node",
+            "'{}' is defined in the configuration file. Change it in [replicas] on every node",
             change.name
         );
         return Err(bad_request(text));
@@ -161,11 +161,11 @@ async fn changed(
     if matches!(change.what, AccountOperation::Create { .. })
         && port.accounts.all().contains_key(&change.name)
     {
-        let text = format!("there is an account '{}' already", change.name);
+        let text = format!("account '{}' already exists", change.name);
         return Err(error(StatusCode::CONFLICT, &text));
     }
     info!(
-        "an operator changes an account: {} {}",
+        "request to change an account: {} {}",
         change.what.statement(),
         change.name
     );
@@ -179,7 +179,10 @@ fn created(new: NewUser) -> Result<AccountChange, String> {
     let plugin = match &new.plugin {
         None => Plugin::CachingSha2,
         Some(name) => Plugin::from_name(name.as_bytes()).ok_or_else(|| {
-            format!("plugin: `{name}` is neither caching_sha2_password nor mysql_native_password")
+            format!(
+                "plugin: unknown plugin `{name}`; expected caching_sha2_password or \
+                     mysql_native_password"
+            )
         })?,
     };
     let rights = match new.rights {
@@ -190,7 +193,11 @@ fn created(new: NewUser) -> Result<AccountChange, String> {
         None | Some("") => Requires::Nothing,
         Some("ssl") => Requires::Tls,
         Some("x509") => Requires::Certificate,
-        Some(other) => return Err(format!("require: `{other}` is neither ssl nor x509")),
+        Some(other) => {
+            return Err(format!(
+                "require: unknown value `{other}`; expected ssl or x509"
+            ));
+        }
     };
     let account = Account {
         password: kept(plugin, &new.password)?,
@@ -223,7 +230,9 @@ fn altered(
 fn kept(plugin: Plugin, password: &str) -> Result<PasswordHash, String> {
     kingbus_core::protocol::auth::crypt::check_length(password.as_bytes())?;
     match password.is_empty() {
-        true => Err("password: an empty one lets anybody read the binlog".to_owned()),
+        true => {
+            Err("password: must not be empty, because anyone could then read the binlog".to_owned())
+        }
         false => Ok(PasswordHash::of(
             plugin,
             &Password::new(password),
@@ -241,7 +250,7 @@ fn rights(names: &[String]) -> Result<Privileges, String> {
             "admin" => rights.admin = true,
             other => {
                 return Err(format!(
-                    "rights: `{other}` is none of replicate, monitor and admin"
+                    "rights: unknown privilege `{other}`; expected replicate, monitor or admin"
                 ));
             }
         }

@@ -25,7 +25,8 @@ pub(super) async fn by_haproxy_state(
     let state = headers
         .get(HAPROXY_STATE)
         .and_then(|value| value.to_str().ok());
-    let text = "Name the server, as in /writer/db1:3306, or use HAProxy's `http-check send-state`.";
+    let text =
+        "Specify the server, as in /writer/db1:3306, or use HAProxy's `http-check send-state`.";
     let name = state
         .and_then(haproxy_server)
         .ok_or_else(|| bad_request(text.to_owned()))?;

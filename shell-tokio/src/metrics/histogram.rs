@@ -12,7 +12,7 @@ const BUCKETS_S: [f64; 15] = [
 
 /// Latency of `fdatasync` on the log.
 pub(crate) static SYNC: LazyLock<Histogram> =
-    LazyLock::new(|| latency("fdatasync_seconds", "Time to make the log durable"));
+    LazyLock::new(|| latency("fdatasync_seconds", "Latency of fdatasync on the Raft log"));
 
 /// Latency from receiving a chunk from the source until a quorum has it.
 pub(crate) static COMMIT: LazyLock<Histogram> = LazyLock::new(|| {

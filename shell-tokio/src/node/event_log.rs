@@ -16,12 +16,12 @@ pub fn write(event: &Event) {
             Some(leader) => {
                 info!("node {node} is {role} in term {term}, the leader is node {leader}")
             }
-            None => info!("node {node} is {role} in term {term}, no leader is known"),
+            None => info!("node {node} is {role} in term {term}, with no leader"),
         },
-        Event::Serving => info!("replicas are served"),
-        Event::NotServing(because) => warn!("replicas are not served: {because}"),
+        Event::Serving => info!("serving replicas"),
+        Event::NotServing(because) => warn!("not serving replicas: {because}"),
         Event::ClusterMismatch(text) | Event::IdentityMismatch(text) => warn!("{text}"),
-        Event::Purged(before) => info!("binlog before {before} is purged"),
+        Event::Purged(before) => info!("purged the binlog before {before}"),
         Event::SourceError(error) => warn!("source {error}"),
         Event::SourceChanged {
             state,
@@ -35,7 +35,7 @@ pub fn write(event: &Event) {
                 let semi_sync = if *semi_sync { ", semi-synchronous" } else { "" };
                 info!("source {address} is streaming (version {version}{semi_sync})");
             }
-            SourceState::Unconfigured => info!("no source is named"),
+            SourceState::Unconfigured => info!("no source is configured"),
             SourceState::Connecting
             | SourceState::Failed
             | SourceState::Paused
@@ -49,7 +49,7 @@ pub fn write(event: &Event) {
                 DiskState::Full | DiskState::NearlyFull | DiskState::Unknown => {
                     warn!("disk: {text}")
                 }
-                DiskState::Ok => info!("disk: there is space again"),
+                DiskState::Ok => info!("disk: space is available again"),
             }
         }
         Event::Failover {
@@ -59,9 +59,12 @@ pub fn write(event: &Event) {
         Event::Failover { text, .. } => info!("failover: {text}"),
         Event::PurgeBlocked(text) => warn!("disk: {text}"),
         Event::Corrupt(range) if range.lost => {
-            error!("disk: no copy is left of {range}; lost: '{}'", range.gtids);
+            error!(
+                "disk: no intact copy of {range}; lost GTIDs: '{}'",
+                range.gtids
+            );
         }
-        Event::Corrupt(range) => warn!("disk: damage in {range}"),
+        Event::Corrupt(range) => warn!("disk: corruption in {range}"),
         Event::Repaired(range) => warn!("disk: repaired {range}"),
         Event::CaughtUp
         | Event::Applied(_)

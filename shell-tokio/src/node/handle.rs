@@ -9,7 +9,7 @@ use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::retention::Limits;
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
-use kingbus_core::base::types::Index;
+use kingbus_core::base::types::{Index, NodeId};
 use kingbus_core::failover::Request;
 use kingbus_core::log::RepairCopy;
 use kingbus_core::log::members::MemberChange;
@@ -40,7 +40,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 const FILES_MAX: usize = 100_000;
 
 /// The error for a node that has stopped or hangs.
-pub(crate) const NODE_UNRESPONSIVE: &str = "the node does not answer";
+pub(crate) const NODE_UNRESPONSIVE: &str = "the node is not responding";
 
 /// The node's response to an admin request.
 #[derive(Debug)]
@@ -190,7 +190,7 @@ impl NodeHandle {
             .await;
         if status.is_some_and(|status| !is_current(&status)) {
             return Err(Refusal::unavailable(
-                "This node lags behind the leader. Ask another node.",
+                "This node lags behind the leader. Use another node.",
             ));
         }
         match self.ask(|token| AdminInput::Catalog { token }).await {
@@ -210,10 +210,13 @@ impl NodeHandle {
         self.request(|token| AdminInput::Purge { token, to }).await
     }
 
-    /// Transfers leadership to another voter.
-    pub async fn transfer_leadership(&self) -> Result<(), Refusal> {
-        self.request(|token| AdminInput::TransferLeadership { token })
-            .await
+    /// Transfers leadership to the voter `to`, or else to the most up-to-date one.
+    pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<(), Refusal> {
+        self.request(|token| match to {
+            Some(to) => AdminInput::TransferLeadershipTo { token, to },
+            None => AdminInput::TransferLeadership { token },
+        })
+        .await
     }
 
     /// Transfers leadership away from this node. Fails if it is not the leader or no other voter

@@ -60,7 +60,7 @@ impl Recording {
         let (path, file) = create(&record.file).map_err(|error| {
             let file = record.file.display();
             format!(
-                "--record {file}: cannot be made: {error}. Name a new file in a folder that exists"
+                "--record {file}: cannot create the file: {error}. Give a new file in an existing directory"
             )
         })?;
         info!("recording to {}", path.display());
@@ -70,7 +70,7 @@ impl Recording {
         let written = waiting.clone();
         let thread = std::thread::Builder::new().name("recording".to_owned());
         let thread = thread.spawn(move || write(file, &path, &frames, &written));
-        let thread = thread.expect("the system has room for a thread");
+        let thread = thread.expect("a thread can be spawned");
         let mut recording = Recording {
             recorder,
             to: Some(to),
@@ -117,9 +117,9 @@ impl Recording {
         let len = frames.len() as u64;
         let waiting = self.waiting.fetch_add(len, Ordering::Relaxed) + len;
         let text = if len > self.left {
-            "the file is as long as it may be (--record-mib-max)"
+            "the file has reached its size limit (--record-mib-max)"
         } else if waiting > WAITING_BYTES_MAX {
-            "the disk does not keep up"
+            "the disk cannot keep up"
         } else {
             self.left -= len;
             // If the thread has exited, it has already logged the reason.
@@ -128,7 +128,7 @@ impl Recording {
             }
             return;
         };
-        warn!("the recording ends here, the node goes on: {text}");
+        warn!("recording stopped, but the node keeps running: {text}");
         self.to = None;
     }
 }
@@ -167,14 +167,14 @@ fn write(file: File, path: &Path, frames: &Receiver<Bytes>, waiting: &AtomicU64)
     while let Ok(frame) = frames.recv() {
         if let Err(error) = put(frame) {
             warn!(
-                "the recording ends here, the node goes on: {} cannot be written: {error}",
+                "recording stopped, but the node keeps running: cannot write {}: {error}",
                 path.display()
             );
             return;
         }
     }
     if let Err(error) = file.flush() {
-        warn!("{}: its end cannot be written: {error}", path.display());
+        warn!("cannot finish the recording {}: {error}", path.display());
     }
 }
 

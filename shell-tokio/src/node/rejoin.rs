@@ -40,12 +40,13 @@ impl RejoinedId {
             .and_then(|()| std::fs::remove_dir_all(log_directory(data)))
             .and_then(|()| os::remove_file(data.join("node.toml")))
             .and_then(|()| os::sync_directory(data));
-        emptied
-            .map_err(|error| format!("data = {}: cannot be emptied: {error}", data.display()))?;
-        info!(
-            "this node has a new disk, and starts again as node {}",
-            self.node
-        );
+        emptied.map_err(|error| {
+            format!(
+                "data = {}: cannot empty the directory: {error}",
+                data.display()
+            )
+        })?;
+        info!("restarting as node {} to rejoin the cluster", self.node);
         note(data).keep(&toml::to_string(&self).expect("a number can be written"))
     }
 }
@@ -73,5 +74,5 @@ pub fn reexec() -> String {
             .exec(),
         Err(error) => error,
     };
-    format!("kingbus cannot start itself again ({error}): start it")
+    format!("cannot restart automatically ({error}). Start kingbus again")
 }

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 /// The error that clients get until the log is open.
 pub const OPENING: &str =
-    "this node is opening its log; where the index is missing it is made anew, which takes time";
+    "this node is opening its Raft log, which takes longer if the index must be rebuilt";
 
 /// The node's latest serving state. Cheap to clone.
 #[derive(Clone, Debug)]

@@ -56,7 +56,7 @@ impl SourceChange {
             Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
                 if has_candidates {
                     warn!(
-                        "the candidates keep the old password: change it with `kingbus source add`"
+                        "the candidates keep the old password: change it with `kingbus candidates add`"
                     );
                 }
                 match self.names_server {

@@ -23,8 +23,8 @@ pub async fn bind(key: &str, address: &str) -> Result<TcpListener, String> {
                     && resolves_to_loopback(address, to)
                 {
                     warn!(
-                        "{key} = {address} is {to} to this machine, and no other one gets there: \
-                         set {key} to 0.0.0.0:{}, or to an address that others reach",
+                        "{key} = {address} resolves to the loopback address {to}, which other hosts cannot \
+                         reach. Set {key} to 0.0.0.0:{} or to a routable address",
                         to.port()
                     );
                 }
@@ -37,8 +37,7 @@ pub async fn bind(key: &str, address: &str) -> Result<TcpListener, String> {
             }
             Err(error) => {
                 return Err(format!(
-                    "{key} = {address}: cannot be listened on: {error}. Choose a free port of this \
-                     machine"
+                    "{key} = {address}: cannot listen: {error}. Choose a free port on an address of this host"
                 ));
             }
         }

@@ -12,8 +12,8 @@ pub fn check(connections_max: usize, open_files_max: u64) -> Result<(), String> 
         return Ok(());
     }
     Err(format!(
-        "replicas.connections_max = {connections_max}: that needs {needed} open files, and this process may \
-         have {open_files_max}. Raise its limit (LimitNOFILE= of the unit, ulimit -n), or have fewer \
+        "replicas.connections_max = {connections_max} needs {needed} open files, but the limit is \
+         {open_files_max}. Raise it (LimitNOFILE= in the systemd unit, or ulimit -n), or allow fewer \
          connections"
     ))
 }
@@ -29,7 +29,7 @@ mod tests {
         for part in [
             "connections_max = 1000",
             "1600 open files",
-            "have 1024",
+            "limit is 1024",
             "LimitNOFILE",
         ] {
             assert!(error.contains(part), "{error}");

@@ -309,13 +309,11 @@ pub fn spawn(name: &str, run: impl Future<Output = ()> + Send + 'static) -> Thre
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        let runtime = runtime.expect("the system has room for timers and sockets");
+        let runtime = runtime.expect("a runtime can be created");
         // Spawned as a task, which is cheaper to wake than the future passed to `block_on`.
         let run = runtime.spawn(run);
         let _ = runtime.block_on(run);
     };
-    thread
-        .spawn(body)
-        .expect("the system has room for a thread");
+    thread.spawn(body).expect("a thread can be spawned");
     Thread(ended)
 }

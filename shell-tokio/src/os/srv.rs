@@ -37,12 +37,12 @@ pub async fn resolve(name: &str, servers: &[SocketAddr]) -> Result<Targets, Stri
         let text = os::blocking(|| std::fs::read_to_string("/etc/resolv.conf").ok()).await;
         servers = listed(&text.flatten().unwrap_or_default());
     }
-    let mut failure = "/etc/resolv.conf has no name server: set `name_servers`".to_owned();
+    let mut failure = "/etc/resolv.conf lists no name server. Set `name_servers`".to_owned();
     for server in servers.into_iter().take(SERVERS_MAX) {
         failure = match timeout(ANSWER_TIMEOUT, ask(name, server)).await {
             Ok(Ok(targets)) => return Ok(targets),
             Ok(Err(error)) => format!("name server {server}: {error}"),
-            Err(_) => format!("name server {server}: no answer in time"),
+            Err(_) => format!("name server {server}: timed out"),
         };
     }
     Err(failure)
@@ -97,7 +97,7 @@ async fn by_tcp(question: &[u8], server: SocketAddr) -> io::Result<Vec<u8>> {
 fn targets(answer: &[u8], id: u16) -> io::Result<Targets> {
     let answer = Packet::parse(answer).map_err(io::Error::other)?;
     if answer.id() != id || !answer.has_flags(PacketFlag::RESPONSE) {
-        return Err(io::Error::other("an answer to another question"));
+        return Err(io::Error::other("the response does not match the query"));
     }
     let records = answer.answers.iter().filter_map(|record| {
         let RData::SRV(srv) = &record.rdata else {
@@ -116,8 +116,10 @@ fn targets(answer: &[u8], id: u16) -> io::Result<Targets> {
     let targets: Targets = records.collect();
     match answer.rcode() {
         RCODE::NoError if !targets.is_empty() => Ok(targets),
-        RCODE::NoError | RCODE::NameError => Err(io::Error::other("no SRV record has this name")),
-        other => Err(io::Error::other(format!("it answers {other:?}"))),
+        RCODE::NoError | RCODE::NameError => {
+            Err(io::Error::other("no SRV record exists for this name"))
+        }
+        other => Err(io::Error::other(format!("response code {other:?}"))),
     }
 }
 

@@ -25,7 +25,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::handshake::HandshakeError;
 use crate::os::TcpStream;
 use crate::secret::Keys;
-use crate::tls::{Authority, PeerCertificates, Stream, reason};
+use crate::tls::{self, Authority, PeerCertificates, Stream, reason};
 
 /// The TLS configuration for incoming and outgoing peer connections.
 pub struct Encryption {
@@ -64,7 +64,7 @@ impl Encryption {
         let mut shown = ResolvesServerCertUsingSni::new();
         let mut issued = Vec::new();
         for authority in &authorities {
-            roots.add(authority.root()).expect("an authority of ours");
+            roots.add(authority.root()).expect("the cluster's own CA");
             let name = name(node, &authority.mark());
             let (certificate, key) = authority.issue(std::slice::from_ref(&name));
             let chain = vec![certificate];
@@ -167,8 +167,10 @@ impl Encryption {
                 })),
                 Names::Hosts,
             ) => {
-                let names = presented.join(", ");
-                format!("its certificate is for [{names}], and not for the host in cluster.nodes")
+                let names = tls::names(presented);
+                format!(
+                    "its certificate is valid for [{names}], but not for its host in cluster.nodes"
+                )
             }
             _ => reason(error),
         }
@@ -181,7 +183,7 @@ impl Encryption {
             return Ok(());
         };
         let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let certificate = shown.first().ok_or("it shows no certificate")?;
+        let certificate = shown.first().ok_or("it presented no certificate")?;
         let hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         let address = hosts.get(&says).map_or(address, String::as_str);
         let mut wrong = None;
@@ -205,7 +207,7 @@ impl Encryption {
             Names::Numbers(marks) => name(node, &marks[secret]),
             Names::Hosts => host(address).to_owned(),
         };
-        let wrong = |_| format!("no certificate can be for the name `{name}`");
+        let wrong = |_| format!("`{name}` is not a valid name for a certificate");
         ServerName::try_from(name.clone()).map_err(wrong)
     }
 }
@@ -234,7 +236,10 @@ fn is_for(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(),
         rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
             presented,
             ..
-        }) => format!("its certificate is for {}", presented.join(", ")),
+        }) => format!(
+            "its certificate is valid only for {}",
+            tls::names(&presented)
+        ),
         other => other.to_string(),
     })
 }
@@ -260,7 +265,7 @@ fn server(
     ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("a version that the provider has")
-        .with_client_cert_verifier(verifier.expect("there is an authority"))
+        .with_client_cert_verifier(verifier.expect("there is a CA"))
 }
 
 fn acceptor(mut server: ServerConfig) -> TlsAcceptor {

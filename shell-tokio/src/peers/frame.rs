@@ -157,14 +157,15 @@ async fn read_list<R: AsyncRead + Unpin>(from: &mut R) -> io::Result<(usize, Vec
     }
     if len > FRAME_BYTES_MAX || parts > PARTS_MAX {
         return Err(wrong(format!(
-            "a frame of {len} bytes in {parts} parts; at most {FRAME_BYTES_MAX} in {PARTS_MAX} are taken"
+            "frame too large: {len} bytes in {parts} parts; the limit is {FRAME_BYTES_MAX} bytes in \
+             {PARTS_MAX} parts"
         )));
     }
     let crc = from.read_u32_le().await?;
     let mut list = vec![0; parts * PART_LEN];
     from.read_exact(&mut list).await?;
     if list_crc(&counts, &list) != crc {
-        return Err(wrong("a frame with a wrong checksum".to_owned()));
+        return Err(wrong("frame checksum mismatch".to_owned()));
     }
     Ok((len, list))
 }
@@ -223,7 +224,7 @@ impl Parts<'_> {
     fn begin_part(&mut self) -> io::Result<()> {
         self.end_part()?;
         if self.list.is_empty() {
-            return Err(wrong("a frame that is longer than its parts".to_owned()));
+            return Err(wrong("the frame is longer than its parts".to_owned()));
         }
         self.left = self.list.get_u32_le() as usize;
         (self.wanted, self.crc) = (self.list.get_u32_le(), 0);
@@ -234,7 +235,7 @@ impl Parts<'_> {
     fn end_part(&self) -> io::Result<()> {
         match self.left == 0 && self.crc == self.wanted {
             true => Ok(()),
-            false => Err(wrong("a part of a frame with a wrong checksum".to_owned())),
+            false => Err(wrong("checksum mismatch in a frame part".to_owned())),
         }
     }
 

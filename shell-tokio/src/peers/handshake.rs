@@ -67,27 +67,27 @@ impl std::fmt::Display for HandshakeError {
             // A node hangs up on a caller that it rejects.
             HandshakeError::Io(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
                 f.write_str(
-                    "it closed the connection; if it goes on doing so, cluster.secret, cluster.nodes and \
-                     identity.server_uuid must be the same on both nodes",
+                    "it closed the connection. If this persists, check that cluster.secret, cluster.nodes \
+                     and identity.server_uuid match on both nodes",
                 )
             }
             HandshakeError::Io(error) => error.fmt(f),
             HandshakeError::UnknownProtocol => f.write_str(
-                "not a kingbus node, or of an incompatible version; check cluster.nodes",
+                "not a kingbus node, or an incompatible version; check cluster.nodes",
             ),
             HandshakeError::Cluster(other) => write!(
                 f,
-                "it belongs to cluster {other}; cluster.secret and identity.server_uuid must be the same on \
-                 all nodes: without the latter it is made from the secret"
+                "it belongs to cluster {other}. Check that cluster.secret and identity.server_uuid match \
+                 on all nodes; by default the UUID is derived from the secret"
             ),
             HandshakeError::Node { expected, found } => write!(
                 f,
-                "node {expected} was meant, it is node {found}; cluster.nodes must be the same on all \
+                "expected node {expected}, but found node {found}. Check that cluster.nodes matches on all \
                  nodes"
             ),
             HandshakeError::Secret => f.write_str(
-                "it has another secret, or is not the node that was meant: cluster.secret and the numbers in \
-                 cluster.nodes must be the same on all nodes",
+                "authentication failed. Check that cluster.secret and the IDs in cluster.nodes match on \
+                 all nodes",
             ),
         }
     }

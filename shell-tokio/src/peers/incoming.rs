@@ -60,7 +60,7 @@ pub async fn listen(
         let (stream, address) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                warn!("a connection of a node was not accepted: {error}");
+                warn!("cannot accept a peer connection: {error}");
                 sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -72,7 +72,7 @@ pub async fn listen(
             if place.await.is_ok()
                 && let Err(text) = listening.serve(stream, address, one).await
             {
-                info!("connection from {address} on the port for nodes ended: {text}");
+                info!("peer connection from {address} closed: {text}");
             }
             listening.unknown.leave(one);
         });
@@ -92,9 +92,9 @@ impl ListenerState {
         number: u64,
     ) -> Result<(), String> {
         let known = timeout(CONNECT_TIMEOUT, self.authenticate(stream)).await;
-        let (stream, peer) = known.map_err(|_| "no handshake in time".to_owned())??;
+        let (stream, peer) = known.map_err(|_| "the handshake timed out".to_owned())??;
         let place = self.places.try_acquire();
-        let _place = place.map_err(|_| "too many nodes are connected".to_owned())?;
+        let _place = place.map_err(|_| "too many peer connections".to_owned())?;
         self.unknown.leave(number);
         let received = self.receive(stream, peer, address).await;
         received.map_err(|error| format!("node {peer}: {error}"))
@@ -109,8 +109,7 @@ impl ListenerState {
             HANDSHAKE => encryption.answer(stream).await?,
             _ if encryption.allows_plaintext() => Stream::Plain(stream),
             _ => {
-                let text =
-                    "it does not encrypt: it is of version 0.1, and this cluster is not any more";
+                let text = "it does not use TLS (kingbus 0.1), which this cluster now requires";
                 return Err(text.to_owned());
             }
         };
@@ -125,13 +124,13 @@ impl ListenerState {
         let address = std::str::from_utf8(&address.bytes).unwrap_or_default();
         let checked = self.own.encryption.check(stream.get_ref(), peer, address);
         if let Err(text) = checked {
-            let what = format!("{from} says that it is node {peer}: {text}");
+            let what = format!("{from} claims to be node {peer}, but {text}");
             // The send fails only if the node has stopped.
             let _ = self.inbox.peer(PeerInput::IdentityMismatch(what)).await;
             return Err(wrong(text));
         }
         if !self.heard.record(peer, address) {
-            let text = "it does not say where it is; is it of another version?";
+            let text = "it did not send its address, and may run an incompatible version";
             return Err(wrong(text));
         }
         loop {

@@ -159,7 +159,10 @@ impl Peers {
             self.drop_former_id(id);
         }
         let peer = self.peers.get_mut(&id)?;
-        assert!(!peer.queue.is_closed(), "a link ends when nobody queues");
+        assert!(
+            !peer.queue.is_closed(),
+            "a link runs until its queue is dropped"
+        );
         let dropped_before = peer.state.dropped.swap(false, Ordering::Relaxed);
         let sent =
             peer.state.connected.load(Ordering::Relaxed) && peer.queue(envelope.into_frame());

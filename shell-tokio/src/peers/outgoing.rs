@@ -59,9 +59,7 @@ impl Link {
                 Ok(stream) => {
                     let how = match stream {
                         Stream::Encrypted(_) => "over TLS",
-                        Stream::Plain(_) | Stream::Gone => {
-                            "without encryption: it is of version 0.1"
-                        }
+                        Stream::Plain(_) | Stream::Gone => "without TLS (kingbus 0.1)",
                     };
                     info!("connected to node {} at {} {how}", self.peer, self.address);
                     (pause, told) = (RETRY_MIN, None);
@@ -72,13 +70,13 @@ impl Link {
                         Ok(()) => return,
                         Err(error) => {
                             let why = why(&error);
-                            info!("connection to node {} lost: {why}", self.peer);
+                            info!("lost the connection to node {}: {why}", self.peer);
                         }
                     }
                 }
                 Err(text) if told.as_ref() != Some(&text) => {
                     warn!(
-                        "node {} at {} cannot be reached: {text}",
+                        "cannot reach node {} at {}: {text}",
                         self.peer, self.address
                     );
                     told = Some(text);
@@ -98,7 +96,7 @@ impl Link {
         let mut refused = None;
         for (secret, keys) in self.own.keys.each().enumerate() {
             let called = timeout(CONNECT_TIMEOUT, self.call(secret, keys)).await;
-            match called.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
+            match called.unwrap_or_else(|_| Err("timed out".to_owned())) {
                 Ok(stream) => return Ok(stream),
                 Err(text) => refused = refused.or(Some(text)),
             }

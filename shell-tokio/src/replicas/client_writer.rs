@@ -69,7 +69,7 @@ pub(super) struct EffectReceiver {
 }
 
 fn silent() -> io::Error {
-    io::Error::other("it took nothing for a minute")
+    io::Error::other("the client read nothing for a minute")
 }
 
 /// Creates the effect channel to a client.

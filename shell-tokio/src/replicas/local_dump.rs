@@ -93,8 +93,8 @@ impl std::fmt::Display for Ended {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Ended::Refused(_, text) => text,
-            Ended::Closed => "this node does not serve any more: go on at another one",
-            Ended::Unreadable => "the log cannot be read here: ask another node",
+            Ended::Closed => "this node has stopped serving. Resume on another node",
+            Ended::Unreadable => "this node cannot read its binlog. Use another node",
         })
     }
 }

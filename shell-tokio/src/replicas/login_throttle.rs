@@ -116,7 +116,7 @@ impl LoginThrottle {
         all.lines += 1;
         let address = address.ip().to_canonical();
         warn!(
-            "client {address} refused: {text} (refused from there since the last such line: {count})"
+            "client {address} refused: {text} (refusals of this host since the last report: {count})"
         );
     }
 

@@ -167,7 +167,7 @@ impl Port {
             listings: Semaphore::new(LISTINGS_MAX),
             strangers: PendingLogins::default(),
             denials: LoginThrottle::default(),
-            serving: ServingState::not("it begins"),
+            serving: ServingState::not("this node is starting"),
             reader,
             registry: feeds.registry.clone(),
             requests: feeds.requests.clone(),
@@ -195,7 +195,7 @@ impl Port {
             let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    warn!("a client connection was not accepted: {error}");
+                    warn!("cannot accept a client connection: {error}");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 }
@@ -233,7 +233,7 @@ impl Port {
         }
         let stranger = self.strangers.enter(address, places_free);
         if stranger.is_none() {
-            let text = "too many connections that have not logged in";
+            let text = "too many unauthenticated connections";
             let now = Instant::now();
             self.denials
                 .refused(address, Refused::Connection, text, now);

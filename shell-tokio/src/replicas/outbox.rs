@@ -155,7 +155,7 @@ impl Outbox {
 
     /// Drains the buffer into `to`. None of it may have been written yet.
     pub(super) fn take_all(&mut self, to: impl FnOnce(&[u8])) {
-        assert!(self.written == 0, "what was begun is to be written");
+        assert!(self.written == 0, "a partial write must be completed first");
         to(&self.bytes[..self.filled]);
         self.filled = 0;
         self.release_buffer();

@@ -65,7 +65,7 @@ pub async fn serve_archived(
                     },
                 };
                 let to = (to, &*reserved.insert(memory));
-                info!("{client} reads {} from the archive", file.name);
+                info!("{client} is reading {} from the archive", file.name);
                 let sent = send(&mut replay, (&seen.bucket, &file), heartbeat, to).await;
                 sent.map_err(|error| match error {
                     ArchiveError::Unavailable(text) => unavailable(text),

@@ -21,7 +21,7 @@ use crate::config::new_source;
 use crate::node::handle::NodeHandle;
 use crate::node::source_settings::SourceChange;
 
-const GONE: &str = "the node does not answer";
+const GONE: &str = "the node is not responding";
 /// `ER_UNKNOWN_TARGET_BINLOG`.
 const NO_SUCH_FILE: u16 = 1373;
 /// `ER_ERROR_WHEN_EXECUTING_COMMAND`.
@@ -81,18 +81,18 @@ impl Port {
             NodeRequest::Events(events) => self.events(events, share).await,
             NodeRequest::Kill { id, any_user } => done(self.clients.kill(id, user, any_user)),
             NodeRequest::PurgeTo(file) => {
-                info!("{user} purges what is before {file}");
+                info!("request by {user} to purge the binlog before {file}");
                 done(self.purge(&requests, file).await)
             }
             NodeRequest::PurgeBefore(unix_time) => {
-                info!("{user} purges what was written before {unix_time}");
+                info!("request by {user} to purge the binlog before Unix time {unix_time}");
                 let purged = requests.purge_before(unix_time).await;
                 done(purged.map_err(|refusal| (0, refusal.text)))
             }
             NodeRequest::Follow(follow) => {
                 info!(
-                    "{user} {} the source",
-                    if follow { "follows" } else { "pauses" }
+                    "request by {user} to {} replication",
+                    if follow { "resume" } else { "pause" }
                 );
                 done(
                     requests
@@ -106,12 +106,12 @@ impl Port {
             )),
             NodeRequest::ChangeAccount(change) => {
                 let (statement, name) = (change.what.statement(), &change.name);
-                info!("{user} changes an account: {statement} {name}");
+                info!("request by {user} to change an account: {statement} {name}");
                 let changed = requests.change_account(change).await;
                 done(changed.map_err(|refusal| (CANNOT_USER, refusal.text)))
             }
             NodeRequest::SetSource(new) => {
-                info!("{user} names another source, or none");
+                info!("request by {user} to change or remove the source");
                 done(self.set_source(&requests, new).await)
             }
         };
@@ -228,8 +228,8 @@ impl Port {
                         "Error when executing command SHOW BINLOG EVENTS: {text}"
                     ));
                 }
-                Err(Ended::Closed) => break Err("this node does not serve now".to_owned()),
-                Err(Ended::Unreadable) => break Err("an event cannot be read".to_owned()),
+                Err(Ended::Closed) => break Err("this node is not serving".to_owned()),
+                Err(Ended::Unreadable) => break Err("cannot read an event".to_owned()),
             }
         };
         told.and_then(|()| rows.rows())

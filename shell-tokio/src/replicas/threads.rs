@@ -56,7 +56,7 @@ impl Threads {
         let fewest = self.0.iter().min_by_key(|c| Arc::strong_count(&c.held));
         let clients = fewest.expect("there is a processor");
         let sent = clients.to.send((accepted, clients.held.clone()));
-        assert!(sent.is_ok(), "a thread of clients ends last");
+        assert!(sent.is_ok(), "client threads outlive the listener");
     }
 
     /// Closes all connections.

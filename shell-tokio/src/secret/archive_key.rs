@@ -32,17 +32,17 @@ impl std::fmt::Debug for Key {
 impl Key {
     /// Parses a key file with one key per line. Errors never contain key material.
     pub fn all_in(text: &str) -> Result<Vec<Key>, String> {
-        let how = "a key is 64 hexadecimal digits, as `openssl rand -hex 32` makes them";
+        let how = "a key is 64 hexadecimal digits; generate one with `openssl rand -hex 32`";
         let lines = text.split(['\n', '\r']).map(str::trim);
         let lines = lines
             .filter(|line| !line.is_empty() && !line.starts_with('#'))
             .zip(1..);
         let keys =
-            lines.map(|(line, nth)| Key::parse(line).ok_or(format!("key {nth} is wrong: {how}")));
+            lines.map(|(line, nth)| Key::parse(line).ok_or(format!("key {nth} is invalid: {how}")));
         let keys = keys.collect::<Result<Vec<Key>, String>>()?;
         Some(keys)
             .filter(|keys| !keys.is_empty())
-            .ok_or(format!("it has no key: {how}"))
+            .ok_or(format!("the file contains no key: {how}"))
     }
 
     fn parse(line: &str) -> Option<Key> {

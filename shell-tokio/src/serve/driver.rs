@@ -73,7 +73,7 @@ pub enum DriverError {
 impl std::fmt::Display for DriverError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            DriverError::DiskGone => f.write_str("a thread of the disk ended; see the log above"),
+            DriverError::DiskGone => f.write_str("a disk thread exited; see the server log above"),
         }
     }
 }

@@ -146,8 +146,7 @@ fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Dur
         let job = jobs.recv_timeout(Duration::from_secs(1));
         let lost = LOST.swap(0, Ordering::Relaxed);
         if lost > 0 {
-            let text =
-                format!("{lost} lines of this log are lost: standard error did not take them");
+            let text = format!("dropped {lost} log lines because standard error was blocked");
             put(&mut out, json, &timestamp::now(), &said(json, &text));
         }
         let ends = matches!(job, Ok(Job::Flush(_)));
@@ -215,7 +214,7 @@ fn counted(json: bool, line: &str, again: u64) -> String {
     let line = line.trim_end();
     match json {
         true => format!("{},\"again\":{again}}}\n", line.trim_end_matches('}')),
-        false => format!("{line} (again, {again} times)\n"),
+        false => format!("{line} (repeated {again} times)\n"),
     }
 }
 
@@ -261,7 +260,10 @@ mod tests {
 
     #[test]
     fn repeated_lines_are_counted() {
-        assert_eq!(counted(false, " INFO a\n", 3), " INFO a (again, 3 times)\n");
+        assert_eq!(
+            counted(false, " INFO a\n", 3),
+            " INFO a (repeated 3 times)\n"
+        );
         let json = counted(true, "{\"message\":\"a\"}\n", 3);
         let read: serde_json::Value = serde_json::from_str(&json).expect("JSON");
         assert_eq!(
@@ -282,7 +284,7 @@ mod tests {
         let lines: Vec<&str> = out.lines().collect();
         assert_eq!(lines[..5], ["0 a", "1 a", "2 a", "3 a", "4 a"]);
         assert!(
-            lines.len() == 6 && lines[5].ends_with(" a (again, 3 times)"),
+            lines.len() == 6 && lines[5].ends_with(" a (repeated 3 times)"),
             "{out}"
         );
     }

@@ -65,7 +65,7 @@ pub fn run(config: &Config) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
-    let runtime = runtime.map_err(|error| format!("the runtime cannot be started: {error}"))?;
+    let runtime = runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
     let (changed, changes) = watch::channel(Arc::new(config.clone()));
     let manager = ServiceManager::from_environment();
     runtime.spawn(reload::keep(changed, manager.clone()));
@@ -145,7 +145,7 @@ pub async fn serve(
     tokio::spawn(manager.clone().keep_alive(base.ports.requests.clone()));
     let data = directory.path().to_owned();
     let opened = os::blocking(move || open::open_deferring_index(&data, uuid)).await;
-    match opened.ok_or("the log cannot be opened; see above")? {
+    match opened.ok_or("cannot open the Raft log; see the server log above")? {
         Ok(opened) => base.run_node(opened, answers, inputs, stop).await,
         Err(OpenError::Corrupt(corruption)) => {
             base.run_corrupt(&corruption, stop).await;
@@ -218,7 +218,7 @@ impl Startup<'_> {
             Ok(number) = renumbered.wait_for(Option::is_some) => Ok(*number),
             ended = &mut ended => Err(match ended {
                 Ok(Err(error)) => error.to_string(),
-                Ok(Ok(())) | Err(_) => "the node failed; see the log above".to_owned(),
+                Ok(Ok(())) | Err(_) => "the node failed; see the server log above".to_owned(),
             }),
         };
         if result.is_ok() {
@@ -231,7 +231,9 @@ impl Startup<'_> {
         // The send fails if the node has already stopped.
         let _ = stop_node.send(());
         if timeout(STOP_TIMEOUT, thread.ended()).await.is_err() {
-            warn!("the disk is slow; what it has not written is not acknowledged either");
+            warn!(
+                "timed out waiting for the disk at shutdown; the unwritten data was never acknowledged"
+            );
         } else if let Some(writing) = writing {
             os::blocking(|| writing.finish()).await;
         }
@@ -241,13 +243,14 @@ impl Startup<'_> {
     /// Reports the corruption on all ports, without voting or serving.
     async fn run_corrupt(self, corruption: &Corruption, stop: impl Future<Output = ()>) {
         let text = format!(
-            "{corruption}. This node neither votes nor serves; the others go on without it while they are \
-             a majority. Put back an intact copy of that file, then restart. If the others are a majority, \
-             you can also move the data folder aside, start the node, and run `kingbus members rejoin`"
+            "{corruption}. This node neither votes nor serves; the cluster keeps running if the other \
+             nodes have quorum. Restore an intact copy of that file and restart. If the others have \
+             quorum, you can instead move the data directory aside, start the node, and run `kingbus \
+             members rejoin`"
         );
         error!("{text}");
         let status = corrupt_status(self.config.node(), corruption, &text);
-        let refusal = format!("the disk of this node cannot be trusted: {corruption}");
+        let refusal = format!("this node's data is corrupt: {corruption}");
         self.ports.node_is_corrupt(refusal, status);
         let (node, data) = (NodeId(self.config.node()), &self.config.data);
         let others = node_config(self.config, &self.identity).members;
@@ -373,7 +376,7 @@ async fn apply_config_changes(
 async fn transfer_leadership(requests: &NodeHandle) {
     match timeout(STOP_TIMEOUT, requests.step_down()).await {
         Ok(Ok(())) => {
-            info!("another node leads now");
+            info!("transferred leadership to another node");
             let taken_over = async {
                 while SOURCES.load(Ordering::Relaxed) > 0 {
                     sleep(SOURCE_LEFT_PAUSE).await;
@@ -384,14 +387,14 @@ async fn transfer_leadership(requests: &NodeHandle) {
         }
         // This node was not the leader, or no other voter can take over.
         Ok(Err(_)) => {}
-        Err(_) => warn!("no other node took the lead in time"),
+        Err(_) => warn!("the leadership transfer timed out"),
     }
 }
 
 async fn shutdown_signal(manager: &ServiceManager) {
     let signals = [SignalKind::terminate(), SignalKind::interrupt()].map(signal);
     let [Ok(mut terminate), Ok(mut interrupt)] = signals else {
-        warn!("signals cannot be waited for; stop this process with SIGKILL");
+        warn!("cannot install signal handlers; stop this process with SIGKILL");
         return std::future::pending().await;
     };
     tokio::select! {
@@ -404,7 +407,7 @@ async fn shutdown_signal(manager: &ServiceManager) {
 
 fn corruption_found(node: u64, text: &str) -> AlertStatus {
     let kind = Kind::DiskCorrupt;
-    let text = format!("node {node}: {text}");
+    let text = format!("Node {node}: {text}");
     Alert {
         kind,
         node,

@@ -135,7 +135,7 @@ impl Ports {
             }),
         };
         info!(
-            "kingbus {}, node {}: replicas on {}, operators on {}",
+            "kingbus {}, node {}: MySQL port {}, admin port {}",
             env!("CARGO_PKG_VERSION"),
             config.node(),
             config.replicas.listen,
@@ -164,7 +164,7 @@ impl Ports {
     /// Hands the ports over to the node once the log is open. The node then decides whether to
     /// serve.
     pub fn attach_node(&self, reader: Reader, requests: Arc<NodeHandle>) {
-        let text = "this node has only just begun".to_owned();
+        let text = "this node is starting".to_owned();
         self.serving.set(Serving::No { text });
         assert!(self.reader.set(reader).is_ok(), "one log");
         assert!(self.requests.set(requests.clone()).is_ok(), "one node");
@@ -185,14 +185,14 @@ impl Ports {
 
     fn answer(&self, backend: Backend) {
         let backend = self.operators.backend.set(backend);
-        assert!(backend.is_ok(), "said once");
+        assert!(backend.is_ok(), "the backend is set once");
     }
 
     /// Disconnects the replicas, so that they move to another node immediately.
     pub async fn close(self) {
         self.stop.send_replace(true);
         if timeout(STOP_TIMEOUT, self.replicas).await.is_err() {
-            warn!("some client connections were not closed in time");
+            warn!("timed out closing client connections");
         }
     }
 }

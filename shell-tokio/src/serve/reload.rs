@@ -23,7 +23,7 @@ pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
     let began = config.borrow().clone();
     let mut asked = match signal(SignalKind::hangup()) {
         Ok(asked) => asked,
-        Err(error) => return warn!("SIGHUP cannot be waited for: {error}"),
+        Err(error) => return warn!("cannot install the SIGHUP handler: {error}"),
     };
     loop {
         warn_of_certificates(&config.borrow());
@@ -59,17 +59,17 @@ async fn reload_config(began: &Config, config: &watch::Sender<Arc<Config>>) {
     let read = os::blocking(load).await;
     let read = match read {
         Some(Ok(read)) => read,
-        Some(Err(error)) => return error!("{error}. Nothing changes: this node goes on as before"),
+        Some(Err(error)) => return error!("{error}. The previous configuration stays in effect"),
         // The panic has already been reported.
         None => return,
     };
     let fixed = fixed(began, &read);
     logging::choose(&read.log);
     config.send_replace(Arc::new(read));
-    info!("the configuration was read again: new connections and logins go by it");
+    info!("reloaded the configuration; it applies to new connections and logins");
     if !fixed.is_empty() {
         warn!(
-            "changed, and used from the next start on: {}",
+            "these changes take effect after a restart: {}",
             fixed.join(", ")
         );
     }

@@ -34,7 +34,7 @@ impl ServiceManager {
         };
         let socket = address(&name).map_err(|error| {
             warn!(
-                "NOTIFY_SOCKET = {}: {error}. The service manager is told nothing",
+                "NOTIFY_SOCKET = {}: {error}. Service manager notifications are disabled",
                 name.display()
             );
         });
@@ -78,7 +78,7 @@ impl ServiceManager {
             if lives {
                 self.tell("WATCHDOG=1");
             } else {
-                warn!("the node does not answer; the service manager is not told that it lives");
+                warn!("the node is not responding; skipping the watchdog notification");
             }
             sleep(watchdog_timeout / 3).await;
         }
@@ -94,7 +94,7 @@ impl ServiceManager {
             socket.send_to_addr(state.as_bytes(), address)
         };
         if let Err(error) = send() {
-            warn!("the service manager cannot be told {state:?}: {error}");
+            warn!("cannot send {state:?} to the service manager: {error}");
         }
     }
 }
@@ -105,7 +105,7 @@ fn address(name: &OsStr) -> io::Result<SocketAddr> {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
         [b'/', ..] => SocketAddr::from_pathname(name),
         _ => Err(io::Error::other(
-            "this is neither a path nor a name after @",
+            "expected a path, or @ followed by an abstract socket name",
         )),
     }
 }

@@ -28,7 +28,7 @@ fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
         false => "without TLS",
     };
     let mut out = format!(
-        "source {host}:{port} can be followed: MySQL {}, {encrypted}\n",
+        "Source {host}:{port} is usable: MySQL {}, {encrypted}\n",
         facts.version
     );
     if !facts.semi_sync {

@@ -229,7 +229,8 @@ impl Drop for Connection {
             return;
         };
         let (inbox, epoch) = (self.inbox.clone(), self.epoch);
-        let text = "what it sent met a defect of kingbus; please report the panic in the log above";
+        let text = "internal error while processing the source's data. Please report the panic in the \
+                    server log";
         let failure = Failure::from(text).at(&self.address);
         runtime.spawn(async move { inbox.source(SourceInput::Failed { epoch, failure }).await });
     }
@@ -252,7 +253,7 @@ impl CloseReason {
             CloseReason::Lost(failure) => failure,
             CloseReason::NotEncrypted(text) => Failure {
                 answered: true,
-                ..format!("no encrypted connection: {text}").into()
+                ..format!("the TLS handshake failed: {text}").into()
             },
             CloseReason::Told => unreachable!("no node is told"),
         }
@@ -271,7 +272,10 @@ impl Connection {
         if let CloseReason::NotEncrypted(text) = &over
             && let Some(definition) = unencrypted(&definition)
         {
-            warn!("{}: the connection is not encrypted: {text}", self.address);
+            warn!(
+                "{}: falling back to an unencrypted connection: {text}",
+                self.address
+            );
             over = self.attempt(&identity, &definition).await;
         }
         let failure = match over {
@@ -384,7 +388,7 @@ impl Connection {
                 let sent = timeout(WRITE_TIMEOUT, wire.send(&bytes)).await;
                 let sent = sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
                 sent.map_err(|error| {
-                    CloseReason::Lost(format!("the connection is lost: {error}").into())
+                    CloseReason::Lost(format!("lost the connection: {error}").into())
                 })
             }
             Output::Encrypt => wire.encrypt().await,
@@ -483,8 +487,9 @@ async fn connect(address: &str) -> Result<TcpStream, CloseReason> {
     let connect = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
     let connected = connect.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let stream = connected.map_err(|error| {
-        let text =
-            format!("cannot be connected to: {error}; check host and port, and that it runs");
+        let text = format!(
+            "cannot connect: {error}. Check the host and port, and that the server is running"
+        );
         CloseReason::Lost(text.into())
     })?;
     stream

@@ -56,7 +56,7 @@ pub(super) async fn fetch_facts(
         semi_sync: false,
         ..definition.clone()
     };
-    let late = || Err(CloseReason::Lost("no answer in time".into()));
+    let late = || Err(CloseReason::Lost("timed out".into()));
     timeout(
         CONNECT_TIMEOUT,
         ask(epoch, identity, &definition, FollowUp::Quit),
@@ -93,7 +93,7 @@ pub async fn query(
         }
     };
     let tried = timeout(bound, tried).await;
-    let tried = tried.unwrap_or_else(|_| Err(CloseReason::Lost("no answer in time".into())));
+    let tried = tried.unwrap_or_else(|_| Err(CloseReason::Lost("timed out".into())));
     tried.map_err(|over| over.failure().text)
 }
 
@@ -160,7 +160,7 @@ async fn ask(
                 Output::Rows(rows) => {
                     bytes += rows.iter().flatten().map(String::len).sum::<usize>();
                     if bytes > ANSWERS_BYTES_MAX {
-                        return Err(CloseReason::Lost("its answers are too long".into()));
+                        return Err(CloseReason::Lost("the response is too large".into()));
                     }
                     answers.push(rows);
                 }
@@ -207,7 +207,7 @@ async fn test_with_timeout(
     let late = |_| {
         let seconds = TRY_TIMEOUT.as_secs();
         Err(CloseReason::Lost(
-            format!("no answer in {seconds} seconds").into(),
+            format!("no response within {seconds} s").into(),
         ))
     };
     timeout(TRY_TIMEOUT, both).await.unwrap_or_else(late)

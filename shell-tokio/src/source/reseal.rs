@@ -13,7 +13,7 @@ use crate::secret::Keys;
 /// A node that does not have the new secret yet can store another password at any time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs as long as the node has `secret_before`.
+/// Runs as long as the node has `previous_secret`.
 pub async fn run(node: Arc<NodeHandle>, keys: Keys) {
     let mut logged = None;
     while keys.is_rotating() && node.next_status().await.is_some() {
@@ -28,7 +28,7 @@ pub async fn run(node: Arc<NodeHandle>, keys: Keys) {
                     info!("the stored passwords are now encrypted with the new cluster secret")
                 }
                 Err(refusal) if logged.replace(refusal.code) != Some(refusal.code) => warn!(
-                    "keep cluster.secret_before, because stored passwords still need it: {refusal}"
+                    "keep cluster.previous_secret, because stored passwords still need it: {refusal}"
                 ),
                 Err(_) => {}
             }

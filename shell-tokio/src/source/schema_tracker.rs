@@ -67,7 +67,8 @@ impl SchemaTracker {
             Ok(Command::Schemas { new: Some(new), .. }) => History::decode(&new.history),
             _ => None,
         };
-        let history = history.ok_or("the schema history cannot be read here: ask another node")?;
+        let history =
+            history.ok_or("this node cannot read the schema history. Use another node")?;
         Ok(Draft::stored(Arc::new(history)))
     }
 
@@ -106,7 +107,7 @@ impl SchemaTracker {
         replaces: Option<Index>,
     ) -> Result<Arc<History>, String> {
         let source = requests.schemas().await?.source;
-        let source = source.ok_or("no source is named: kingbus source set names one")?;
+        let source = source.ok_or("no source is configured. Run `kingbus source set`")?;
         let executed = async || {
             Ok::<_, String>(
                 source::query(&self.identity, &source, None)
@@ -148,7 +149,7 @@ impl SchemaTracker {
             match requests.schemas().await {
                 Ok(schemas) if schemas.is_due => {
                     if let Err(text) = self.renew(&requests, &schemas).await {
-                        warn!("the schema history is behind, and holds binlog: {text}");
+                        warn!("the schema history is lagging, which blocks purges: {text}");
                         sleep(RETRY_DELAY).await;
                     }
                 }
@@ -176,8 +177,8 @@ async fn wait_for(requests: &NodeHandle, executed: &GtidSet) -> Result<Box<Statu
         .status_when(Instant::now() + CURRENT_TIMEOUT, is_reached)
         .await;
     let status = status.ok_or(NODE_UNRESPONSIVE)?;
-    let behind =
-        "this node is behind the source: try again when `kingbus status` says that it is not";
+    let behind = "this node is lagging behind the source. Try again when `kingbus status` shows that it \
+                  has caught up";
     is_reached(&status)
         .then_some(status)
         .ok_or_else(|| behind.to_owned())
@@ -191,9 +192,8 @@ async fn write(
     replaces: Option<Index>,
 ) -> Result<(), String> {
     let history = history.encode().ok_or(
-        "the tables take more than 1 MiB when they are compressed: with MySQL 8.0 or later, set \
-         binlog_row_metadata = FULL on the \
-         source, and run `kingbus schema forget`",
+        "the compressed schema exceeds 1 MiB. With MySQL 8.0 or later, set binlog_row_metadata = FULL on \
+         the source, and run `kingbus schema remove`",
     )?;
     let needs = Index(status.applied);
     requests

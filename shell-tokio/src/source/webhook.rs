@@ -39,14 +39,14 @@ async fn send(builder: ClientBuilder, url: &str, body: &Value) -> Result<(), Str
     };
     // Building the client reads the system's CA certificates.
     let client = os::blocking(|| builder.build()).await;
-    let client = client.ok_or("the request for the webhook failed")?;
+    let client = client.ok_or("the webhook request failed")?;
     let client = client.map_err(|error| http_error::describe(&error))?;
     let request = client.post(url).header(CONTENT_TYPE, "application/json");
     let response = request.body(body.to_string()).send().await;
     let response = response.map_err(|error| http_error::describe(&error))?;
     match response.status().as_u16() {
         200..300 => Ok(()),
-        status => Err(format!("http status: {status}")),
+        status => Err(format!("HTTP status {status}")),
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
         for url in ["http", "https"].map(|scheme| format!("{scheme}://{address}/")) {
             assert_eq!(posted(&url, "after", &ca).await, Ok(()));
             let vetoed = posted(&url, "before", &ca).await;
-            assert_eq!(vetoed, Err("http status: 409".to_owned()));
+            assert_eq!(vetoed, Err("HTTP status 409".to_owned()));
         }
     }
 
@@ -125,7 +125,7 @@ mod tests {
         let refused = post(&url, &json!({}), Duration::from_secs(30)).await;
         assert_eq!(
             refused,
-            Err("the webhook at 127.0.0.1: http status: 303".to_owned())
+            Err("the webhook at 127.0.0.1: HTTP status 303".to_owned())
         );
     }
 

@@ -51,14 +51,14 @@ impl Validity {
         );
         if unix_time < self.from_s {
             Some(format!(
-                "{name} is good from {from} UTC on: look at the clock of this machine"
+                "{name} is not valid until {from} UTC. Check this host's clock"
             ))
         } else if unix_time > self.until_s {
-            Some(format!("{name} was good until {until} UTC: renew it"))
+            Some(format!("{name} expired on {until} UTC. Renew it"))
         } else if self.until_s - unix_time < NOTICE_S {
             let days = (self.until_s - unix_time) / DAY_S;
             Some(format!(
-                "{name} is good until {until} UTC, {days} more days: renew it"
+                "{name} expires on {until} UTC, in {days} days. Renew it"
             ))
         } else {
             None
@@ -138,18 +138,15 @@ mod tests {
         for (now, expected) in [
             (
                 until(2021) - 1,
-                Some("good from 2021-01-01 00:00:00 UTC on"),
+                Some("not valid until 2021-01-01 00:00:00 UTC"),
             ),
             (until(2021), None),
             (until(2030) - NOTICE_S, None),
             (
                 until(2030) - 3 * DAY_S,
-                Some("until 2030-01-01 00:00:00 UTC, 3 more days"),
+                Some("expires on 2030-01-01 00:00:00 UTC, in 3 days"),
             ),
-            (
-                until(2030) + 1,
-                Some("was good until 2030-01-01 00:00:00 UTC"),
-            ),
+            (until(2030) + 1, Some("expired on 2030-01-01 00:00:00 UTC")),
         ] {
             let warning = chain.warning(now);
             assert_eq!(warning.is_some(), expected.is_some(), "{warning:?}");

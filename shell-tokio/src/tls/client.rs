@@ -47,7 +47,7 @@ impl Given {
         let mut encryption = Encryption::of_settings(self.mode.as_deref(), ca, certificate, key)?;
         encryption.public_key = match (&self.public_key, self.get_public_key) {
             (Some(_), true) => {
-                let text = "given twice: a key is there, so it needs not be fetched";
+                let text = "conflicts with public_key; set only one of them";
                 return Err(("get_public_key", text.to_owned()));
             }
             (Some(text), false) => {
@@ -80,7 +80,7 @@ pub async fn encrypt(
     let config = config.map_err(|(setting, text)| format!("{setting} {text}"))?;
     let name = match ServerName::try_from(host.to_owned()) {
         Err(_) if encryption.mode == SslMode::VerifyIdentity => {
-            return Err(format!("no certificate can be for the name `{host}`"));
+            return Err(format!("`{host}` is not a valid name for a certificate"));
         }
         Err(_) => ServerName::try_from(NAMELESS).expect("a name"),
         Ok(name) => name,
@@ -89,7 +89,7 @@ pub async fn encrypt(
     match timeout(HANDSHAKE_MAX, shaken).await {
         Ok(Ok(stream)) => Ok(Stream::Encrypted(Box::new(stream.into()))),
         Ok(Err(error)) => Err(reason(&error)),
-        Err(_) => Err("it does not answer the handshake".to_owned()),
+        Err(_) => Err("the server did not respond".to_owned()),
     }
 }
 
@@ -109,7 +109,7 @@ fn config(
     let chain = certificates(certificate).map_err(|text| ("ssl_cert", text))?;
     let key = private_key(key).map_err(|text| ("ssl_key", text))?;
     builder.with_client_auth_cert(chain, key).map_err(|error| {
-        let text = format!("does not go with the certificate of ssl_cert: {error}");
+        let text = format!("does not match the certificate in ssl_cert: {error}");
         ("ssl_key", text)
     })
 }

@@ -36,10 +36,9 @@ pub fn provider() -> Arc<CryptoProvider> {
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, pem::Error> =
         CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let found =
-        found.map_err(|error| format!("holds a certificate that cannot be read: {error}"))?;
+    let found = found.map_err(|error| format!("contains an invalid certificate: {error}"))?;
     match found.is_empty() {
-        true => Err("holds no certificate: one begins with -----BEGIN CERTIFICATE-----".to_owned()),
+        true => Err("contains no certificate; expected -----BEGIN CERTIFICATE-----".to_owned()),
         false => Ok(found),
     }
 }
@@ -49,7 +48,7 @@ fn roots_of(text: &str) -> Result<Arc<RootCertStore>, String> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(text)? {
         let added = roots.add(certificate);
-        added.map_err(|error| format!("holds what is no authority: {error}"))?;
+        added.map_err(|error| format!("contains an invalid CA certificate: {error}"))?;
     }
     Ok(Arc::new(roots))
 }
@@ -57,11 +56,11 @@ fn roots_of(text: &str) -> Result<Arc<RootCertStore>, String> {
 /// Parses the private key in a PEM text.
 pub fn private_key(text: &Secret) -> Result<PrivateKeyDer<'static>, String> {
     if text.reveal().contains("ENCRYPTED") {
-        let text = "holds a key with a passphrase: write it without one, with `openssl pkey`";
+        let text = "contains a passphrase-protected key. Remove the passphrase with `openssl pkey`";
         return Err(text.to_owned());
     }
     PrivateKeyDer::from_pem_slice(text.reveal().as_bytes())
-        .map_err(|_| "holds no private key: one begins with -----BEGIN PRIVATE KEY-----".to_owned())
+        .map_err(|_| "contains no private key; expected -----BEGIN PRIVATE KEY-----".to_owned())
 }
 
 /// Explains why a TLS handshake failed.
@@ -73,7 +72,7 @@ pub fn reason(error: &io::Error) -> String {
     match inner.and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(other) => other.to_string(),
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
-            "it closed the connection during the handshake: it may have no TLS 1.2".to_owned()
+            "it closed the connection during the handshake, and may not support TLS 1.2".to_owned()
         }
         None => error.to_string(),
     }
@@ -108,35 +107,47 @@ pub fn outdated_client(error: &io::Error) -> Option<&'static str> {
     }
 }
 
+/// Lists a certificate's names, which rustls reports as `DnsName("db1")` or `IpAddress(10.0.0.1)`.
+pub fn names(presented: &[String]) -> String {
+    let names = presented.iter().map(|name| {
+        let inner = name
+            .split_once('(')
+            .map_or(name.as_str(), |(_, inner)| inner);
+        inner.trim_matches(['"', ')'])
+    });
+    names.collect::<Vec<_>>().join(", ")
+}
+
 /// Describes a certificate error and how to fix it.
 pub fn certificate_reason(wrong: &CertificateError) -> String {
     match wrong {
         CertificateError::ExpiredContext { not_after, .. } => format!(
-            "its certificate was good until {} UTC: renew it there",
+            "its certificate expired on {} UTC. Renew it",
             seconds_text(not_after.as_secs())
         ),
         CertificateError::NotValidYetContext { not_before, .. } => format!(
-            "its certificate is good from {} UTC on: look at the clocks",
+            "its certificate is not valid until {} UTC. Check the clocks of both hosts",
             seconds_text(not_before.as_secs())
         ),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "its certificate is of another authority than ssl_ca says".to_owned()
+            "its certificate was not issued by a CA in ssl_ca".to_owned()
         }
         CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
-            "its certificate names no host (subjectAltName), so ssl_mode = verify_identity cannot be had: \
-             take verify_ca, or give the server such a certificate"
+            "its certificate has no subjectAltName, which ssl_mode = verify_identity requires. Use \
+             verify_ca, or reissue the certificate"
                 .to_owned()
         }
         CertificateError::NotValidForNameContext { presented, .. } => format!(
-            "its certificate is for {}: name the source as one of them, or take ssl_mode = verify_ca",
-            presented.join(", ")
+            "its certificate is valid only for {}. Connect to one of these names, or use ssl_mode = \
+             verify_ca",
+            names(presented)
         ),
         other => match other.to_string() {
             text if text.contains("UnsupportedCertVersion") => {
-                "its certificate is of X.509 version 1: make one with extensions (openssl x509 -req -extfile)"
+                "its certificate is X.509 version 1. Reissue it with extensions (openssl x509 -req -extfile)"
                     .to_owned()
             }
-            text => format!("its certificate cannot be used: {text}"),
+            text => format!("its certificate is invalid: {text}"),
         },
     }
 }

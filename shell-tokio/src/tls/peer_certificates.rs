@@ -34,13 +34,18 @@ impl PeerCertificates {
         let mut roots = RootCertStore::empty();
         for certificate in certificates(&self.ca).map_err(|text| ("ssl_ca", text))? {
             let added = roots.add(certificate);
-            added.map_err(|error| ("ssl_ca", format!("holds what is no authority: {error}")))?;
+            added.map_err(|error| {
+                (
+                    "ssl_ca",
+                    format!("contains an invalid CA certificate: {error}"),
+                )
+            })?;
         }
         let roots = Arc::new(roots);
         let chain = certificates(&self.certificate).map_err(|text| ("ssl_cert", text))?;
         let key = private_key(&self.key).map_err(|text| ("ssl_key", text))?;
         let wrong = |error: rustls::Error| {
-            let text = format!("does not go with the certificate of ssl_cert: {error}");
+            let text = format!("does not match the certificate in ssl_cert: {error}");
             ("ssl_key", text)
         };
         CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider()).map_err(wrong)?;

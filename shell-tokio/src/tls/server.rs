@@ -63,7 +63,7 @@ fn with(
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key)
         .map_err(|error| {
-            let text = format!("does not go with the certificate of ssl_cert: {error}");
+            let text = format!("does not match the certificate in ssl_cert: {error}");
             ("ssl_key", text)
         })?;
     Ok(TlsAcceptor::from(Arc::new(config)))

@@ -241,7 +241,7 @@ impl ReplicaSet {
     /// Adds top-level keys and further sections to the configuration of every node, and reloads it.
     pub fn reconfigure(&mut self, keys: &str, sections: &str) {
         for node in &mut self.cluster.nodes {
-            let reloads = |node: &Node| node.log().matches("was read again").count();
+            let reloads = |node: &Node| node.log().matches("reloaded the configuration").count();
             let (before, text) = (reloads(node), fs::read_to_string(node.config()));
             let text = format!("{keys}\n{}\n{sections}\n", text.expect("a configuration"));
             fs::write(node.config(), text).expect("a configuration");

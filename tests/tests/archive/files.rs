@@ -70,7 +70,11 @@ fn files_are_dumped_imported_and_verified() {
             &["dump", "--from", from, "--until", until, "--to", text(&to)],
         );
         assert_eq!(numbers(&to), [5, 6, 7, 8, 9, 10], "{from}");
-        refused(node, &["dump", "--to", text(&to)], "another file is there");
+        refused(
+            node,
+            &["dump", "--to", text(&to)],
+            "a different file with this name",
+        );
     }
     // Every command accepts each name that `find` prints for a transaction.
     let [_, time, place] = found(5);
@@ -154,7 +158,7 @@ fn files_are_dumped_imported_and_verified() {
     done(&imported.nodes[0], &["dump", "--to", text(&back)]);
     assert_files(&source, &back, 1..=5);
     imported.nodes[0].stop();
-    refused(node, &import, "take an empty folder");
+    refused(node, &import, "Use an empty data directory");
     let index = scratch.path().join("index");
     fs::rename(disk::index(&imported.nodes[0].data()), &index).expect("moved");
     fs::remove_dir_all(imported.nodes[0].data()).expect("removed");
@@ -193,7 +197,7 @@ fn files_are_dumped_imported_and_verified() {
         "index",
     );
     disk::flip_bit(&disk::segments(&imported.nodes[0].data())[0], 2_000_000);
-    refused(node, &offline, "is damaged at offset");
+    refused(node, &offline, "is corrupt at offset");
 }
 
 #[test]
@@ -210,7 +214,7 @@ fn real_files_of_old_and_new_servers_are_imported_or_refused_with_the_reason() {
         ("mysql-9.7/xa", None),
         ("mysql-9.7/anonymous", Some("gtid_mode=ON")),
         ("mysql-9.7/encrypted", Some("encrypted")),
-        ("mysql-9.7/magic-only", Some("no head")),
+        ("mysql-9.7/magic-only", Some("no Previous_gtids")),
         ("mariadb-10.11/ddl", Some("MariaDB")),
     ] {
         fs::copy(

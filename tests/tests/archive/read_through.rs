@@ -98,7 +98,7 @@ fn clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it(
     wait::until("it comes again", seconds(60), || {
         (node
             .log()
-            .matches(&format!("(server id {})", replica.port()))
+            .matches(&format!("(server ID {})", replica.port()))
             .count()
             > 1)
         .then_some(())
@@ -133,7 +133,7 @@ fn clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it(
     wait_same_executed(&source, &replica, seconds(60));
     assert_same_data(&source, &replica);
     imported.purge("binlog.000007");
-    assert!(done(&imported.nodes[0], &["verify"]).contains("binlog.000006 in the archive: right"));
+    assert!(done(&imported.nodes[0], &["verify"]).contains("binlog.000006 in the archive: OK"));
 }
 
 #[test]

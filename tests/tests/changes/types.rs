@@ -345,7 +345,7 @@ fn every_type_matches_the_server_and_any_node_can_resume() {
 
     // Unknown positions and invalid arguments are rejected with a reason.
     for (arguments, part) in [
-        (["--after", "99999999"], "the last has"),
+        (["--after", "99999999"], "the newest is"),
         (["--after", "yesterday"], "GTID set"),
         (["--tables", "shop"], "DATABASE.TABLE"),
         (["--until", "soon"], "latest"),

@@ -128,10 +128,7 @@ fn full_source_is_kept_and_a_blind_time_needs_an_operator() {
     write(&set.servers[0]);
     set.servers[0].kill();
     set.wait_alert("no-successor", "--force");
-    assert_contains(
-        &set.source_fails(&["switch"]),
-        &["not caught up", "--force"],
-    );
+    assert_contains(&set.source_fails(&["switch"]), &["was lagging", "--force"]);
     assert!(set.writable().is_empty());
 
     set.source(&["switch", "--force"]);

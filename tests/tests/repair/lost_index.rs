@@ -45,9 +45,9 @@ fn a_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
         let node = &cluster.nodes[0];
         assert!(!node.serves());
         let (text, _) = node.command(&["status"], None);
-        assert!(text.contains("is being made anew; segments left"), "{text}");
+        assert!(text.contains("segments remaining"), "{text}");
         let (text, done) = node.command(&["binlogs"], None);
-        assert!(!done && text.contains("is being made anew"), "{text}");
+        assert!(!done && text.contains("is being rebuilt"), "{text}");
 
         // As the only other voter, the node receives leadership and transfers it back.
         let term = number(node, "/term");

@@ -93,7 +93,7 @@ fn wait_repaired(node: &Node) {
     });
     let (text, _) = node.command(&["status"], None);
     assert!(
-        text.contains("% read") && !text.contains("repairs since the start: 0"),
+        text.contains("% of the current pass") && !text.contains("repairs since startup: 0"),
         "{text}"
     );
 }

@@ -35,7 +35,10 @@ fn a_replaced_disk_rejoins_by_command_and_then_automatically() {
     let (mut cluster, source) = stage(&scratch, 3, |_| {});
     let node = &mut cluster.nodes[1];
     let (text, done) = node.command(&["members", "rejoin"], None);
-    assert!(!done && text.contains("this node has a log"), "{text}");
+    assert!(
+        !done && text.contains("empty data directory can rejoin"),
+        "{text}"
+    );
 
     replace_disk(node);
     let says_how = || {
@@ -47,7 +50,10 @@ fn a_replaced_disk_rejoins_by_command_and_then_automatically() {
     });
     wait::throughout("nobody has allowed it", seconds(7), says_how);
     let (text, done) = node.command(&["members", "rejoin"], None);
-    assert!(done && text.contains("node 2 is node 1002 now"), "{text}");
+    assert!(
+        done && text.contains("Node 2 has rejoined as node 1002"),
+        "{text}"
+    );
     wait_voters(&cluster, [1, 3, 1002]);
 
     let node = &mut cluster.nodes[1];

@@ -51,22 +51,22 @@ impl fmt::Display for BoundaryError {
         match self {
             BoundaryError::Anonymous => {
                 f.write_str(
-                    "the source sent a transaction without a GTID, from before gtid_mode=ON: delete such \
-                     binlog files there with PURGE BINARY LOGS, or begin after them",
+                    "the source sent an anonymous transaction, written before gtid_mode=ON. Start after \
+                     those binlog files, or delete them on the source with PURGE BINARY LOGS",
                 )
             }
             BoundaryError::Outside(kind) => write!(
                 f,
-                "the source sent an event of kind {kind} outside of a transaction with a GTID; \
-                 from before gtid_mode=ON: delete such binlog files there with PURGE BINARY LOGS, or begin \
-                 after them"
+                "the source sent an event of type {kind} outside a GTID transaction, probably written \
+                 before gtid_mode=ON. Start after those binlog files, or delete them on the source with \
+                 PURGE BINARY LOGS"
             ),
             BoundaryError::Open(gtid, kind) => write!(
                 f,
-                "the source sent an event of kind {kind} before the end of transaction {gtid}"
+                "the source sent an unexpected event of type {kind} inside transaction {gtid}"
             ),
             BoundaryError::Malformed(kind, e) => {
-                write!(f, "malformed event of kind {kind}: {e}")
+                write!(f, "malformed event of type {kind}: {e}")
             }
         }
     }

@@ -101,7 +101,7 @@ fn parse_tagged(body: &[u8]) -> Option<Result<GtidEvent, EventError>> {
         return Some(Err(EventError::Field("message size")));
     }
     if last_needed > FIELD_KNOWN_MAX + 2 {
-        return Some(Err(EventError::Field("last field that may not be ignored")));
+        return Some(Err(EventError::Field("last non-ignorable field")));
     }
     let mut event = GtidEvent::default();
     let mut uuid = None;
@@ -111,7 +111,7 @@ fn parse_tagged(body: &[u8]) -> Option<Result<GtidEvent, EventError>> {
     while !r.is_empty() {
         let field = r.varint()?;
         if before.is_some_and(|b| field <= b) {
-            return Some(Err(EventError::Field("order of fields")));
+            return Some(Err(EventError::Field("field order")));
         }
         before = Some(field);
         match field {
@@ -140,7 +140,9 @@ fn parse_tagged(body: &[u8]) -> Option<Result<GtidEvent, EventError>> {
         event.original_commit_timestamp = event.commit_timestamp;
     }
     let (Some(uuid), Some(gno)) = (uuid, gno) else {
-        return Some(Err(EventError::Field("uuid or number left out")));
+        return Some(Err(EventError::Field(
+            "UUID or transaction number (missing)",
+        )));
     };
     Some(
         numbered(Tsid { uuid, tag }, gno as u64).map(|gtid| GtidEvent {

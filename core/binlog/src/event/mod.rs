@@ -80,13 +80,13 @@ pub enum EventError {
 impl fmt::Display for EventError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            EventError::Truncated => f.write_str("the event is too short for its fields"),
-            EventError::Kind(n) => write!(f, "unexpected event of kind {n}"),
+            EventError::Truncated => f.write_str("the event is truncated"),
+            EventError::Kind(n) => write!(f, "unexpected event of type {n}"),
             EventError::BinlogVersion(n) => {
-                write!(f, "binlog version {n} is not supported, only 4")
+                write!(f, "binlog version {n} is not supported; expected 4")
             }
             EventError::ChecksumAlgorithm(n) => write!(f, "unknown checksum algorithm {n}"),
-            EventError::Field(name) => write!(f, "bad value in the event's field {name}"),
+            EventError::Field(name) => write!(f, "invalid value in event field {name}"),
             EventError::Gtid(e) => e.fmt(f),
         }
     }

@@ -116,7 +116,10 @@ impl GtidSet {
     /// Adds a GTID and returns whether it is new.
     pub fn add(&mut self, gtid: Gtid) -> bool {
         let Gtid { tsid, gno } = gtid;
-        assert!((1..=GNO_MAX).contains(&gno), "no GTID has this number");
+        assert!(
+            (1..=GNO_MAX).contains(&gno),
+            "transaction number out of range"
+        );
         let intervals = self.axes.entry(tsid).or_default();
         if intervals.contains(gno) {
             return false;
@@ -130,7 +133,10 @@ impl GtidSet {
         if last < first {
             return;
         }
-        assert!(1 <= first && last <= GNO_MAX, "no GTIDs have these numbers");
+        assert!(
+            1 <= first && last <= GNO_MAX,
+            "transaction numbers out of range"
+        );
         self.axes.entry(tsid).or_default().add(first, last);
     }
 

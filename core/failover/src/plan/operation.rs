@@ -130,7 +130,7 @@ impl Planner<'_> {
             (Cause::Unreachable, _)
                 if matches!(watch.reach, Reach::Observed | Reach::Answered(_)) =>
             {
-                Some("It answers again.".to_owned())
+                Some("It is reachable again.".to_owned())
             }
             (Cause::Unreachable, _) if self.view.answered_at > Some(since) => {
                 Some("Another node can reach it again.".to_owned())
@@ -469,7 +469,7 @@ impl Planner<'_> {
             format!(" Its receiver fails with {error}")
         });
         match missing.is_empty() {
-            true => format!("It or kingbus lags behind the source.{error}"),
+            true => format!("Either it or kingbus is lagging behind the source.{error}"),
             false => format!("It is missing {}.{error}", gtids(&missing)),
         }
     }

@@ -266,8 +266,8 @@ impl Planner<'_> {
                 let intents = self.intents();
                 intents.promotion = None;
                 intents.set_failure(&format!(
-                    "{source} is the source and takes writes, but {error}. Persist read_only = OFF and \
-                     remove its replication channel by hand."
+                    "{source} is the source and accepts writes, but {error}. Persist read_only = OFF and \
+                     remove its replication channel manually."
                 ));
             }
             None => self.change(source, seen, actions),

@@ -60,8 +60,12 @@ impl Planner<'_> {
             Ok(operation) if request.switchover.is_dry_run => {
                 let seen = topology.current(&source).filter(|_| !operation.force);
                 let session = seen.and_then(|seen| seen.long_write(LONG_WRITE_S));
-                let text = session
-                    .map(|one| format!("The source is busy: {one}. Try again when it has ended."));
+                let text = session.map(|one| {
+                    format!(
+                        "The source is busy: {one}. Try again when that transaction has \
+                                        ended."
+                    )
+                });
                 self.answer(text.map(Refusal::rejected));
                 None
             }
@@ -87,7 +91,7 @@ impl Planner<'_> {
         {
             self.answer(None);
         } else if self.view.ms_since(request.at) > REQUEST_MS_MAX {
-            let text = "The switchover was not confirmed in time, and may still start. See `kingbus source \
+            let text = "The switchover was not confirmed in time, and may still start. See `kingbus \
                         candidates`.";
             self.answer(Some(Refusal::new(ErrorCode::Timeout, text)));
         }
@@ -108,7 +112,7 @@ impl Planner<'_> {
                 "No source is configured. Configure one with `kingbus source set`.",
             ),
             None if !self.view.manages_servers() => {
-                Refusal::rejected("There is no candidate. Add one with `kingbus source add`.")
+                Refusal::rejected("There is no candidate. Add one with `kingbus candidates add`.")
             }
             None => return,
         };

@@ -50,11 +50,11 @@ impl Reconfiguration {
 
     /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(body: &[u8], supported_version: Version) -> Result<Reconfiguration, Unreadable> {
-        let malformed = || Unreadable::from("a malformed change of the members");
+        let malformed = || Unreadable::from("malformed membership change");
         let mut change = ConfChangeV2::parse_from_bytes(body).map_err(|_| malformed())?;
         let context = change.take_context();
         let members: Members =
-            match stored::version("a change of the members", &context, 1, supported_version)? {
+            match stored::version("a membership change", &context, 1, supported_version)? {
                 (Version::FIRST, members) => stored::decode::<Vec<v1::Member>>(members)?.into(),
                 (_, members) => stored::decode::<v2::Members>(members)?.into(),
             };

@@ -168,8 +168,10 @@ pub enum MembersError {
     Zero,
     /// The node is already a member.
     AlreadyMember(NodeId),
-    /// The address is used by another member, empty or too long.
+    /// The address is empty or too long.
     Address(String),
+    /// The address is used by this member.
+    AddressInUse(String, NodeId),
     /// The node is not a member.
     Unknown(NodeId),
     /// The node is already a voter.
@@ -191,7 +193,8 @@ impl From<MembersError> for Refusal {
             MembersError::Nothing
             | MembersError::DuplicateNodeId(_)
             | MembersError::Zero
-            | MembersError::Address(_) => ErrorCode::InvalidRequest,
+            | MembersError::Address(_)
+            | MembersError::AddressInUse(..) => ErrorCode::InvalidRequest,
             MembersError::AlreadyMember(_)
             | MembersError::Learner(_)
             | MembersError::NoVoter
@@ -205,36 +208,36 @@ impl fmt::Display for MembersError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             MembersError::Running => {
-                f.write_str("another change of the members is running; try again when it has ended")
+                f.write_str("another membership change is running; try again when it has finished")
             }
-            MembersError::Nothing => f.write_str("no change is named"),
+            MembersError::Nothing => f.write_str("no membership change was given"),
             MembersError::DuplicateNodeId(id) => {
-                write!(f, "node {id} is named twice; name it once")
+                write!(f, "node {id} is listed more than once")
             }
-            MembersError::Zero => {
-                f.write_str("0 is no number of a node; nodes are numbered from 1")
-            }
+            MembersError::Zero => f.write_str("0 is not a valid node ID; IDs start at 1"),
             MembersError::AlreadyMember(id) => write!(
                 f,
-                "node {id} is a member already; take another number, or remove that node first"
+                "node {id} is already a member. Use another node ID, or remove that node first"
             ),
             MembersError::Address(address) => write!(
                 f,
-                "address `{address}` cannot be: it must be the new node's alone, and 1 to \
-                 {ADDRESS_BYTES_MAX} bytes long"
+                "invalid address `{address}`: it must have 1 to {ADDRESS_BYTES_MAX} bytes"
             ),
+            MembersError::AddressInUse(address, id) => {
+                write!(f, "{address} is already used by node {id}")
+            }
             MembersError::Unknown(id) => {
-                write!(f, "node {id} is no member; look at the list of members")
+                write!(f, "node {id} is not a member; see `kingbus members`")
             }
-            MembersError::Voter(id) => write!(f, "node {id} is a voter already"),
-            MembersError::Learner(id) => write!(f, "node {id} is a learner already"),
-            MembersError::NoVoter => {
-                f.write_str("no voter would be left; promote a learner first or in the same step")
-            }
+            MembersError::Voter(id) => write!(f, "node {id} is already a voter"),
+            MembersError::Learner(id) => write!(f, "node {id} is already a learner"),
+            MembersError::NoVoter => f.write_str(
+                "this would leave no voter. Promote a learner first, or in the same step",
+            ),
             MembersError::TooMany => write!(
                 f,
-                "at most {VOTERS_MAX} voters and {MEMBERS_MAX} members are possible, with those that \
-                 leave in the same step"
+                "a cluster can have at most {VOTERS_MAX} voters and {MEMBERS_MAX} members, including those \
+                 being removed in the same step"
             ),
         }
     }
@@ -424,8 +427,10 @@ impl Members {
                 if at.is_some() {
                     return Err(MembersError::AlreadyMember(id));
                 }
-                let taken = self.all.iter().any(|member| member.address == *address);
-                if taken || address.is_empty() || address.len() > ADDRESS_BYTES_MAX {
+                if let Some(owner) = self.all.iter().find(|member| member.address == *address) {
+                    return Err(MembersError::AddressInUse(address.clone(), owner.id));
+                }
+                if address.is_empty() || address.len() > ADDRESS_BYTES_MAX {
                     return Err(MembersError::Address(address.clone()));
                 }
                 let place = self.all.partition_point(|member| member.id < id);

@@ -101,12 +101,13 @@ impl fmt::Display for StandDown {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             StandDown::SourceTaken => f.write_str(
-                "another cluster with the same server UUID replicates from the source. This is a copy of \
-                 it, a part that was left behind, or a node that was started without `join = true`",
+                "another cluster with the same server UUID is replicating from the source. This one is a \
+                 copy of it, a leftover from before a recovery, or a node that was started without `join \
+                 = true`",
             ),
             StandDown::Recovered(node) => write!(
                 f,
-                "`kingbus recover` has replaced this cluster by one that started from node {node}"
+                "`kingbus recover` has replaced this cluster with a new one, started from node {node}"
             ),
         }
     }
@@ -420,7 +421,7 @@ impl Command {
     /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
     pub fn decode(body: &[u8], supported_version: Version) -> Result<Command, Unreadable> {
         let [KIND, body @ ..] = body else {
-            return Err("no command".into());
+            return Err("the entry is not a command".into());
         };
         match stored::version("a command", body, 1, supported_version)? {
             (Version::FIRST, body) => stored::decode::<v1::Command>(body).map(Command::from),

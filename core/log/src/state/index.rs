@@ -220,8 +220,8 @@ macro_rules! stored_as_it_is {
     };
 }
 
-stored_as_it_is!(Row, "a row of the index");
-stored_as_it_is!(BinlogFile, "a file of the index");
+stored_as_it_is!(Row, "an index row");
+stored_as_it_is!(BinlogFile, "a binlog file in the index");
 
 impl Checkpoint {
     /// Encodes the checkpoint for the index: one byte for the cluster version at that point, then
@@ -235,7 +235,7 @@ impl Checkpoint {
 
     /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Result<Checkpoint, Unreadable> {
-        match stored::version("a checkpoint of the index", bytes, FIRST, Version::LAST)? {
+        match stored::version("an index checkpoint", bytes, FIRST, Version::LAST)? {
             (Version::FIRST, body) => stored::decode::<v1::Checkpoint>(body).map(Into::into),
             (version, body) => {
                 let (checkpoint, extensions) = v3::decode::<v2::Checkpoint>(version, body)?;

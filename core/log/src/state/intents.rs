@@ -280,7 +280,7 @@ impl Intents {
     pub fn source_changed(&mut self, before: Option<&SourceDefinition>, named: Option<&Server>) {
         if named == before.map(SourceDefinition::server).as_ref() {
             return self.abandon(
-                "The operation was cancelled by `kingbus source set`, and the source stays.",
+                "The operation was cancelled by `kingbus source set`. The source is unchanged.",
             );
         }
         let completed = self
@@ -293,7 +293,7 @@ impl Intents {
         self.promotion = None;
         if completed.is_none() {
             let text =
-                "The operation was cancelled by `kingbus source set` or `kingbus source stop`.";
+                "The operation was cancelled by `kingbus source set` or `kingbus source unset`.";
             self.failure = was_changing.then(|| text.to_owned());
         }
         let record = std::mem::take(&mut self.source);

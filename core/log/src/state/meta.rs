@@ -125,7 +125,7 @@ fn read_entry(entry: &Entry, supported_version: Version) -> Result<Read, Unreada
         EntryType::EntryConfChangeV2 => Reconfiguration::decode(&entry.data, supported_version)
             .map(|entry| without_transactions(Content::Members, Change::Members(Box::new(entry)))),
         EntryType::EntryConfChange => Err(Unreadable::Later(
-            "a change of the configuration in a form that this program does not know".to_owned(),
+            "unknown type of membership change".to_owned(),
         )),
     }
 }
@@ -146,7 +146,7 @@ fn read_body(body: &[u8], supported_version: Version) -> Result<Read, Unreadable
         ));
     }
     if !chunk::is_chunk(body) {
-        let what = format!("an entry of kind {kind}, which this program does not know");
+        let what = format!("unknown entry type {kind}");
         return Err(Unreadable::Later(what));
     }
     let chunk = Chunk::parse(body)?;
@@ -160,7 +160,9 @@ fn read_body(body: &[u8], supported_version: Version) -> Result<Read, Unreadable
             mark: file_mark(events, format_len as usize, header_len as usize),
             checksum: chunk.checksum,
         },
-        None if chunk.begins_file => return Err("a chunk without the file header it names".into()),
+        None if chunk.begins_file => {
+            return Err("the chunk is missing its binlog file header".into());
+        }
         None => Change::None,
     };
     let ends = matches!(chunk.part, Part::Whole | Part::Last);

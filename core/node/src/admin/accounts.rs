@@ -63,8 +63,8 @@ impl Accounts {
 impl RequestHandler<'_> {
     pub(crate) fn change_account(&mut self, token: u64, change: AccountChange) {
         if self.node.applied.cluster_version < Version::SECOND {
-            let text = "a node of the cluster runs an older version, which knows only the accounts of its \
-                        configuration: upgrade it first";
+            let text = "accounts cannot be changed while a node runs an older version. Upgrade all nodes \
+                        first";
             return self.refuse(token, ErrorCode::UpgradeRequired, text);
         }
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));

@@ -22,8 +22,9 @@ impl RequestHandler<'_> {
         if definition.as_ref().map(SourceDefinition::version)
             > Some(self.node.applied.cluster_version)
         {
-            let text = "a compressed connection to the source needs that all members run this version of \
-                        kingbus: upgrade those that `kingbus status` names, or try again in a moment";
+            let text = "a compressed connection to the source is not possible while a node runs an older \
+                        version. Upgrade the nodes that `kingbus status` lists, or try again shortly if \
+                        all are upgraded";
             return self.refuse(token, ErrorCode::UpgradeRequired, text);
         }
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
@@ -57,12 +58,12 @@ impl RequestHandler<'_> {
 
     pub(crate) fn set_following(&mut self, token: u64, follow: bool) {
         if self.node.applied.cluster_version < Version::SECOND {
-            let text =
-                "a node of the cluster runs an older version, which cannot pause: upgrade it first";
+            let text = "replication cannot be paused while a node runs an older version. Upgrade all nodes \
+                        first";
             return self.refuse(token, ErrorCode::UpgradeRequired, text);
         }
         if self.node.applied.catalog.source.is_none() {
-            let text = "no source is named: kingbus source set names one";
+            let text = "no source is configured. Run `kingbus source set`";
             return self.refuse(token, ErrorCode::Rejected, text);
         }
         let intents = &self.node.applied.catalog.failover_state.intents;
@@ -77,8 +78,8 @@ impl RequestHandler<'_> {
 
     pub(crate) fn set_limits(&mut self, token: u64, limits: Option<Limits>) {
         if self.node.applied.cluster_version < Version::SECOND {
-            let text = "a node of the cluster runs an older version, which keeps binlog as its own \
-                        configuration says: upgrade it first";
+            let text = "cluster-wide retention cannot be set while a node runs an older version. Upgrade \
+                        all nodes first";
             return self.refuse(token, ErrorCode::UpgradeRequired, text);
         }
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
@@ -91,15 +92,16 @@ impl RequestHandler<'_> {
         let (code, text) = match &change {
             _ if self.node.applied.cluster_version < Version::SECOND => (
                 ErrorCode::UpgradeRequired,
-                "a node of the cluster runs an older version, which knows no consumers: upgrade it first",
+                "consumers cannot be stored while a node runs an older version. Upgrade all nodes first",
             ),
             ConsumerChange::Is(one) if !consumers.has_capacity_for(&one.name) => (
                 ErrorCode::Rejected,
-                "there are 256 consumers, and no more can be: remove those that are gone",
+                "the limit of 256 consumers is reached. Remove unused ones with `kingbus consumers remove`",
             ),
-            ConsumerChange::Remove(name) if consumers.get(name).is_none() => {
-                (ErrorCode::NotFound, "there is no consumer of this name")
-            }
+            ConsumerChange::Remove(name) if consumers.get(name).is_none() => (
+                ErrorCode::NotFound,
+                "no such consumer; see `kingbus consumers`",
+            ),
             ConsumerChange::Is(_) | ConsumerChange::Remove(_) => {
                 let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
                 let command = Command::Consume { by, number, change };

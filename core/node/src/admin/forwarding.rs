@@ -35,6 +35,8 @@ pub(crate) enum LeaderRequest {
     Failover(Request),
     /// Forget the disconnected replica with this server ID.
     ForgetReplica(u32),
+    /// Transfer leadership to this voter.
+    TransferLeadershipTo(NodeId),
 }
 
 /// Admin requests that other nodes have forwarded to this one.
@@ -69,7 +71,7 @@ impl RequestHandler<'_> {
             return Some(request);
         };
         if self.requests.waiting() >= REQUESTS_MAX {
-            let text = "too many requests are waiting; try again later";
+            let text = "too many requests are pending; try again later";
             self.refuse(token, ErrorCode::TooManyRequests, text);
             return None;
         }
@@ -97,7 +99,7 @@ impl RequestHandler<'_> {
             return None;
         }
         if forwarded.waiting.len() >= REQUESTS_MAX {
-            let text = "the leader has too many requests; try again later";
+            let text = "too many requests are pending on the leader; try again later";
             let refusal = Refusal::new(ErrorCode::TooManyRequests, text);
             self.peers.send_encoded(
                 self.node,

@@ -77,11 +77,11 @@ impl RequestHandler<'_> {
             return self.refuse(
                 token,
                 ErrorCode::TooManyRequests,
-                "too many requests are waiting; try again later",
+                "too many requests are pending; try again later",
             );
         }
         if !command.fits() {
-            let text = "too long for an entry of the log: names, password and GTID set together";
+            let text = "the names, password and GTID set together are too long for a Raft entry";
             return self.refuse(token, ErrorCode::InvalidRequest, text);
         }
         if self.consensus.propose_command(self.node, command) {
@@ -90,7 +90,7 @@ impl RequestHandler<'_> {
             self.refuse(
                 token,
                 ErrorCode::NoLeader,
-                "no leader is known to this node; try again, or ask another node",
+                "this node has no leader; try again, or use another node",
             );
         }
     }
@@ -119,7 +119,7 @@ impl RequestHandler<'_> {
         for token in late {
             self.refuse(
                 token, ErrorCode::Timeout,
-                "a majority did not confirm it in time; it may still take effect: look at the status",
+                "timed out waiting for a quorum. The change may still take effect; check `kingbus status`",
             );
         }
     }

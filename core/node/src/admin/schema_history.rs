@@ -24,7 +24,8 @@ impl RequestHandler<'_> {
 
     pub(crate) fn set_schemas(&mut self, token: u64, new: Option<NewSchemas>) {
         if self.node.applied.cluster_version < Version::SECOND {
-            let text = "a node of the cluster runs an older version, which keeps no schema: upgrade it first";
+            let text = "the schema history cannot be stored while a node runs an older version. Upgrade \
+                        all nodes first";
             return self.refuse(token, ErrorCode::UpgradeRequired, text);
         }
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));

@@ -50,7 +50,7 @@ impl Consensus {
             }
             assert!(
                 same_conf(&found, &wanted),
-                "entry {index} says {wanted:?}, Raft makes of it {found:?}"
+                "entry {index} has the membership {wanted:?}, but Raft computed {found:?}"
             );
         }
         let raft = &mut self.raft.raft;

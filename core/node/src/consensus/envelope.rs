@@ -205,10 +205,13 @@ impl std::fmt::Display for PeerError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             PeerError::Version(v) => {
-                write!(f, "peer frame of version {v}; this program knows {VERSION}")
+                write!(
+                    f,
+                    "peer frame version {v} is not supported; expected {VERSION}"
+                )
             }
-            PeerError::Length => f.write_str("peer frame with wrong lengths"),
-            PeerError::Message => f.write_str("peer frame without a Raft message in it"),
+            PeerError::Length => f.write_str("peer frame has inconsistent lengths"),
+            PeerError::Message => f.write_str("peer frame contains no Raft message"),
         }
     }
 }

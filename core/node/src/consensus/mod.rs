@@ -182,10 +182,14 @@ impl Consensus {
     /// Returns the error that redirects a request to the leader.
     pub(crate) fn not_leader_error(&self, node: &NodeState) -> Refusal {
         match self.raft.raft.leader_id {
-            leader if leader != 0 && leader != node.config.id.0 => {
-                Refusal::new(ErrorCode::NotLeader, format!("node {leader} leads; ask it"))
-            }
-            _ => Refusal::new(ErrorCode::NoLeader, "no leader is ready now; try again"),
+            leader if leader != 0 && leader != node.config.id.0 => Refusal::new(
+                ErrorCode::NotLeader,
+                format!(
+                    "this node is not the leader. Send the request \
+                    to node {leader}"
+                ),
+            ),
+            _ => Refusal::new(ErrorCode::NoLeader, "no leader is available; try again"),
         }
     }
 
@@ -212,7 +216,7 @@ impl Consensus {
         let unstable = &self.raft.raft.raft_log.unstable;
         let Some(at) = index.0.checked_sub(unstable.offset) else {
             let meta = self.log().meta(index);
-            return meta.expect("what is not applied stays in memory").clone();
+            return meta.expect("unapplied entries stay in memory").clone();
         };
         let entry = &unstable.entries[at as usize];
         let span = Span {

@@ -18,7 +18,10 @@ impl Consensus {
         if self.is_log_full(node) {
             return false;
         }
-        assert!(command.fits(), "who makes a command has asked");
+        assert!(
+            command.fits(),
+            "the proposer has checked the cluster version"
+        );
         let message = proposal(node.config.id.0, command.encode().into());
         self.raft.raft.step(message).is_ok()
     }

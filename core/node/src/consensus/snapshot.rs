@@ -44,7 +44,7 @@ pub(crate) fn check(snapshot: &Snapshot, supported_version: Version) -> Result<(
         .index
     {
         Index(is) if is == index => Ok(()),
-        is => Err(format!("a snapshot at entry {is} that is said to be at {index}").into()),
+        is => Err(format!("a snapshot of entry {is} that is labelled as entry {index}").into()),
     }
 }
 

@@ -242,7 +242,10 @@ impl raft::Storage for RaftLog {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        assert!(high <= self.last().0 + 1, "Raft asks for what is there");
+        assert!(
+            high <= self.last().0 + 1,
+            "Raft requests only existing entries"
+        );
         if low < self.begin() {
             return Err(Error::Store(StorageError::Compacted));
         }
@@ -258,7 +261,7 @@ impl raft::Storage for RaftLog {
         if let Some(entries) = self.fetched_entries(low, high, max) {
             return Ok(entries);
         }
-        assert!(context.can_async(), "what is not applied stays in memory");
+        assert!(context.can_async(), "unapplied entries stay in memory");
         let to = Index(high.min(low + FETCH_ROWS_MAX as u64));
         self.wanted.borrow_mut().push(Wanted {
             from: Index(low),

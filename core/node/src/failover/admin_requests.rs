@@ -62,7 +62,8 @@ impl FailoverHandler<'_> {
                 None => Some((ErrorCode::NotFound, format!("{server} is not a candidate."))),
                 Some(one) => one.named_by.as_ref().map(|service| {
                     let text = format!(
-                        "{service} names {server}: delete its SRV record, or remove {service}"
+                        "{server} comes from the SRV records of {service}. Delete its record, or remove \
+                         {service}"
                     );
                     (ErrorCode::Rejected, text)
                 }),

@@ -317,6 +317,22 @@ impl Health {
         reports.collect()
     }
 
+    /// Describes how many voters are up, and what that means for quorum.
+    fn quorum_margin(&self, node: &NodeState) -> String {
+        let is_down = |id: &NodeId| {
+            let last = self.reports.get(id);
+            last.is_some_and(|(at, _)| node.ms_since(*at) > UNREACHABLE_AFTER_MS)
+        };
+        let voters = node.members().voters().count();
+        let up = voters - node.members().voters().filter(is_down).count();
+        let margin = match up.checked_sub(voters / 2 + 1) {
+            None => "quorum is lost",
+            Some(0) => "one more failure loses quorum",
+            Some(_) => "quorum survives another failure",
+        };
+        format!("{up} of {voters} voters are up; {margin}")
+    }
+
     /// Returns all alerts in the cluster: blocked commits first, and then by severity.
     pub(crate) fn alerts(&self, node: &NodeState) -> Vec<AlertStatus> {
         let mut all = self.own_alerts(node);
@@ -332,7 +348,10 @@ impl Health {
                 kind: Kind::NodeUnreachable,
                 node: id.0,
                 for_ms,
-                text: format!("node {id} ({address}) is not heard of"),
+                text: format!(
+                    "Node {id} ({address}) is unreachable. {}",
+                    self.quorum_margin(node)
+                ),
             });
         }
         all.extend(self.duplicate_alerts(node));

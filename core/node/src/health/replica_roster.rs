@@ -138,7 +138,7 @@ impl ReplicaRoster {
         let names: Vec<String> = names.collect();
         match names.len() {
             0 => None,
-            1 => Some(format!("replica {} is disconnected", names[0])),
+            1 => Some(format!("Replica {} is disconnected", names[0])),
             count => Some(format!(
                 "{count} replicas are disconnected: {}{}",
                 names[..count.min(NAMED_MAX)].join(", "),
@@ -223,7 +223,7 @@ mod tests {
         let mut promoted = census(&[]);
         promoted.source_uuid = replica(1).uuid;
         pass(&mut roster, ALERT_AFTER_S, &promoted);
-        let text = "replica repl@10.0.0.9:4000 (server ID 2) is disconnected";
+        let text = "Replica repl@10.0.0.9:4000 (server ID 2) is disconnected";
         assert_eq!(roster.alert_text().as_deref(), Some(text));
     }
 

@@ -178,7 +178,8 @@ impl Health {
             node: id.0,
             for_ms: node.ms_since(peer.duplicates.first),
             text: format!(
-                "two processes say in turn to be node {id}: one of them runs on a copy of its data"
+                "Two processes are running as node {id}. One of them uses a copy of the other's data \
+                 directory"
             ),
         })
     }

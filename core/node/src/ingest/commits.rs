@@ -113,8 +113,8 @@ impl Ingest {
                 "semi-sync is enabled there, but kingbus is configured not to acknowledge".to_owned()
             }
             (Commits::Blocked, SourceState::Streaming) => {
-                "one has waited for several seconds. Either a quorum has not stored it, or the source \
-                 waits for more than one replica"
+                "a commit has been waiting for several seconds. Either a quorum has not stored it, or the \
+                 source requires more than one acknowledgement"
                     .to_owned()
             }
             (Commits::Blocked, _) => "kingbus is not replicating from it".to_owned(),

@@ -245,14 +245,14 @@ impl IngestHandler<'_> {
         let identify = (!known).then(|| Command::Identify(identity.clone()));
         for command in begin.into_iter().chain(skip).chain(identify) {
             if !command.fits() {
-                let text = "what the source has purged does not fit into an entry of the log: its GTID \
-                            set is in too many pieces";
+                let text =
+                    "the source's gtid_purged has too many intervals to fit into a Raft entry";
                 return self.source_failed(text.into());
             }
             // Without the command, the dump would start at the wrong position or not at all.
             if !self.consensus.propose_command(self.node, &command) {
-                let text =
-                    "nothing new is taken now: the lead is being handed over, or the log is full";
+                let text = "ingest is paused, because leadership is being transferred or the Raft log is \
+                            full";
                 return self.source_failed(text.into());
             }
         }

@@ -54,7 +54,9 @@ impl IngestHandler<'_> {
                     .push_back(Effect::Source(SourceEffect::Committed { epoch, seq }));
             }
             Content::Chunk(_) | Content::Command | Content::Members | Content::Empty => {
-                self.source_failed("what it sent did not fit the log; asking again".into());
+                self.source_failed(
+                    "the received binlog does not continue the stored binlog; reconnecting".into(),
+                );
             }
         }
     }

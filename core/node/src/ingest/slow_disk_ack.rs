@@ -47,7 +47,7 @@ impl IngestHandler<'_> {
         while let Some(&(index, _, seq)) = self.ingest.proposed.front() {
             assert!(
                 self.consensus.is_leader(),
-                "proposals are forgotten with the lead"
+                "proposals are dropped when leadership is lost"
             );
             if index > commit || !self.apply_to_copy(index) {
                 break;

@@ -76,11 +76,14 @@ impl Ingest {
     pub(crate) fn stream_alerts(&self, node: &NodeState, address: &str) -> Vec<(Kind, String)> {
         let mut all = Vec::new();
         if self.lag_ms(node).is_some_and(|ms| ms > SOURCE_LAG_MS_MAX) {
-            let text = format!("the store is behind the source {address}");
+            let text = format!("The cluster is lagging behind the source {address}");
             all.push((Kind::SourceLag, text));
         }
         if self.not_waiting_since.is_some() {
-            let text = format!("the source {address} commits without waiting for the store");
+            let text = format!(
+                "The source {address} is committing without waiting for semi-sync \
+                                acknowledgements"
+            );
             all.push((Kind::SourceDoesNotWait, text));
         }
         all

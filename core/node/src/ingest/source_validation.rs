@@ -224,8 +224,8 @@ fn check_has_all(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
         });
     }
     let text = format!(
-        "the source lacks transactions that the store has: {errant}. Take the source that they came \
-         from, or one that has replicated them"
+        "the source is missing transactions that kingbus has stored: {errant}. Use the server that they \
+         came from, or one that has replicated them"
     );
     Err(text.into())
 }

@@ -62,8 +62,8 @@ impl Ingest {
         let State::Streaming(since) = self.state else {
             return None;
         };
-        let text = "the source was asked for its binlog and looks for the place to begin at: with many or \
-                    large binlog files that takes it up to a minute";
+        let text = "waiting for the source to find the start position, which can take a minute if it has \
+                    many or large binlog files";
         let waits = !self.is_sending && since.after_ms(STEADY_MS) <= node.now;
         waits.then(|| node.with_source_address(text))
     }

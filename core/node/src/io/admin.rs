@@ -118,6 +118,8 @@ pub enum AdminInput {
         token: u64,
         update: Box<SourceUpdate>,
     },
+    /// Transfer leadership to this voter.
+    TransferLeadershipTo { token: u64, to: NodeId },
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.

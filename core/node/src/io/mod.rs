@@ -71,7 +71,7 @@ impl PeerInput {
         match says == of {
             true => PeerInput::Message(envelope),
             false => {
-                PeerInput::IdentityMismatch(format!("node {of} sends messages of node {says}"))
+                PeerInput::IdentityMismatch(format!("node {of} is sending messages as node {says}"))
             }
         }
     }

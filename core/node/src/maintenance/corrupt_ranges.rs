@@ -156,11 +156,11 @@ impl CorruptRanges {
             .filter(|(_, known)| known.is_lost());
         after.for_each(|(_, known)| gtids.union(&known.corrupt_range.gtids));
         let missing = match gtids.is_empty() {
-            true => "The head or the end of a binlog file is missing".to_owned(),
+            true => "The header or the end of a binlog file is missing".to_owned(),
             false => format!("The missing transactions are '{gtids}'"),
         };
         Some(format!(
-            "The binlog is damaged, and no copy is left: see `kingbus status`. {missing}"
+            "The binlog is corrupt and no intact copy exists; see `kingbus status`. {missing}"
         ))
     }
 

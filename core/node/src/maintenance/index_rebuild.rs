@@ -34,7 +34,7 @@ impl Reindexing {
     /// segment.
     pub(super) fn after(segment: SegmentId) -> Reindexing {
         Reindexing {
-            why: "it was missing or far behind at the start".to_owned(),
+            why: "missing or out of date at startup".to_owned(),
             read: Some(Reindexed {
                 last: segment,
                 needed: SegmentId(0),
@@ -67,7 +67,7 @@ impl Maintenance {
             self.segments_unindexed(replication),
         );
         Some(format!(
-            "the index failed ({why}) and is being made anew; segments left: {left}"
+            "the index is being rebuilt ({why}); segments remaining: {left}"
         ))
     }
 

@@ -226,7 +226,7 @@ impl MaintenanceHandler<'_> {
             .maintenance
             .busy
             .take()
-            .expect("the disk answers what it was given");
+            .expect("the disk completes only submitted requests");
         match (done, purpose) {
             (Done::IndexFailed(why), _) => self.maintenance.index_failed(self.node, why),
             (Done::Reindexed(read), _) => self.reindexed(read),
@@ -240,7 +240,7 @@ impl MaintenanceHandler<'_> {
                 if first != self.node.applied.first()
                     || segment < self.replication.writer().first_segment() => {}
             (Done::Stuck(_, what), _) => {
-                return Err(format!("the index failed, and cannot be made anew: {what}"));
+                return Err(format!("cannot rebuild the index: {what}"));
             }
             (Done::Checked(checked), Purpose::Repair) => self.repair_checked(*checked),
             (Done::Checked(checked), Purpose::Scrub) => {

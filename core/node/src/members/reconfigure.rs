@@ -58,8 +58,8 @@ impl MembershipHandler<'_> {
             return Err(Refusal::new(
                 ErrorCode::Rejected,
                 format!(
-                    "node {} has no address in the log, as it began without [cluster]: no other node could \
-                     reach it. Give its configuration a [cluster] with itself alone, and start it again",
+                    "node {} was initialized without [cluster], so other nodes have no address for it. Add \
+                     a [cluster] section that lists only this node, and restart it",
                     lost.id
                 ),
             ));
@@ -67,8 +67,8 @@ impl MembershipHandler<'_> {
         let mut entry = self.node.members().change(changes)?;
         let has_future = entry.members.future_voters().next().is_some();
         if has_future && self.node.applied.cluster_version < Version::SECOND {
-            let text = "not all members run a program that promotes a learner by itself: add the node as a \
-                        learner and promote it, or upgrade all nodes first";
+            let text = "automatic promotion is not available while a node runs an older version. Add the \
+                        node as a learner and promote it, or upgrade all nodes first";
             return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
         }
         entry.members = self
@@ -85,7 +85,7 @@ impl MembershipHandler<'_> {
         } else {
             Err(Refusal::new(
                 ErrorCode::NoLeader,
-                "the leadership is being handed over; try again",
+                "leadership is being transferred; try again",
             ))
         }
     }
@@ -120,8 +120,7 @@ impl MembershipHandler<'_> {
         Err(Refusal::new(
             ErrorCode::WouldLoseQuorum,
             format!(
-                "this would leave no majority of voters that answer: node {} is not heard of. Start it, or \
-             remove it first",
+                "this would lose quorum, because node {} is unreachable. Start it, or remove it first",
                 unreachable.join(", ")
             ),
         ))
@@ -144,16 +143,14 @@ impl MembershipHandler<'_> {
             return Err(Refusal::new(
                 ErrorCode::NotCaughtUp,
                 format!(
-                    "node {id} was not heard of yet, or is only beginning; promote it when it has caught up"
+                    "node {id} has not connected yet, or is still starting; promote it when it has caught up"
                 ),
             ));
         }
         if self.health.report_of(id).is_some() && !self.health.is_reachable(self.node, id) {
             return Err(Refusal::new(
                 ErrorCode::NotCaughtUp,
-                format!(
-                    "node {id} is not heard of any more; start it, and promote it when it has caught up"
-                ),
+                format!("node {id} is unreachable; start it, and promote it when it has caught up"),
             ));
         }
         let progress = self.consensus.progress(id);
@@ -168,8 +165,8 @@ impl MembershipHandler<'_> {
         Err(Refusal::new(
             ErrorCode::NotCaughtUp,
             format!(
-                "node {id} lacks {lacks} entries of the log; promote it when it has caught up (at most \
-             {PROMOTION_LAG_ENTRIES_MAX} entries and {bytes_max} bytes behind)"
+                "node {id} lags by {lacks} Raft entries; promote it when it has caught up (to within \
+                 {PROMOTION_LAG_ENTRIES_MAX} entries and {bytes_max} bytes)"
             ),
         ))
     }
@@ -186,7 +183,7 @@ impl MembershipHandler<'_> {
             false => Err(Refusal::new(
                 ErrorCode::NotCaughtUp,
                 format!(
-                    "node {id} is checking what it was given; promote it when it has caught up"
+                    "node {id} is verifying the data that it received; promote it when it has caught up"
                 ),
             )),
         }
@@ -252,7 +249,7 @@ impl MembershipHandler<'_> {
             self.membership.pending = None;
             self.request_handler().refuse(
                 token, ErrorCode::Timeout,
-                "a majority did not confirm it in time; it may still take effect: look at the members",
+                "timed out waiting for a quorum. The change may still take effect; check `kingbus members`",
             );
         }
     }

@@ -33,8 +33,9 @@ impl MembershipHandler<'_> {
     /// Handles an admin request for this node to rejoin its cluster.
     pub(crate) fn request_rejoin(&mut self, token: u64) {
         if self.node.applied.index > Index(0) {
-            let text = "this node has a log. If its disk cannot be trusted and the other nodes are a \
-                        majority, stop it, move its data folder aside, and start it again first";
+            let text = "only a node with an empty data directory can rejoin. If this node's disk is \
+                        corrupt and the other nodes have quorum, stop it, move its data directory aside, \
+                        and start it again first";
             return self
                 .request_handler()
                 .refuse(token, ErrorCode::Rejected, text);

@@ -52,13 +52,21 @@ impl Node {
             AdminInput::TransferLeadership { token } => {
                 self.execute_or_forward(token, LeaderRequest::TransferLeadership)
             }
+            AdminInput::TransferLeadershipTo { token, to } => {
+                if self
+                    .failover_handler()
+                    .require_version(token, Version::THIRD)
+                {
+                    self.execute_or_forward(token, LeaderRequest::TransferLeadershipTo(to));
+                }
+            }
             AdminInput::StepDown { token } => {
                 // Recovery at the next start tolerates corruption that precedes a checkpoint and a
                 // hard state.
                 self.maintenance
                     .checkpoint_now(&self.state, &self.consensus, &mut self.out);
                 self.replication_handler().write_commit_if_idle();
-                self.transfer_handler().request(token);
+                self.transfer_handler().request(token, None);
             }
             AdminInput::RepairCopies {
                 first,
@@ -147,7 +155,10 @@ impl Node {
                     .request(token, Request::Switchover(switchover));
             }
             LeaderRequest::Failover(request) => self.failover_handler().request(token, request),
-            LeaderRequest::TransferLeadership => self.transfer_handler().request(token),
+            LeaderRequest::TransferLeadership => self.transfer_handler().request(token, None),
+            LeaderRequest::TransferLeadershipTo(to) => {
+                self.transfer_handler().request(token, Some(to))
+            }
         }
     }
 

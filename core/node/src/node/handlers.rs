@@ -36,6 +36,7 @@ impl Node {
             consensus: &mut self.consensus,
             replication: &self.replication,
             peers: &self.peers,
+            health: &self.health,
             requests: &mut self.requests,
             out: &mut self.out,
         }

@@ -105,9 +105,8 @@ impl Peers {
             return None;
         }
         let text = format!(
-            "node {id} belongs to another cluster, with a log of its own, and one of the two was told to add \
-             a node of the other. A node that is to join is started with `join = true` and an empty data \
-             folder. If none is, remove the node where it was added"
+            "Cluster ID mismatch: node {id} belongs to another cluster. It was probably started without \
+             `join = true`, or with an old data directory"
         );
         Some((*id, text))
     }

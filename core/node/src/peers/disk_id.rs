@@ -23,8 +23,8 @@ use crate::consensus::envelope::Envelope;
 use crate::state::NodeState;
 
 /// Advice for the operator.
-const REJOIN_ADVICE: &str = "With an empty data folder, `kingbus members rejoin` on this node brings it back \
-                         under a new number";
+const REJOIN_ADVICE: &str =
+    "Start it with an empty data directory and run `kingbus members rejoin`";
 
 /// The disk IDs and votes that members reported in one term.
 #[derive(Debug, Default, Serialize)]
@@ -111,8 +111,8 @@ impl Peers {
         }
         self.disks.is_wiped = true;
         Err(Rejection::Corrupt(format!(
-            "node {} knows this node by data that began as {known}, and it has other data now: they were \
-             lost or emptied. {REJOIN_ADVICE}",
+            "this node's data directory was wiped or replaced (node {} expects disk ID {known}). \
+             {REJOIN_ADVICE}",
             envelope.from
         )))
     }
@@ -134,8 +134,8 @@ impl Peers {
         }
         self.disks.is_wiped = true;
         Err(Rejection::Corrupt(format!(
-            "node {} knows that this node acknowledged entry {}, and its log ends with entry {last}: its \
-             data was lost or emptied. {REJOIN_ADVICE}",
+            "this node has lost data: node {} saw it acknowledge entry {}, but its Raft log ends at entry \
+             {last}. {REJOIN_ADVICE}",
             envelope.from, commit
         )))
     }

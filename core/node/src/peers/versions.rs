@@ -53,7 +53,7 @@ impl Peers {
 
     /// Records that a leader sent data that only a newer binary can read. None of it is accepted.
     pub(super) fn record_unreadable(&mut self, what: &Unreadable) {
-        let text = format!("this program is too old for its cluster, which sends {what}");
+        let text = format!("this binary is too old for the cluster: {what}");
         self.versions.outdated = Some(text);
     }
 

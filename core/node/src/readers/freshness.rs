@@ -129,7 +129,7 @@ impl ServingHandler<'_> {
 
     fn not_serving_reason(&self) -> Option<String> {
         if let Some(text) = self.node.untrusted_reason() {
-            return Some(format!("the disk of this node cannot be trusted: {text}"));
+            return Some(format!("this node's data is corrupt: {text}"));
         }
         if let Some(reason) = self.node.applied.catalog.stood_down {
             return Some(format!("this cluster has stood down: {reason}"));
@@ -148,15 +148,19 @@ impl ServingHandler<'_> {
             && !self.serves_without_leader()
         {
             return Some(
-                "no leader is known; the first one of a cluster is elected when all its voters run"
+                "no leader has been elected yet. A new cluster elects its first leader once all voters are \
+                 running"
                     .to_owned(),
             );
         }
         if self.node.applied.catalog.identity.is_none() || self.node.applied.file.is_none() {
-            return Some("the store has no binlog yet: name a source, or wait for it".to_owned());
+            return Some(
+                "no binlog is stored yet. Configure a source, or wait for kingbus to connect to it"
+                    .to_owned(),
+            );
         }
         if self.node.applied.index < self.node.applied.first() {
-            return Some("this node is being brought up: it has no binlog yet".to_owned());
+            return Some("this node is still joining the cluster and has no binlog yet".to_owned());
         }
         if self.serves_without_leader() {
             return None;
@@ -169,10 +173,10 @@ impl ServingHandler<'_> {
                 .voters()
                 .any(|id| !self.health.is_reachable(self.node, id));
         if misses || self.older_than(self.freshness.contact, CONTACT_LOST_MS) {
-            return Some("this node has no contact to a leader".to_owned());
+            return Some("this node cannot reach a leader".to_owned());
         }
         if self.older_than(self.freshness.caught_up, LAG_MS_MAX) {
-            return Some("this node is behind the leader".to_owned());
+            return Some("this node is lagging behind the leader".to_owned());
         }
         None
     }

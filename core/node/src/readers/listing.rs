@@ -57,7 +57,7 @@ impl ListingHandler<'_> {
                 self.out,
                 token,
                 ErrorCode::TooManyRequests,
-                "too many lists are being made; try again later",
+                "too many listings are in progress; try again later",
             );
         }
         self.listings.0.insert(token, Listing::default());

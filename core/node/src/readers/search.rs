@@ -182,11 +182,11 @@ impl SearchHandler<'_> {
         if scn.number() <= applied.purged_transactions() {
             let first = applied.first_scn();
             let text =
-                format!("transaction {scn} is purged, or was never stored: the first is {first}");
+                format!("SCN {scn} was purged or never stored; the oldest stored SCN is {first}");
             return Some(Refusal::new(ErrorCode::Purged, text));
         }
         let text = format!(
-            "there is no transaction {scn} yet: the last is {}",
+            "SCN {scn} has not been received yet; the newest is {}",
             applied.scn()
         );
         (scn.number() > applied.transactions()).then(|| Refusal::new(ErrorCode::NotReceived, text))
@@ -223,12 +223,12 @@ impl SearchHandler<'_> {
     fn check_gtid(&self, gtid: &Gtid) -> Option<Refusal> {
         let applied = &self.node.applied;
         if applied.purged.contains(gtid) {
-            let first = applied.first_file.as_deref().unwrap_or("its next file");
+            let first = applied.first_file.as_deref().unwrap_or("the next file");
             let text =
-                format!("{gtid} is purged, or was never stored: the store begins with {first}");
+                format!("{gtid} was purged or never stored; the stored binlog starts with {first}");
             return Some(Refusal::new(ErrorCode::Purged, text));
         }
-        let text = format!("{gtid} is not in the store: no source has sent it so far");
+        let text = format!("{gtid} has not been received from the source");
         (!applied.executed.contains(gtid)).then(|| Refusal::new(ErrorCode::NotReceived, text))
     }
 
@@ -258,9 +258,10 @@ impl SearchHandler<'_> {
         if from >= end {
             let (code, text) = match self.searches.0[&token].search_key {
                 SearchKey::Time(_) => (ErrorCode::NotReceived, SearchKey::NOTHING_SINCE),
-                SearchKey::Gtid(_) | SearchKey::Scn(_) => {
-                    (ErrorCode::Purged, "it was purged just now: try again")
-                }
+                SearchKey::Gtid(_) | SearchKey::Scn(_) => (
+                    ErrorCode::Purged,
+                    "the binlog was purged during the search; try again",
+                ),
             };
             return self.finish(token, Err(Refusal::new(code, text)));
         }
@@ -521,7 +522,7 @@ impl SearchHandler<'_> {
         let late = late.filter(|(_, search)| search.deadline < now);
         let late: Vec<u64> = late.map(|(token, _)| *token).collect();
         for token in late {
-            let text = "the disk did not answer in time: look at the status";
+            let text = "timed out reading the disk; check `kingbus status`";
             self.finish(token, Err(Refusal::new(ErrorCode::Timeout, text)));
         }
     }

@@ -37,17 +37,17 @@ pub enum Unreadable {
 impl fmt::Display for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unreadable::Foreign => f.write_str("not a recording of kingbus"),
+            Unreadable::Foreign => f.write_str("not a kingbus recording"),
             Unreadable::Version(version) => write!(
                 f,
-                "a recording of version {version}; this program knows {VERSION}"
+                "recording format version {version} is not supported; expected {VERSION}"
             ),
             Unreadable::Corrupt { offset, what } => {
-                write!(f, "damaged at offset {offset}: {what}")
+                write!(f, "corrupt at offset {offset}: {what}")
             }
             Unreadable::Unknown { offset } => write!(
                 f,
-                "not understood at offset {offset}: replay it with the kingbus that recorded it"
+                "cannot decode offset {offset}. Replay it with the binary that recorded it"
             ),
             Unreadable::Failed(text) => f.write_str(text),
         }
@@ -79,18 +79,18 @@ impl RecordingReader {
             return Ok(None);
         }
         if word(&header, 12) != crc32c::crc32c(&header[..12]) {
-            return Err(corrupt("a frame header with a wrong checksum"));
+            return Err(corrupt("frame header checksum mismatch"));
         }
         let len = word(&header, 0) as usize;
         if len > FRAME_BYTES_MAX {
-            return Err(corrupt("a frame longer than any"));
+            return Err(corrupt("frame too long"));
         }
         let body = get(read, offset + HEADER_LEN as u64, len)?;
         if body.len() < len {
             return Ok(None);
         }
         if word(&header, 8) != crc32c::crc32c(&body) {
-            return Err(corrupt("a frame with a wrong checksum"));
+            return Err(corrupt("frame checksum mismatch"));
         }
         let part = part(header[4], &body).ok_or(Unreadable::Unknown { offset })?;
         self.offset += (HEADER_LEN + len) as u64;
@@ -103,7 +103,7 @@ impl RecordingReader {
             return Err(Unreadable::Foreign);
         }
         if word(&header, 12) != crc32c::crc32c(&header[..12]) {
-            let what = "a file header with a wrong checksum";
+            let what = "file header checksum mismatch";
             return Err(Unreadable::Corrupt { offset: 0, what });
         }
         match word(&header, 8) {

@@ -38,8 +38,8 @@ impl fmt::Display for Difference {
         let (inputs, agreed, what) = (self.inputs, self.agreed, self.what);
         write!(
             f,
-            "the {what} differ after input {inputs}; all was the same after input {agreed}. Input {inputs} \
-             was: {}",
+            "the {what} differ after input {inputs}; they last matched after input {agreed}. Input \
+             {inputs} was: {}",
             self.input
         )
     }
@@ -88,7 +88,7 @@ impl Replay {
             effects,
             node,
         } = self.state();
-        self.same(inputs == recorded.inputs, "numbers of inputs")?;
+        self.same(inputs == recorded.inputs, "input counts")?;
         self.same(effects == recorded.effects, "effects")?;
         self.same(node == recorded.node, "states")?;
         self.agreed = self.inputs;

@@ -102,9 +102,9 @@ impl Limit {
     /// Describes the problem while this limit is exceeded.
     fn text(self) -> &'static str {
         match self {
-            Limit::Bytes => "more binlog is kept than there should be",
-            Limit::FreeBytes => "less of a disk is free than there should be",
-            Limit::Seconds => "binlog is kept for longer than it should be",
+            Limit::Bytes => "Purge is blocked, and the binlog exceeds the size limit",
+            Limit::FreeBytes => "Purge is blocked, and free disk space is below the limit",
+            Limit::Seconds => "Purge is blocked, and the binlog exceeds the age limit",
         }
     }
 }
@@ -143,7 +143,7 @@ impl RetentionHandler<'_> {
             self.retention.led_since = self.node.now;
             self.abort_search(
                 ErrorCode::NotLeader,
-                "this node does not lead any more; ask the leader",
+                "this node is no longer the leader; try again",
             );
             self.retention.blocked.clear();
             return;
@@ -255,7 +255,7 @@ impl RetentionHandler<'_> {
                 self.request_handler().refuse(
                     token,
                     ErrorCode::InProgress,
-                    "another purge is under way; try again",
+                    "another purge is in progress; try again",
                 );
             }
         }
@@ -328,7 +328,8 @@ impl RetentionHandler<'_> {
                     None => match more {
                         Some(last) => self.read_files(last.first.next(), request),
                         None => {
-                            let text = format!("the store has no binlog file {name}");
+                            let text =
+                                format!("binlog file {name} does not exist; see `kingbus binlogs`");
                             self.request_handler()
                                 .refuse(*token, ErrorCode::NotFound, &text);
                         }
@@ -384,8 +385,8 @@ impl RetentionHandler<'_> {
         };
         let state = state.expect("there is a checkpoint before each binlog file");
         if state.applied.members.is_empty() || state.applied.members.is_joint() {
-            let why =
-                "the members were being changed when that file began; take the one before or after";
+            let why = "cannot purge up to this file, because it started during a membership change. Use the \
+                 previous or the next file";
             self.fail(request, ErrorCode::Rejected, why);
             return None;
         }
@@ -406,14 +407,15 @@ impl RetentionHandler<'_> {
             return self.fail(
                 request,
                 ErrorCode::Rejected,
-                "the state before that file has GTID sets in too many pieces for an entry",
+                "cannot purge up to this file, because its GTID sets have too many intervals to fit into a \
+                 Raft entry",
             );
         }
         if !self.consensus.propose_command(self.node, &command) {
             return self.fail(
                 request,
                 ErrorCode::NoLeader,
-                "the leadership is being handed over; try again",
+                "leadership is being transferred; try again",
             );
         }
         match request {

@@ -62,13 +62,13 @@ impl RetentionHandler<'_> {
     fn pins(&self) -> impl Iterator<Item = (Index, Option<String>)> {
         let own = self.node.config.id;
         let replicas = self.replicas.slowest_client().map(|(needs, client)| {
-            let text = format!("the replica {client} at node {own} still reads it");
+            let text = format!("replica {client} on node {own} is still reading it");
             (needs, Some(text))
         });
         let consumers = self.node.applied.catalog.consumers.iter();
         let consumers = consumers.map(|consumer| {
             let text = format!(
-                "the consumer {} has read up to {}",
+                "consumer {} is still at SCN {}",
                 consumer.name, consumer.scn
             );
             (consumer.entry, Some(text))
@@ -86,8 +86,8 @@ impl RetentionHandler<'_> {
                 }
                 None => return [None, None],
             };
-            let reads = known.then(|| format!("a replica at node {id} still reads it"));
-            let lacks = format!("node {id} lacks it");
+            let reads = known.then(|| format!("a replica on node {id} is still reading it"));
+            let lacks = format!("node {id} has not replicated it yet");
             [
                 Some((replicas, reads)),
                 Some((progress.matched.next(), Some(lacks)))
@@ -102,7 +102,7 @@ impl RetentionHandler<'_> {
         let schemas = schemas.map(|kept| {
             (
                 kept.needs,
-                Some("the schema history has not read it yet".to_owned()),
+                Some("the schema tracker has not read it yet".to_owned()),
             )
         });
         let readers = replicas.into_iter().chain(consumers).chain(schemas);

@@ -35,10 +35,10 @@ impl NodeState {
     pub(crate) fn nearly_full_text(&self) -> String {
         let mib = (SEGMENTS_FREE_MIN * self.config.segment_bytes) >> 20;
         let waits = match self.is_short_of_space() {
-            true => "binlog waits at the source",
-            false => "where a majority has no more, binlog waits at the source",
+            true => "ingest is paused",
+            false => "ingest pauses if too few nodes have space to form a quorum",
         };
-        format!("less than {mib} MiB of space are left, and {waits}: purge, or make room")
+        format!("less than {mib} MiB of disk space is left, and {waits}")
     }
 
     pub(crate) fn set_nearly_full(&mut self, id: NodeId, is_short: bool) {

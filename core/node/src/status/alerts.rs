@@ -21,29 +21,29 @@ impl Reporter<'_> {
         let corrupt = self.node.disk.corrupt.as_ref();
         let has_leader = self.consensus.leader().is_some();
         if let Some(text) = corrupt {
-            add(Kind::DiskCorrupt, format!("node {id}: {text}"));
+            add(Kind::DiskCorrupt, format!("Node {id}: {text}"));
         } else if self.node.disk.full {
-            add(Kind::DiskFull, format!("the disk of node {id} is full"));
+            add(Kind::DiskFull, format!("The disk of node {id} is full"));
         } else if self.node.is_nearly_full() {
             add(
                 Kind::DiskNearlyFull,
-                format!("node {id}: {}", self.node.nearly_full_text()),
+                format!("Node {id}: {}", self.node.nearly_full_text()),
             );
         }
         for (kind, is_lost) in [(Kind::DataCorrupt, false), (Kind::DataLost, true)] {
             if let Some(text) = self.corruption(is_lost).filter(|_| corrupt.is_none()) {
-                add(kind, format!("node {id}: {text}"));
+                add(kind, format!("Node {id}: {text}"));
             }
         }
         let outside = self.membership.role(self.node, self.consensus) == NodeRole::Outside;
         if corrupt.is_none() && outside {
-            let text = format!("node {id} is not a member of the cluster");
+            let text = format!("Node {id} is not a member of the cluster");
             add(Kind::NotAMember, text);
         }
         if corrupt.is_none() && !has_leader && !outside {
             add(
                 Kind::NoLeader,
-                format!("no node leads, as far as node {id} knows"),
+                format!("No quorum: node {id} has no leader"),
             );
         }
         if corrupt.is_none()
@@ -58,7 +58,7 @@ impl Reporter<'_> {
             if let Some(text) = self.freshness.refusal().filter(|_| has_binlog) {
                 add(
                     Kind::NotServing,
-                    format!("node {id} serves no replicas: {text}"),
+                    format!("Node {id} is not serving replicas: {text}"),
                 );
             }
         }
@@ -68,7 +68,7 @@ impl Reporter<'_> {
         let ambiguous = self.node.config.options.ambiguous.names().join(", ");
         if !ambiguous.is_empty() {
             let text =
-                format!("node {id} ignores ambiguous values in its configuration: {ambiguous}");
+                format!("Node {id} ignores ambiguous values in its configuration: {ambiguous}");
             add(Kind::AmbiguousSetting, text);
         }
         if let Some((_, text)) = self.peers.cluster_mismatch(self.node) {
@@ -91,7 +91,7 @@ impl Reporter<'_> {
                 add(Kind::ReplicaDisconnected, text);
             }
             if let Some(text) = self.health.archive_error() {
-                add(Kind::NotArchived, format!("the archive is behind: {text}"));
+                add(Kind::NotArchived, format!("Archiving is failing: {text}"));
             }
             all.extend(self.failover.alerts(self.node, self.ingest));
         }
@@ -123,9 +123,9 @@ impl Reporter<'_> {
         let status = self.ingest.status(self.node, self.consensus);
         let address = match (&status.host, status.port) {
             (Some(host), Some(port)) => format!("{host}:{port}"),
-            _ => return vec![(Kind::NoSource, "the cluster follows no source".to_owned())],
+            _ => return vec![(Kind::NoSource, "No source is configured".to_owned())],
         };
-        let error = status.error.as_deref().unwrap_or("it does not answer yet");
+        let error = status.error.as_deref().unwrap_or("no response yet");
         // Connection errors already start with the source's address.
         let own = error
             .strip_prefix(&address)
@@ -139,13 +139,13 @@ impl Reporter<'_> {
                 return vec![(Kind::StoodDown, text)];
             }
             SourceState::Paused => {
-                let text = format!("the source {address} is not followed: an operator paused");
+                let text = format!("Replication from the source {address} is paused");
                 return vec![(Kind::SourcePaused, text)];
             }
             _ if status.refused => Kind::SourceRefused,
             _ => Kind::SourceLost,
         };
-        let text = format!("the source {address} is not followed: {error}");
+        let text = format!("Cannot replicate from the source {address}: {error}");
         vec![(kind, text)]
     }
 
@@ -156,7 +156,12 @@ impl Reporter<'_> {
             known.is_some_and(|known| known < supported_version)
         });
         let older: Vec<String> = older.map(|member| member.id.to_string()).collect();
-        (!older.is_empty()).then(|| format!("an older program runs on node {}", older.join(", ")))
+        (!older.is_empty()).then(|| {
+            format!(
+                "An older kingbus version is running on node {}",
+                older.join(", ")
+            )
+        })
     }
 
     /// Returns alerts for replicas that have been sent everything and have errant GTIDs.
@@ -167,8 +172,7 @@ impl Reporter<'_> {
             .take(REPLICA_ALERTS_MAX);
         let found = errant.map(|(client, gtids)| {
             let gtids = truncate_gtids(gtids.to_string());
-            let text =
-                format!("the replica {client} has transactions that the store lacks: {gtids}");
+            let text = format!("Replica {client} has errant GTIDs: {gtids}");
             (Kind::ErrantGtids, client, text)
         });
         found.collect()

@@ -256,7 +256,7 @@ impl Reporter<'_> {
             (Some(text), _) => (DiskState::Corrupt, Some(text.clone())),
             (None, true) => (
                 DiskState::Full,
-                Some("no space: make room, writing goes on by itself".to_owned()),
+                Some("no space left. Writing resumes once space is freed".to_owned()),
             ),
             (None, false) if self.node.is_nearly_full() => {
                 (DiskState::NearlyFull, Some(self.node.nearly_full_text()))

@@ -38,15 +38,15 @@ pub fn make(password: &[u8], salt: [u8; SALT_LEN]) -> String {
 pub fn check(kept: &str) -> Result<(), String> {
     let Some((rounds, _)) = parts(kept) else {
         return Err(
-            "is not what MySQL keeps of a caching_sha2_password: $A$005$ and 63 characters, see SHOW CREATE \
-             USER there"
+            "is not a caching_sha2_password hash, which is $A$005$ followed by 63 characters. Copy it from \
+             SHOW CREATE USER"
                 .to_owned(),
         );
     };
     match (1..=ROUNDS_MAX).contains(&rounds) {
         true => Ok(()),
         false => Err(format!(
-            "has {rounds},000 rounds; at most {ROUNDS_MAX},000 are taken"
+            "uses {rounds},000 rounds; the maximum is {ROUNDS_MAX},000"
         )),
     }
 }

@@ -90,7 +90,7 @@ pub enum AuthError {
 impl std::fmt::Display for AuthError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            AuthError::PublicKey => "the server's RSA public key cannot be read",
+            AuthError::PublicKey => "cannot parse the server's RSA public key",
             AuthError::PasswordTooLong => "the password is too long for the server's RSA key",
         })
     }

@@ -76,15 +76,15 @@ impl FromStr for Algorithms {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Algorithms, String> {
-        let allowed = "give one or more of zlib, zstd and uncompressed, with commas between them";
+        let allowed = "expected a comma-separated list of zlib, zstd and uncompressed";
         let mut all = Vec::new();
         for name in text.split(',').map(str::trim) {
             let named = |algorithm: &Algorithm| algorithm.name().eq_ignore_ascii_case(name);
             let Some(algorithm) = Algorithm::ALL.into_iter().find(named) else {
-                return Err(format!("`{name}` is no compression algorithm: {allowed}"));
+                return Err(format!("unknown compression algorithm `{name}`; {allowed}"));
             };
             if all.contains(&algorithm) {
-                return Err(format!("`{name}` is there twice: {allowed}"));
+                return Err(format!("`{name}` is listed twice; {allowed}"));
             }
             all.push(algorithm);
         }
@@ -127,7 +127,7 @@ impl CompressionSettings {
             true => Ok(wanted),
             false => Err((
                 "zstd_compression_level",
-                "must be 1 to 22; leave it out for 3".to_owned(),
+                "must be 1 to 22; the default is 3".to_owned(),
             )),
         }
     }

@@ -71,7 +71,7 @@ impl Method {
                 let set = by.set_compression_level(i32::from(level.min(ZSTD_LEVEL_MAX)));
                 set.expect("levels are checked when they are agreed");
                 let packed = by.compress_to_buffer(plain, room);
-                Some(packed.expect("there is room for the longest"))
+                Some(packed.expect("the buffer fits the longest"))
             }),
         }
     }
@@ -153,7 +153,7 @@ impl fmt::Display for DecompressError {
             DecompressError::TooLong { limit } => {
                 write!(f, "a compressed packet is longer than {limit} bytes")
             }
-            DecompressError::Malformed => f.write_str("a compressed packet is malformed"),
+            DecompressError::Malformed => f.write_str("malformed compressed packet"),
         }
     }
 }

@@ -259,7 +259,8 @@ impl History {
     pub fn encode(&self) -> Option<Vec<u8>> {
         let plain = postcard::to_stdvec(self).expect("it has no type that cannot be encoded");
         let mut bytes = vec![FORM];
-        zstd::stream::copy_encode(&plain[..], &mut bytes, 0).expect("a vector takes everything");
+        zstd::stream::copy_encode(&plain[..], &mut bytes, 0)
+            .expect("writing to a vector cannot fail");
         (plain.len() <= PLAIN_BYTES_MAX && bytes.len() <= CHUNK_BYTES_MAX).then_some(bytes)
     }
 

@@ -46,13 +46,14 @@ pub enum SnapshotError {
 impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SnapshotError::NotListed => f.write_str("the source does not list its tables"),
+            SnapshotError::NotListed => f.write_str("the source returned no list of tables"),
             SnapshotError::NoTables(user) => write!(
                 f,
-                "the account sees no table. On the source: GRANT REFERENCES ON *.* TO '{user}'@'%'"
+                "the account cannot see any table. Run this on the source: GRANT REFERENCES ON *.* TO \
+                 '{user}'@'%'"
             ),
             SnapshotError::TablesReplaced => {
-                f.write_str("tables were replaced while they were read: try again")
+                f.write_str("tables changed while the schema was being read; try again")
             }
         }
     }

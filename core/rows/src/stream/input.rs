@@ -134,7 +134,7 @@ impl Changes {
             None
         } else if len > EVENT_BYTES_MAX {
             let (mib, most) = (len >> 20, EVENT_BYTES_MAX >> 20);
-            let text = format!("an event of {mib} MiB, and {most} MiB are the most that is read");
+            let text = format!("the event has {mib} MiB, which exceeds the limit of {most} MiB");
             Some(Err(text))
         } else {
             Some(self.reserve(EVENT_EXPANSION * len + out.len()))
@@ -250,10 +250,11 @@ impl Changes {
         unread_bytes: usize,
         out: &mut Vec<u8>,
     ) -> Result<Option<(usize, usize)>, String> {
-        let id = table_id(body).ok_or("a malformed event of rows")?;
+        let id = table_id(body).ok_or("malformed rows event")?;
         match self.tables.get(id) {
             Some(Some(table)) => {
-                let malformed = || format!("malformed rows of {}.{}", table.database, table.name);
+                let malformed =
+                    || format!("malformed rows event for {}.{}", table.database, table.name);
                 let mut rows = Rows::parse(kind, body, table).ok_or_else(malformed)?;
                 rows.resume(unread_bytes);
                 let (mut before, mut after) = (Vec::new(), Vec::new());
@@ -280,7 +281,7 @@ impl Changes {
             Some(None) => {}
             // The dummy event that ends a statement has no table and no rows.
             None if id == 0xff_ffff => {}
-            None => return Err("rows of a table that the binlog does not describe".to_owned()),
+            None => return Err("rows event without a table map".to_owned()),
         }
         if ends_statement(body) {
             self.tables.statement_ended();

@@ -222,7 +222,7 @@ impl Changes {
             kind::QUERY => match Query::parse(event, checksum) {
                 Ok(query) if query.statement == b"BEGIN" => self.is_block = true,
                 Ok(query) => read = self.query(&statement(&query), out),
-                Err(_) => read = Err("a malformed statement".to_owned()),
+                Err(_) => read = Err("malformed query event".to_owned()),
             },
             kind::EXECUTE_LOAD_QUERY => {
                 self.lines
@@ -294,8 +294,7 @@ impl Changes {
             }
             StatementKind::Rollback(Some(name)) => {
                 let found = self.savepoints.iter().find(|(known, _)| *known == name);
-                let (_, kept) =
-                    found.ok_or("a rollback to a savepoint that is not known any more")?;
+                let (_, kept) = found.ok_or("rollback to an unknown savepoint")?;
                 self.lines.rollback(out, *kept);
             }
             StatementKind::Rollback(None) => {

@@ -92,7 +92,7 @@ impl SessionState {
             return Ok(());
         }
         let text = format!(
-            "'{name}' is an account of the configuration. See or change it in [replicas] on each node."
+            "'{name}' is defined in the configuration file. View or change it in [replicas] on each node."
         );
         Err(SqlError::new(1396, "HY000", text))
     }
@@ -108,14 +108,14 @@ impl SessionState {
             });
         }
         if given.is_empty() {
-            let text = "an empty password lets anybody read the binlog: give the account one";
+            let text = "The password must not be empty, because anyone could then read the binlog";
             return Err(SqlError::new(1819, "HY000", text));
         }
         check_length(given.as_bytes()).map_err(|text| SqlError::new(1819, "HY000", text))?;
         let is_seen = self.encryption.is_none() && !self.is_local();
         if is_seen {
-            let text = "this connection is not encrypted, and tells the password to the network: connect \
-                        with --ssl-mode=REQUIRED, or give what MySQL keeps of it with IDENTIFIED WITH ... AS";
+            let text = "A cleartext password is not accepted on an unencrypted connection. Connect with \
+                        --ssl-mode=REQUIRED, or give a password hash with IDENTIFIED WITH ... AS";
             return Err(SqlError::new(3159, "HY000", text));
         }
         Ok(PasswordHash::of(

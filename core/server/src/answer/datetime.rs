@@ -70,7 +70,7 @@ impl SessionState {
             Expression::Function(Function::AddInterval(unit), arguments) => {
                 let count: String = text(&arguments[1])?;
                 let count = count.trim().parse();
-                let count = count.map_err(|_| incorrect("INTERVAL takes a whole number"))?;
+                let count = count.map_err(|_| incorrect("INTERVAL requires an integer"))?;
                 let interval = match *unit {
                     Interval::Seconds(unit) => Interval::Seconds(unit.saturating_mul(count)),
                     Interval::Days(unit) => Interval::Days(unit.saturating_mul(count)),

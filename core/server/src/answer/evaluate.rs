@@ -130,7 +130,7 @@ impl SessionState {
             Expression::Text(value) => of_text(value.clone()),
             Expression::Null => (Value::Null, text_or_null(0)),
             Expression::Parameter(_) => {
-                let text = "a statement with parameters is to be prepared first";
+                let text = "Parameters are allowed only in a prepared statement";
                 return Err(SqlError::new(1210, "HY000", text));
             }
             Expression::User(name) => {

@@ -49,7 +49,7 @@ impl SessionState {
             }
             Operation::Forget => {
                 let question = NodeRequest::SetSource(None);
-                (question, "REPLICATION_SLAVE_ADMIN", "kingbus source stop")
+                (question, "REPLICATION_SLAVE_ADMIN", "kingbus source unset")
             }
             Operation::Change(options) => {
                 let question = NodeRequest::SetSource(Some(self.new_source(options, unix_time)?));
@@ -98,8 +98,8 @@ impl SessionState {
                 name if IGNORED_OPTIONS.split(' ').any(|harmless| harmless == name) => {}
                 name => {
                     let text = format!(
-                        "kingbus does not support {name}. It always replicates by GTID, and takes \
-                         certificates and keys only from `kingbus source set`"
+                        "kingbus does not support {name}. It always replicates by GTID, and certificates \
+                         and keys can only be set with `kingbus source set`"
                     );
                     return Err(SqlError::new(1235, "42000", text));
                 }

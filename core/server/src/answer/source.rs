@@ -130,8 +130,10 @@ impl SessionState {
             ),
             SourceState::Paused => ("", "No"),
             // This node replicates from the leader, which has the details.
-            _ if status.leader.is_some() => ("The leader of the cluster follows the source", "Yes"),
-            _ => ("Waiting for a leader of the cluster", "Connecting"),
+            _ if status.leader.is_some() => {
+                ("The cluster leader replicates from the source", "Yes")
+            }
+            _ => ("Waiting for a cluster leader", "Connecting"),
         };
         let stores = source.state != SourceState::Paused;
         let is_receiving = match source.state {

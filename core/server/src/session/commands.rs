@@ -144,7 +144,7 @@ impl Session {
                 self.write(|writer| writer.payload(text.as_bytes()));
             }
             (AwaitingReply::Statistics, _) => {
-                let error = SqlError::new(1105, "HY000", "the node does not answer");
+                let error = SqlError::new(1105, "HY000", "the node is not responding");
                 self.write(|writer| writer.error(&error));
             }
         }

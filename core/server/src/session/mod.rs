@@ -283,7 +283,7 @@ impl Session {
             Input::Eof => {
                 self.end_dump(
                     |writer| writer.eof(STATUS_AUTOCOMMIT),
-                    "end of the dump".to_owned(),
+                    "end of binlog".to_owned(),
                 );
             }
             Input::Encrypted {
@@ -430,7 +430,7 @@ impl Session {
             {
                 let user = &self.user;
                 let reason =
-                    format!("user `{user}` showed no certificate, and require_x509 is set");
+                    format!("user `{user}` presented no certificate, but require_x509 is set");
                 self.deny(reason, true);
             }
             Step::Accepted { fast } => {
@@ -438,7 +438,7 @@ impl Session {
                 self.outputs.push_back(Output::LogIn);
             }
             Step::Denied { with_password } => {
-                let reason = format!("wrong name or password of user `{}`", self.user);
+                let reason = format!("unknown user or wrong password for `{}`", self.user);
                 self.deny(reason, with_password);
             }
         }

@@ -229,8 +229,8 @@ impl Parser<'_> {
                 other if IGNORED_PRIVILEGES.split(", ").any(|known| known == other) => {}
                 other => {
                     let text = format!(
-                        "kingbus has no privilege {other}: REPLICATION SLAVE reads the binlog, REPLICATION \
-                         CLIENT sees the status, SUPER administers"
+                        "kingbus does not have the privilege {other}. Use REPLICATION SLAVE to read the \
+                         binlog, REPLICATION CLIENT to view the status, or SUPER to administer"
                     );
                     return Err(SqlError::new(1235, "42000", text));
                 }

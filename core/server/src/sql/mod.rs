@@ -129,8 +129,8 @@ impl<'a> Parser<'a> {
             .take(3)
             .collect();
         let text = format!(
-            "This version of kingbus doesn't yet support '{}': it keeps binlog and no tables. SHOW REPLICA \
-             STATUS, SHOW BINARY LOGS and `kingbus status` tell what it has",
+            "This version of kingbus doesn't yet support '{}'. kingbus stores binlog and has no tables; \
+             try SHOW REPLICA STATUS, SHOW BINARY LOGS or `kingbus status`",
             words.join(" ")
         );
         SqlError::new(1235, "42000", text)

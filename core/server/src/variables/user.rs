@@ -52,8 +52,8 @@ impl UserVariables {
         let fits = self.0.len() < USER_VARIABLES_MAX || self.0.contains_key(&name);
         if !fits || len > USER_VARIABLE_BYTES_MAX {
             let text = format!(
-                "kingbus keeps at most {USER_VARIABLES_MAX} user variables of \
-                 {USER_VARIABLE_BYTES_MAX} bytes"
+                "kingbus allows at most {USER_VARIABLES_MAX} user variables of {USER_VARIABLE_BYTES_MAX} \
+                 bytes each"
             );
             return Err(SqlError::new(1235, "42000", text));
         }

@@ -12,7 +12,7 @@ use super::super::previous_gtids::HistoryMismatch;
 use super::super::stored_binlog::number;
 use super::Assembler;
 
-const DIFFERS: &str = "its copy of the last stored transaction is a different transaction";
+const DIFFERS: &str = "it has a different transaction under the last stored GTID";
 
 /// The last stored transaction, while the source is resending it.
 #[derive(Debug)]

@@ -132,7 +132,7 @@ impl Assembler {
         let goes_on = is_stored && is_known || self.header == FileHeader::Before;
         if let Some(last) = self.last.filter(|_| !goes_on) {
             let lost = GtidSet::of(last.gtid);
-            return Err(self.lost("the store's last transaction is in another file", lost));
+            return Err(self.lost("the last stored transaction is in a different file", lost));
         }
         if goes_on && !self.history.has_unverified_gtids() {
             return Ok(());
@@ -142,7 +142,10 @@ impl Assembler {
         if self.of_source && !goes_on {
             let lost = self.history.lost(&names);
             if first && !lost.is_empty() {
-                return Err(self.lost("a file begins without transactions before it", lost));
+                return Err(self.lost(
+                    "the file's Previous_gtids is missing stored transactions",
+                    lost,
+                ));
             }
             if first && self.has_unverified_last || !lost.is_empty() {
                 self.require_link(self.place().0)?;
@@ -154,7 +157,8 @@ impl Assembler {
         }
         if self.history.has_unverified_gtids() {
             let gtids = self.history.never_sent();
-            let text = format!("the source has GTIDs that never were in its binlog: {gtids}");
+            let text =
+                format!("the source has executed GTIDs that were never in its binlog: {gtids}");
             return Err(Failure {
                 mismatch: Some(HistoryMismatch::NeverSent(gtids)),
                 ..text.into()

@@ -139,7 +139,7 @@ impl Assembler {
         assert!(self.long.is_none(), "the event before is whole");
         let Some(head) = Header::parse(event).filter(|head| head.len as usize == event.len())
         else {
-            return Err(self.wrong("an event's length is not that in its header"));
+            return Err(self.wrong("the event length does not match its header"));
         };
         if event.len() > WHOLE_EVENT_BYTES_MAX {
             return self.start_long(&head, event);
@@ -203,7 +203,9 @@ impl Assembler {
         let rotate = Rotate::parse(event, crc::of_artificial(event))
             .map_err(|error| self.wrong(&format!("malformed ROTATE: {error}")))?;
         if let Some(gtid) = self.boundary.open() {
-            return Err(self.wrong(&format!("the file ends inside of transaction {gtid}")));
+            return Err(self.wrong(&format!(
+                "the file ends in the middle of transaction {gtid}"
+            )));
         }
         if !self.first {
             let left = self.file.as_deref().and_then(number).unwrap_or(0);
@@ -245,7 +247,7 @@ impl Assembler {
         }
         self.head.previous.clear();
         if self.file.is_none() {
-            return Err(self.wrong("no ROTATE event names the file"));
+            return Err(self.wrong("missing ROTATE event before the file"));
         }
         self.step(head, event, Checksum::Crc32)?;
         self.checksum = Some(format.checksum);
@@ -253,7 +255,7 @@ impl Assembler {
         // An artificial one, sent when a dump starts mid-file, has end position 0.
         if self.header == FileHeader::Wanted && head.next_position != 0 {
             if self.position != FIRST_POSITION {
-                return Err(self.wrong("a new file begins elsewhere than at position 4"));
+                return Err(self.wrong("a new file does not start at position 4"));
             }
             self.put_format();
             self.header = FileHeader::Begun;
@@ -329,7 +331,7 @@ impl Assembler {
         ) || head.flags & flags::ARTIFICIAL != 0;
         let kept = stored || head.kind == kind::PREVIOUS_GTIDS;
         if made_up || (kept && step == Step::Control && before + len > CHUNK_BYTES_MAX) {
-            let what = format!("an event of kind {} has {len} bytes: too many", head.kind);
+            let what = format!("an event of type {} is too large ({len} bytes)", head.kind);
             return Err(self.wrong(&what));
         }
         let crc = (checksum == Checksum::Crc32).then(|| Crc::new(len));
@@ -372,7 +374,7 @@ impl Assembler {
 
     fn checksum(&self) -> Result<Checksum, Failure> {
         self.checksum
-            .ok_or_else(|| self.wrong("no format description comes before the events"))
+            .ok_or_else(|| self.wrong("missing format description event"))
     }
 
     fn step(&mut self, head: &Header, event: &[u8], checksum: Checksum) -> Result<Step, Failure> {
@@ -393,8 +395,8 @@ impl Assembler {
         let end = at_or_after(counted, head.next_position);
         if end != counted && self.boundary.open().is_some() {
             return Err(self.wrong(&format!(
-                "bytes are missing inside of a transaction: an event of kind {} should end at \
-                 {counted} and ends at {} (modulo 2^32)",
+                "bytes are missing within a transaction: an event of type {} should end at {counted} but \
+                 ends at {} (modulo 2^32)",
                 head.kind, head.next_position
             )));
         }
@@ -404,9 +406,9 @@ impl Assembler {
     fn corrupt(&self, head: &Header, start: u64) -> Failure {
         let file = self.place().0;
         let text = format!(
-            "an event does not match its checksum: {file}:{start}, kind {}, {} bytes. It was \
-             damaged on the source's disk or on the way; look at the file on the source with \
-             mysqlbinlog --verify-binlog-checksum",
+            "event checksum mismatch at {file}:{start} (type {}, {} bytes). The event was corrupted on the \
+             source's disk or in transit. Check the file on the source with mysqlbinlog \
+             --verify-binlog-checksum",
             head.kind, head.len
         );
         text.into()
@@ -414,7 +416,7 @@ impl Assembler {
 
     fn wrong(&self, what: &str) -> Failure {
         let (file, position) = self.place();
-        format!("cannot follow the source's binlog after {file}:{position}: {what}").into()
+        format!("cannot read the source's binlog after {file}:{position}: {what}").into()
     }
 
     /// Builds the failure for a source whose history has diverged.

@@ -18,31 +18,35 @@ impl ConfigReader<'_> {
         let mut nodes = BTreeMap::new();
         for node in section.nodes {
             if node.id == 0 {
-                return Err(self.error("cluster.nodes", "a node's id must be 1 or more"));
+                return Err(self.error("cluster.nodes", "a node ID must be 1 or greater"));
             }
             let address = self.address("cluster.nodes", &node.address)?;
             if nodes.values().any(|known| *known == address) {
-                let text = format!("two nodes have the address {address}; each needs its own");
+                let text =
+                    format!("two nodes have the address {address}; addresses must be unique");
                 return Err(self.error("cluster.nodes", text));
             }
             if nodes.insert(node.id, address).is_some() {
-                let text = format!("two nodes have the id {}; number them 1, 2, 3", node.id);
+                let text = format!("two nodes have the ID {}; IDs must be unique", node.id);
                 return Err(self.error("cluster.nodes", text));
             }
         }
         if nodes.len() > NODES_MAX {
-            let text = format!("{} nodes; at most {NODES_MAX}, best 3 or 5", nodes.len());
+            let text = format!(
+                "{} nodes are listed, but the maximum is {NODES_MAX}. Use 3 or 5",
+                nodes.len()
+            );
             return Err(self.error("cluster.nodes", text));
         }
         let id = self.own_id(section.id)?;
         if section.rejoin && id >= REJOIN_STEP {
             return Err(self.error(
                 "cluster.rejoin",
-                format!("needs a cluster.id below {REJOIN_STEP}"),
+                format!("requires a cluster.id below {REJOIN_STEP}"),
             ));
         }
         let Some(own) = nodes.get(&id) else {
-            let text = format!("node {id} is not among cluster.nodes; add it there");
+            let text = format!("node {id} is not listed in cluster.nodes");
             return Err(self.error("cluster.id", text));
         };
         let listen = section.listen.unwrap_or_else(|| own.clone());
@@ -54,17 +58,19 @@ impl ConfigReader<'_> {
         )?;
         if secret.meant.reveal().len() < SECRET_BYTES_MIN {
             let text = format!(
-                "shorter than {SECRET_BYTES_MIN} bytes; make one with `openssl rand -hex 32`, the same \
-                 on every node"
+                "shorter than {SECRET_BYTES_MIN} bytes. Generate one with `openssl rand -hex 32` and use \
+                 it on every node"
             );
             return Err(self.error("cluster.secret", text));
         }
         let listen = self.address("cluster.listen", &listen)?;
+        let released = "KINGBUS_CLUSTER_SECRET_BEFORE";
+        let variable = (self.env)(released).map_or("KINGBUS_CLUSTER_PREVIOUS_SECRET", |_| released);
         let before = self.secret(
-            "cluster.secret_before",
-            section.secret_before,
-            section.secret_before_file,
-            "KINGBUS_CLUSTER_SECRET_BEFORE",
+            "cluster.previous_secret",
+            section.previous_secret,
+            section.previous_secret_file,
+            variable,
         )?;
         let files = [section.ssl_ca, section.ssl_cert, section.ssl_key];
         Ok(Cluster {
@@ -86,11 +92,11 @@ impl ConfigReader<'_> {
         }
         let variable = "KINGBUS_CLUSTER_ID";
         let text = (self.env)(variable).ok_or_else(|| {
-            let text = format!("missing: set it, or the variable {variable}");
+            let text = format!("missing: set it, or the environment variable {variable}");
             self.error("cluster.id", text)
         })?;
         text.trim().parse().map_err(|_| {
-            let text = format!("{variable} is `{text}`, and must be a number");
+            let text = format!("{variable} must be a number, but is `{text}`");
             self.error("cluster.id", text)
         })
     }
@@ -107,8 +113,7 @@ impl ConfigReader<'_> {
         let mut read = keys.iter().zip(&files).map(|(key, file)| {
             let text = self.pem(key, file.as_deref())?;
             text.ok_or_else(|| {
-                let text =
-                    "missing: ssl_ca, ssl_cert and ssl_key are given together, or none of them";
+                let text = "missing: ssl_ca, ssl_cert and ssl_key must be set together";
                 self.error(key, text)
             })
         });

@@ -84,7 +84,7 @@ pub(super) fn parse(
     };
     let segment_mib = file.segment_mib.unwrap_or(SEGMENT_BYTES_DEFAULT >> 20);
     if !SEGMENT_MIB_RANGE.contains(&segment_mib) {
-        return Err(at.error("segment_mib", "must be 8 to 4096; leave it out for 256"));
+        return Err(at.error("segment_mib", "must be 8 to 4096; the default is 256"));
     }
     Ok(Config {
         file: path.to_owned(),
@@ -134,7 +134,7 @@ impl ConfigReader<'_> {
             .nth(line - 1)
             .filter(|line| line.contains(user_input::TYPOGRAPHIC));
         let copied = copied.map_or("", |_| {
-            " (the line has typographic quotes or spaces, as copied from a page: type them anew)"
+            " (the line contains typographic quotes or spaces, probably from copy and paste; retype them)"
         });
         let is_key = |key: &&str| key.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
         let key = text
@@ -165,7 +165,10 @@ impl ConfigReader<'_> {
     ) -> Result<Option<Given>, ConfigError> {
         let (meant, literal) = match (value, file) {
             (Some(_), Some(_)) => {
-                return Err(self.error(key, format!("given twice: remove it or {key}_file")));
+                return Err(self.error(
+                    key,
+                    format!("conflicts with {key}_file; set only one of them"),
+                ));
             }
             (Some(value), None) => {
                 self.warn_if_world_readable(key, self.file);
@@ -176,8 +179,7 @@ impl ConfigReader<'_> {
                 let file = self.path(&key, &file)?;
                 let text = user_input::read(&file).map_err(|error| {
                     let file = file.display();
-                    let text =
-                        format!("cannot read {file}: {error}. Name a file that this user may read");
+                    let text = format!("cannot read {file}: {error}");
                     self.error(&key, text)
                 })?;
                 self.warn_if_world_readable(&key, &file);
@@ -191,12 +193,12 @@ impl ConfigReader<'_> {
             },
         };
         if meant == EXAMPLE {
-            tracing::warn!(
-                "{key} is that of the example, which everybody knows: choose another one"
-            );
+            tracing::warn!("{key} still has the value from the example configuration. Change it");
         }
         if meant.trim() != meant {
-            tracing::warn!("{key} begins or ends with white space, which is taken as part of it");
+            tracing::warn!(
+                "{key} has leading or trailing whitespace, which is treated as part of the value"
+            );
         }
         Ok(Some(Given {
             meant: Secret::new(meant),
@@ -208,7 +210,7 @@ impl ConfigReader<'_> {
     fn warn_if_world_readable(&self, key: &str, file: &Path) {
         if user_input::is_world_readable(file) {
             let file = file.display();
-            tracing::warn!("{key}: every user of this machine can read {file}: chmod o-rwx {file}");
+            tracing::warn!("{key}: {file} is world-readable. Run chmod o-rwx {file}");
         }
     }
 
@@ -222,7 +224,7 @@ impl ConfigReader<'_> {
         self.secret(key, value, file, variable)?.ok_or_else(|| {
             self.error(
                 key,
-                format!("missing: set it, or {key}_file, or the variable {variable}"),
+                format!("missing: set it, {key}_file, or the environment variable {variable}"),
             )
         })
     }
@@ -240,7 +242,7 @@ impl ConfigReader<'_> {
 
     fn name(&self, key: &str, text: String) -> Result<String, ConfigError> {
         if text.trim().is_empty() {
-            Err(self.error(key, "empty: give a name"))
+            Err(self.error(key, "must not be empty"))
         } else {
             Ok(text)
         }
@@ -259,14 +261,14 @@ impl ConfigReader<'_> {
         )?;
         let password = password.meant;
         if password.reveal().is_empty() {
-            let text = "empty: anybody could read the binlog; give the account a password";
+            let text = "must not be empty, because anyone could then read the binlog";
             return Err(self.error("replicas.password", text));
         }
         let client_authorities = self.pem("replicas.ssl_ca", section.ssl_ca.as_deref())?;
         match &client_authorities {
             Some(text) => tls::check_authorities(text),
             None if section.require_x509 => {
-                Err("missing: require_x509 needs the authorities of client certificates".to_owned())
+                Err("missing: require_x509 needs a CA to verify client certificates".to_owned())
             }
             None => Ok(()),
         }
@@ -308,7 +310,7 @@ impl ConfigReader<'_> {
             (Some(certificate), Some(key)) => (certificate, key),
             (certificate, _) => {
                 let missing = &names[usize::from(certificate.is_some())];
-                let text = "missing: a certificate and its private key are given together";
+                let text = "missing: a certificate and its private key must be set together";
                 return Err(self.error(missing, text));
             }
         };
@@ -328,7 +330,7 @@ impl ConfigReader<'_> {
         let Some(file) = file else { return Ok(None) };
         let file = self.path(key, file)?;
         let text = user_input::read(&file);
-        let wrong = |error| self.error(key, format!("{} cannot be read: {error}", file.display()));
+        let wrong = |error| self.error(key, format!("cannot read {}: {error}", file.display()));
         let text = text.map_err(wrong)?;
         let good = tls::Validity::of_file(key, &file, &text);
         self.certificates.borrow_mut().extend(good);
@@ -343,7 +345,7 @@ impl ConfigReader<'_> {
     ) -> Result<(String, Secret), ConfigError> {
         let user = self.name("replicas.operator.user", section.user)?;
         if user == replicas {
-            let text = "the same as replicas.user: give operators an account of their own";
+            let text = "must differ from replicas.user";
             return Err(self.error("replicas.operator.user", text));
         }
         let password = self.needed(
@@ -354,7 +356,7 @@ impl ConfigReader<'_> {
         )?;
         let password = password.meant;
         if password.reveal().is_empty() {
-            let text = "empty: anybody could purge the binlog; give the account a password";
+            let text = "must not be empty, because anyone could then purge the binlog";
             return Err(self.error("replicas.operator.password", text));
         }
         Ok((user, password))
@@ -371,7 +373,7 @@ impl ConfigReader<'_> {
         let listen: SocketAddr = found.ok_or_else(|| {
             self.error(
                 key,
-                format!("`{text}` names no address of this machine; give an IP address"),
+                format!("`{text}` does not resolve to an address. Use an IP address"),
             )
         })?;
         let file = section.token_file;
@@ -393,14 +395,14 @@ impl ConfigReader<'_> {
             return Err(self.error(
                 "admin.token",
                 format!(
-                    "missing, and admin.listen = {text} can be reached by others: set admin.token or \
+                    "missing, but admin.listen = {text} is reachable from other hosts. Set admin.token or \
                      admin.token_file, or listen on 127.0.0.1"
                 ),
             ));
         }
         if token.is_none() && missing.is_none() && !section.readers.is_empty() {
-            let text =
-                "without admin.token everybody reads all tables: set that, or admin.token_file";
+            let text = "has no effect without an admin token, because anyone can then read all tables. Set \
+                 admin.token or admin.token_file";
             return Err(self.error("admin.readers", text));
         }
         let mut admin = Admin {
@@ -428,8 +430,8 @@ impl ConfigReader<'_> {
             Some(listen) if listen.ip().is_loopback() => Ok(Some(listen)),
             Some(_) | None => Err(self.error(
                 key,
-                "must be on loopback, such as 127.0.0.1:9595: scripts of kingbus 0.8 send no token, and \
-                 could not be told from anybody else",
+                "must be a loopback address, such as 127.0.0.1:9595, because kingbus 0.8 clients do not \
+                 authenticate",
             )),
         }
     }
@@ -441,7 +443,7 @@ impl ConfigReader<'_> {
         let server_uuid = section.server_uuid.map(|text| {
             text.parse::<Uuid>().map_err(|_| {
                 let text =
-                    format!("`{text}` is not a UUID; leave it out, or make one with uuidgen");
+                    format!("`{text}` is not a UUID. Omit the key, or generate one with uuidgen");
                 self.error("identity.server_uuid", text)
             })
         });
@@ -453,7 +455,7 @@ impl ConfigReader<'_> {
 
     fn source(&self, section: SourceSection) -> Result<Source, ConfigError> {
         if section.port == 0 {
-            return Err(self.error("source.port", "must be 1 to 65535; leave it out for 3306"));
+            return Err(self.error("source.port", "must be 1 to 65535; the default is 3306"));
         }
         let start = parse_start(&section.start).map_err(|text| self.error("source.start", text))?;
         let host = self.name("source.host", section.host)?;

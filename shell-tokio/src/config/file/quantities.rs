@@ -51,8 +51,8 @@ impl ConfigReader<'_> {
             size::parse_limit,
         )?;
         let grace = read(
-            "retain_slack_bytes",
-            text(&file.retain_slack_bytes),
+            "retain_grace_bytes",
+            text(&file.retain_grace_bytes),
             size::parse_explicit,
         )?;
         let seconds = read(
@@ -78,7 +78,7 @@ impl ConfigReader<'_> {
             ));
         }
         // With an unknown grace, the size limit could delete what a lagging reader was meant to get.
-        let is_grace_known = grace.is_some() || file.retain_slack_bytes.is_none();
+        let is_grace_known = grace.is_some() || file.retain_grace_bytes.is_none();
         Ok(Quantities {
             limits: Limits {
                 bytes: bytes.filter(|_| is_grace_known),

@@ -26,7 +26,9 @@ impl ConfigReader<'_> {
             let wrong = |text: &str| self.error("admin.readers", format!("`{name}`: {text}"));
             let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
             if name.is_empty() || !name.bytes().all(is_plain) {
-                return Err(wrong("a name has letters, digits, `-`, `_` and `.`"));
+                return Err(wrong(
+                    "a name may contain only letters, digits, `-`, `_` and `.`",
+                ));
             }
             if name == ARCHIVE {
                 // Not an error, so that a node with such a reader still starts after an upgrade.
@@ -39,15 +41,18 @@ impl ConfigReader<'_> {
             let token = token
                 .map(|token| token.meant)
                 .filter(|token| !token.reveal().is_empty());
-            let token = token
-                .ok_or_else(|| wrong("give it a token or a token_file: `openssl rand -hex 32`"))?;
+            let token = token.ok_or_else(|| {
+                wrong("set token or token_file. Generate a token with `openssl rand -hex 32`")
+            })?;
             if all
                 .iter()
                 .map(|other| &other.token)
                 .chain(admin)
                 .any(|other| *other == token)
             {
-                return Err(wrong("its token is that of another reader, or admin.token"));
+                return Err(wrong(
+                    "its token must differ from admin.token and from the other readers' tokens",
+                ));
             }
             let tables = tables
                 .parse::<Filter>()

@@ -91,13 +91,13 @@ impl Index {
     fn with_volumes_of(directory: &Path, volume_bytes: u32) -> Result<Index, IndexError> {
         fs::create_dir_all(directory)?;
         if directory.join(ROCKSDB_MARKER).exists() {
-            let text = "an earlier version kept it, in another form";
+            let text = "it was written in an older format";
             return Err(IndexError::Unusable(text.to_owned()));
         }
         let (mut volumes, mut is_whole) = (Vec::<Volume>::new(), true);
         for number in volume::list(directory)? {
             let Some(volume) = Volume::open(directory, number)? else {
-                let text = format!("volume {number} is of another form");
+                let text = format!("volume {number} has an unknown format");
                 return Err(IndexError::Unusable(text));
             };
             let follows = volumes.last().is_none_or(|last| last.number + 1 == number);

@@ -306,7 +306,7 @@ impl VolumeReader<'_> {
             true => Ok(entries),
             false => Err(io::Error::new(
                 ErrorKind::InvalidData,
-                format!("the table at {offset} is not what was written"),
+                format!("corrupt table at offset {offset}"),
             )),
         }
     }
@@ -365,7 +365,7 @@ impl VolumeReader<'_> {
                 let from = (entry.offset - first.offset) as usize;
                 let item = &bytes[from..from + HEAD + entry.len as usize];
                 if parse(item).is_none_or(|(found, key, _)| (found, key) != (kind, entry.key)) {
-                    let text = format!("an item at {} is not what was written", entry.offset);
+                    let text = format!("corrupt item at offset {}", entry.offset);
                     return Err(io::Error::new(ErrorKind::InvalidData, text).into());
                 }
                 if !each(entry.key, &item[HEAD..])? {

@@ -73,7 +73,7 @@ fn open_from(
 ) -> Result<Opened, OpenError> {
     let failed = |error: io::Error| {
         OpenError::Failed(format!(
-            "{}: cannot be read: {error}",
+            "cannot read {}: {error}",
             log_directory(data).display()
         ))
     };
@@ -85,7 +85,7 @@ fn open_from(
             .map_err(|error| Corruption {
                 segment,
                 offset: 0,
-                what: format!("it cannot be made durable: {error}"),
+                what: format!("fsync failed: {error}"),
                 later: false,
             })?;
     }
@@ -137,7 +137,9 @@ fn open_index(directory: &Path) -> Result<(Index, IndexTail), OpenError> {
     let failed = |what: String| OpenError::Failed(format!("{}: {what}", directory.display()));
     let what = match Index::open(directory).and_then(last) {
         Ok(found) => return Ok(found),
-        Err(IndexError::Full) => return Err(failed("no space left: make room".to_owned())),
+        Err(IndexError::Full) => {
+            return Err(failed("no space left. Free up disk space".to_owned()));
+        }
         Err(IndexError::NewerVersion(what)) => return Err(failed(what)),
         Err(IndexError::Unusable(what)) => what,
     };
@@ -145,9 +147,9 @@ fn open_index(directory: &Path) -> Result<(Index, IndexTail), OpenError> {
 }
 
 fn recreate_index(directory: &Path, why: &str) -> Result<Index, OpenError> {
-    warn!("the index cannot be used ({why}); it is made anew from the segments");
+    warn!("the index is unusable ({why}); rebuilding it from the segments");
     Index::recreate(directory).map_err(|error| {
-        OpenError::Failed(format!("{}: cannot be made: {error}", directory.display()))
+        OpenError::Failed(format!("cannot create {}: {error}", directory.display()))
     })
 }
 
@@ -208,7 +210,7 @@ pub(crate) fn read_log(
             segment: first,
             offset: 0,
             what: format!(
-                "{} is missing, and the log needs it",
+                "required segment {} is missing",
                 files.path(first).display()
             ),
             later: false,
@@ -218,14 +220,14 @@ pub(crate) fn read_log(
     let each = match recovery.skip_to(bookmark, &mut read) {
         true => {
             info!(
-                "the index is missing or far behind; the node makes it while it runs, and serves after that"
+                "the index is missing or out of date; rebuilding it in the background before serving replicas"
             );
             &mut nothing
         }
         false => each,
     };
     if recovery.makes_index() && !segments.is_empty() {
-        info!("making the index from {} segments", segments.len());
+        info!("building the index from {} segments", segments.len());
     }
     let last = segments.last_key_value().map(|(id, _)| *id);
     for (&segment, &len) in segments {
@@ -247,7 +249,7 @@ pub(crate) fn read_log(
 
 fn index_failed(index: &Index, error: &IndexError) -> OpenError {
     OpenError::Failed(format!(
-        "{}: {error}; make room, or delete this folder while kingbus is stopped",
+        "{}: {error}. Free up disk space, or delete this directory while kingbus is stopped",
         index.directory().display()
     ))
 }

@@ -50,15 +50,14 @@ impl Connection<'_> {
         let acceptor = self.access.acceptor.as_ref().expect("it was offered");
         let encrypting = split_stream::encrypt(&mut self.stream, &mut line.stream, begun, acceptor);
         let agreed = timeout_at(self.began + LOGIN_MAX, encrypting).await;
-        let agreed = agreed
-            .map_err(|_| CloseReason("it did not encrypt the connection in time".to_owned()))?;
+        let agreed = agreed.map_err(|_| CloseReason("the TLS handshake timed out".to_owned()))?;
         let agreed = agreed.map_err(|error| {
             let outdated = tls::outdated_client(&error).map(str::to_owned);
             if let Some(text) = outdated.or_else(|| tls::wrong_certificate(&error)) {
                 let denials = &self.port.denials;
                 denials.refused(self.address, Refused::Certificate, &text, Instant::now());
             }
-            CloseReason(format!("no encrypted connection: {error}"))
+            CloseReason(format!("the TLS handshake failed: {error}"))
         })?;
         line.session.step(Input::Encrypted {
             version: agreed.version,

@@ -95,7 +95,7 @@ struct CloseReason(String);
 
 impl From<NodeGone> for CloseReason {
     fn from(NodeGone: NodeGone) -> CloseReason {
-        CloseReason("this node is being stopped".to_owned())
+        CloseReason("this node is shutting down".to_owned())
     }
 }
 
@@ -167,7 +167,7 @@ impl<'a> Connection<'a> {
         let _ = timeout(CLOSE_TIMEOUT, line.stream.shutdown()).await;
         match &self.dump {
             Some(dump) => info!("replica {} disconnected: {over}", dump.client),
-            None => debug!("client {} gone: {over}", self.address),
+            None => debug!("client {} disconnected: {over}", self.address),
         }
     }
 
@@ -206,11 +206,9 @@ impl<'a> Connection<'a> {
                 }
                 Event::Effect(effect) => self.effects(&mut held, effect).await?,
                 Event::ServingEnded(text) => {
-                    return Err(CloseReason(format!(
-                        "closed, since this node does not serve now: {text}"
-                    )));
+                    return Err(CloseReason(format!("this node stopped serving: {text}")));
                 }
-                Event::Idle => return Err(CloseReason("it was silent for too long".to_owned())),
+                Event::Idle => return Err(CloseReason("idle timeout".to_owned())),
             }
         }
     }
@@ -242,7 +240,7 @@ impl<'a> Connection<'a> {
             read = self.stream.read(input) => Event::Read(read),
             effect = dump.effects.next() => match effect {
                 Some(effect) => Event::Effect(effect),
-                None => Event::ServingEnded("it is being stopped".to_owned()),
+                None => Event::ServingEnded("it is shutting down".to_owned()),
             },
         }
     }
@@ -296,7 +294,7 @@ impl<'a> Connection<'a> {
 
     fn begin(&mut self, line: &mut ClientWriter, request: DumpRequest) -> Result<(), CloseReason> {
         let Some(reader) = self.port.reader.get() else {
-            return Err(CloseReason("this node has no log to serve".to_owned()));
+            return Err(CloseReason("this node's Raft log is not open".to_owned()));
         };
         let id = ReplicaId(u64::from(self.place.number()));
         line.block = compressed::block(&line.session);
@@ -311,7 +309,7 @@ impl<'a> Connection<'a> {
             dumps.insert(id, way);
             (clients, effects)
         };
-        assert!(line.out.is_empty(), "what was said before is written");
+        assert!(line.out.is_empty(), "earlier responses have been flushed");
         line.out = Outbox::for_client_count(clients);
         outbox::bound_queue(&line.stream, clients)?;
         let client = request.client.clone();
@@ -324,7 +322,7 @@ impl<'a> Connection<'a> {
         let registration = line.session.registration().cloned();
         self.place.dumps(dump, registration);
         info!(
-            "replica {client} (server id {}) asks for the binlog",
+            "replica {client} (server ID {}) started a binlog dump",
             request.server_id
         );
         self.dump = Some(Dump {
@@ -389,7 +387,7 @@ impl<'a> Connection<'a> {
                 ReplicaEffect::Close { .. } => {
                     self.flush(line).await?;
                     return Err(CloseReason(
-                        "closed by this node, which is no longer current".to_owned(),
+                        "this node has fallen behind the cluster".to_owned(),
                     ));
                 }
             }

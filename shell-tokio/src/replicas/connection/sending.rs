@@ -111,7 +111,7 @@ impl Connection<'_> {
         let dump = self.dump.as_ref().expect("only a dump is sent events");
         let reading = dump.reader.read(span);
         let read = line.out.write_while(&mut line.stream, reading).await?;
-        read.map_err(|_| CloseReason("its events cannot be read from the disk".to_owned()))
+        read.map_err(|_| CloseReason("cannot read binlog events from disk".to_owned()))
     }
 
     /// Continues sending `events`. Returns true once all are in the outbox or sent. Returns false

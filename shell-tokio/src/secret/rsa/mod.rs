@@ -53,7 +53,7 @@ pub fn check_public_key(pem: &str) -> Result<(), String> {
     match auth::encrypt_password(pem.as_bytes(), &[1; NONCE_LEN], &Password::new(""), encrypt) {
         Ok(_) => Ok(()),
         Err(_) => Err(
-            "holds no RSA public key, as public_key.pem of the source's data folder does"
+            "contains no RSA public key. Use public_key.pem from the source's data directory"
                 .to_owned(),
         ),
     }

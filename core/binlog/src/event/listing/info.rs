@@ -29,7 +29,7 @@ impl Text {
     }
 
     pub(super) fn say(&mut self, said: impl Display) {
-        write!(self, "{said}").expect("a text takes everything");
+        write!(self, "{said}").expect("writing to a string cannot fail");
     }
 
     /// Appends an identifier in backticks.

@@ -22,7 +22,7 @@ pub fn encode(head: &[u8], body: &impl Serialize) -> Vec<u8> {
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Unreadable> {
     match postcard::take_from_bytes(body) {
         Ok((value, [])) => Ok(value),
-        Ok((_, more)) => Err(format!("{} bytes longer than it should be", more.len()).into()),
+        Ok((_, more)) => Err(format!("{} unexpected trailing bytes", more.len()).into()),
         Err(error) => Err(format!("malformed: {error}").into()),
     }
 }
@@ -36,11 +36,11 @@ pub fn version<'a>(
     supported_version: Version,
 ) -> Result<(Version, &'a [u8]), Unreadable> {
     let Some((byte, rest)) = bytes.split_first() else {
-        return Err(format!("{what} without a byte").into());
+        return Err(format!("{what} is empty").into());
     };
     let is = Version((byte.wrapping_sub(first)).wrapping_add(1));
     match is {
-        Version(0) => Err(format!("{what} of no version").into()),
+        Version(0) => Err(format!("{what} has an invalid format version").into()),
         is if is <= supported_version => Ok((is, rest)),
         is => Err(Unreadable::later(what, is, supported_version)),
     }

@@ -90,7 +90,7 @@ impl Cursor {
             .visible()
             .next()
             .min(view.log.first_in_memory());
-        assert!(from < to, "what is not in memory is in the index");
+        assert!(from < to, "evicted entries are in the index");
         self.ask(ReadRequest::Rows(from, to), effects)
     }
 

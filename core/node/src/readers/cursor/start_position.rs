@@ -128,8 +128,8 @@ impl Cursor {
             self.ended = true;
             effects.push(CursorEffect::Refuse(DumpError::ErrantGtids, format!(
                 "Replica has more GTIDs than the source has, using the source's SERVER_UUID: {gtids}. The \
-                 source will give these numbers to other transactions. Commit empty transactions with these \
-                 GTIDs on the source, or give the replica a new copy of the data"
+                 source will reuse these GTIDs for other transactions. Commit empty transactions with \
+                 these GTIDs on the source, or rebuild the replica from a backup"
             )));
         } else if !view.is_leader && self.requested_at.after_ms(POSITION_WAIT_MS) <= view.now {
             // Only the leader can query the source.
