@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
 use tikv_jemallocator::Jemalloc;
 
 /// The C library's allocator returns little of the memory used by chunks once small allocations
@@ -11,7 +10,7 @@ use tikv_jemallocator::Jemalloc;
 static MEMORY: Jemalloc = Jemalloc;
 
 fn main() -> ExitCode {
-    match kingbus::cli::Cli::parse().run() {
+    match kingbus::cli::Cli::from_command_line().run() {
         Ok(code) => ExitCode::from(code),
         Err(text) => {
             // The log may not be set up yet, and this message is for the user who ran the command.

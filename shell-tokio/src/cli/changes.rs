@@ -13,7 +13,7 @@ pub(super) struct ChangesArgs {
     /// Start after an SCN, GTID or GTID set, or at a time, FILE:OFFSET, earliest or latest [default: latest]
     #[arg(long, value_name = "POSITION")]
     after: Option<String>,
-    /// Begin where the consumer of this name is
+    /// Start after this consumer's stored position
     #[arg(long, value_name = "NAME", conflicts_with = "after")]
     consumer: Option<String>,
     /// Stop after an SCN or GTID, before a time or FILE:OFFSET, or at latest [default: never]
@@ -22,10 +22,10 @@ pub(super) struct ChangesArgs {
     /// Tables, such as 'shop.*,!shop.log' [default: all]
     #[arg(long, value_name = "PATTERNS")]
     tables: Option<String>,
-    /// The shape of lines: kingbus, debezium or maxwell [default: kingbus]
+    /// Output format: kingbus, debezium or maxwell [default: kingbus]
     #[arg(long, value_name = "NAME")]
     format: Option<String>,
-    /// Say in a line what cannot be read, and go on
+    /// Emit an error line for an event that cannot be decoded, instead of stopping
     #[arg(long)]
     skip_errors: bool,
 }

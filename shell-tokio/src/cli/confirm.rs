@@ -1,14 +1,15 @@
 //! Shows the effect of a destructive command, and asks for confirmation on a terminal.
 
 use clap::Args;
+use serde_json::json;
 
 use super::init::terminal::{Terminal, note};
-use super::output::say;
+use super::output::{detail, done};
 
 /// Flags of destructive commands.
 #[derive(Debug, Args)]
 pub struct ConfirmArgs {
-    /// Show the effect, and change nothing
+    /// Show the effect without changing anything
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation. Without a terminal, kingbus never asks
@@ -30,11 +31,14 @@ impl ConfirmArgs {
         effect: impl FnOnce() -> Result<String, String>,
     ) -> Result<bool, String> {
         if self.dry_run {
-            say(&format!("{}Dry run: nothing was changed.\n", effect()?))?;
+            done(
+                &format!("{}Dry run: nothing was changed.", effect()?),
+                json!({ "dry_run": true }),
+            )?;
             return Ok(false);
         }
         let Some(terminal) = Terminal::open().filter(|_| !self.yes) else {
-            say(&effect().unwrap_or_default())?;
+            detail(&effect().unwrap_or_default())?;
             return Ok(true);
         };
         note(&effect()?);

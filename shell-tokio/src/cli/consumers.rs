@@ -8,38 +8,33 @@ use serde_json::json;
 use super::client::{Method, encoded};
 use super::find::locate;
 use super::node_args::NodeArgs;
-use super::output::{pretty, say};
+use super::output::{done, message, response};
 use super::status_text::table;
+use crate::config::units::span;
 use crate::http::consumers::NewPlace;
 use crate::os::timestamp;
 
 const PATH: &str = "/v1/consumers";
 
-/// What is done with them.
 #[derive(Debug, Subcommand)]
 pub enum ConsumersCommand {
-    /// List them, with how far they are
-    List {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// As JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Say how far a program is
+    /// List the consumers, with their position and lag in transactions
+    List(NodeArgs),
+    /// Store a consumer's position. The binlog after it is retained
     Set {
         #[command(flatten)]
         node: NodeArgs,
-        /// What it is called
+        /// Name of the consumer
         name: String,
-        /// The SCN or GTID of the last transaction that it has processed
+        /// SCN or GTID of the last transaction that it has processed
+        #[arg(value_name = "POSITION")]
         scn: String,
     },
-    /// Keep nothing for a program any more
+    /// Remove a consumer, and stop retaining binlog for it
     Remove {
         #[command(flatten)]
         node: NodeArgs,
-        /// What it is called
+        /// Name of the consumer
         name: String,
     },
 }
@@ -48,28 +43,26 @@ impl ConsumersCommand {
     /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         match self {
-            ConsumersCommand::List { node, json } => {
-                let value = node.client()?.ask(Method::Get, PATH)?;
-                if json {
-                    return say(&pretty(&value));
-                }
-                let all: Vec<ConsumerStatus> = serde_json::from_value(value).map_err(|error| {
-                    format!("an answer of another version ({error}): use --json")
-                })?;
-                let rows = all.into_iter().map(|one| {
-                    let silent = one.silent_s.map_or_else(String::new, |s| format!("{s} s"));
-                    [
-                        one.name,
-                        one.scn.to_string(),
-                        one.behind.to_string(),
-                        silent,
-                    ]
-                });
-                say(&table(
-                    ["CONSUMER", "SCN", "BEHIND", "SILENT FOR"],
-                    &rows.collect::<Vec<_>>(),
-                ))
-            }
+            ConsumersCommand::List(node) => response(
+                node.client()?.ask(Method::Get, PATH)?,
+                |all: Vec<ConsumerStatus>| {
+                    let rows = all.into_iter().map(|one| {
+                        let updated = one
+                            .silent_s
+                            .map_or_else(String::new, |s| format!("{} ago", span(s)));
+                        [
+                            one.name,
+                            one.scn.to_string(),
+                            one.behind.to_string(),
+                            updated,
+                        ]
+                    });
+                    table(
+                        ["CONSUMER", "SCN", "LAG", "UPDATED"],
+                        &rows.collect::<Vec<_>>(),
+                    )
+                },
+            ),
             ConsumersCommand::Set { node, name, scn } => {
                 let path = format!("{PATH}/{}", encoded(&name));
                 let client = node.client()?;
@@ -83,12 +76,15 @@ impl ConsumersCommand {
                     }
                 };
                 client.ask(Method::Put(json!(NewPlace { scn })), &path)?;
-                say("done: all nodes know it\n")
+                done(
+                    &format!("Consumer '{name}' is at SCN {scn}."),
+                    json!({ "consumer": name, "scn": scn }),
+                )
             }
             ConsumersCommand::Remove { node, name } => {
                 let path = format!("{PATH}/{}", encoded(&name));
                 node.client()?.ask(Method::Delete, &path)?;
-                say("done: nothing is kept for it any more\n")
+                message(&format!("Removed consumer '{name}'."))
             }
         }
     }

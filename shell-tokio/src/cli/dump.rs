@@ -9,11 +9,13 @@ use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::archive::{Bound, Excerpt};
 use kingbus_core::base::types::Coordinate;
 use kingbus_core::binlog::gtid::GtidSet;
+use serde_json::json;
 
 use super::client::{Client, note};
 use super::file_order;
 use super::find::{locate, note_ambiguity, parse_position};
 use super::node_args::NodeArgs;
+use super::output::json_only;
 use super::output_file::NewFile;
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
@@ -86,7 +88,9 @@ impl DumpArgs {
             excerpt.finish().map_err(|text| file.with_name(&text))?;
             progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
         }
-        file_order::explain(&self.output_dir)
+        file_order::explain(&self.output_dir)?;
+        let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
+        json_only(&json!({ "files": names }))
     }
 }
 

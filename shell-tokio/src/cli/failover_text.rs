@@ -1,4 +1,4 @@
-//! Formats the failover status for `kingbus source candidates` and `kingbus source switch --dry-run`.
+//! Formats the failover status for `kingbus candidates`, `failover` and `switchover --dry-run`.
 
 use std::fmt::Write;
 
@@ -15,7 +15,7 @@ pub(super) fn address(candidate: &CandidateStatus) -> String {
 /// Returns the table of candidates, followed by their blockers and warnings.
 pub(super) fn candidates(status: &FailoverStatus) -> String {
     if status.candidates.is_empty() {
-        return "There is no candidate. Add one with `kingbus source add`.\n".to_owned();
+        return "There is no candidate. Add one with `kingbus candidates add`.\n".to_owned();
     }
     let row = |one: &CandidateStatus| {
         let is_unreachable = one
@@ -75,7 +75,7 @@ pub(super) fn summary(status: &FailoverStatus) -> String {
             format!("Automatic failover: after {s} s, promotes the best candidate")
         }
         Some(s) => format!(
-            "Automatic failover: after {s} s, follows a candidate that was promoted externally"
+            "Automatic failover: after {s} s, switches to a candidate that was promoted externally"
         ),
     }];
     if status.attaches_old_source {
@@ -133,7 +133,7 @@ pub(super) fn plan(status: &FailoverStatus, to: Option<String>, attaches: bool) 
             .to_owned(),
         format!("{to} applies the rest, and kingbus replicates from it."),
         format!(
-            "{to} is made writable, or in a replication group elected, and the `after` hook runs."
+            "{to} is made writable (or elected primary of its group), and the `after` hook runs."
         ),
         "The old source is attached as a replica.".to_owned(),
     ];

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::client::{Client, encoded, note};
 use super::node_args::NodeArgs;
-use super::output::{pretty, say, show};
+use super::output::{is_json, pretty, say, show};
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
 use super::status::fetch_status;
@@ -27,9 +27,6 @@ const STATEMENT_CHARS_MAX: usize = 200;
 pub(super) struct FindArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
     /// A GTID or an SCN. A time or FILE:OFFSET finds the first transaction at or after it
     #[arg(value_name = "POSITION", required_unless_present = "text")]
     what: Option<String>,
@@ -61,7 +58,7 @@ impl FindArgs {
             return self.search(&client, self.text.as_deref().unwrap_or_default());
         };
         let place = locate(&client, &parse_position(&client, what)?)?;
-        if self.json {
+        if is_json() {
             return say(&pretty(&json!(place)));
         }
         let Place {
@@ -105,7 +102,7 @@ impl FindArgs {
         for one in &mut found {
             one.follows = one.follows.or_else(|| Some(before(client, one.gtid)?.gtid));
         }
-        show(&match self.json {
+        show(&match is_json() {
             true => pretty(&json!(found)),
             false => found.iter().map(FoundStatement::details).collect(),
         })

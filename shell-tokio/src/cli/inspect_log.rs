@@ -47,7 +47,7 @@ pub(crate) fn inspect(
                 compared = Err(error);
             }
             match op {
-                IndexOp::Row(row) => progress.add("the log", row.span.len as usize),
+                IndexOp::Row(row) => progress.add("Raft log", row.span.len as usize),
                 IndexOp::Checkpoint(state) => executed = Some(state.applied.executed),
                 IndexOp::File(file) => {
                     wrong.extend(executed.as_ref().and_then(|had| gap(&files, &file, had)))
@@ -71,7 +71,7 @@ pub(crate) fn inspect(
         }
     };
     progress.say(&format!(
-        "{}: all records are right, up to entry {}",
+        "{}: OK up to entry {}",
         log.display(),
         applied.index
     ))?;
@@ -81,10 +81,10 @@ pub(crate) fn inspect(
             let entry = known
                 .and_then(|known| known.differs)
                 .filter(|entry| *entry >= applied.first());
-            entry.map(|entry| format!("it differs from the log at entry {entry}"))
+            entry.map(|entry| format!("the index differs from the Raft log at entry {entry}"))
         }
     };
-    let advice = "Delete this folder: the next start makes it anew";
+    let advice = "Delete this directory; the index is rebuilt at the next start";
     wrong.extend(differs.map(|text| format!("{}: {text}. {advice}", index.display())));
     Ok((
         wrong,

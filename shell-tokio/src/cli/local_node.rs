@@ -37,7 +37,7 @@ pub(super) fn find(
             Ok(None) => {}
             Ok(Some(Ok(found))) => return Ok(Some(found)),
             Ok(Some(Err(text))) | Err(text) => {
-                say(&format!("{} is not used: {text}", place.display()));
+                say(&format!("ignoring {}: {text}", place.display()));
             }
         }
     }
@@ -59,7 +59,7 @@ fn read_found(place: &Path) -> Result<Option<String>, String> {
     let found = file.metadata().map_err(|error| error.to_string())?;
     let own = [0, rustix::process::geteuid().as_raw()];
     if !place.is_absolute() && (!own.contains(&found.uid()) || found.mode() & 0o002 != 0) {
-        let text = "another user can write to it; name it with --config if it is the right one";
+        let text = "it is writable by another user. Pass it with --config if you trust it";
         return Err(text.to_owned());
     }
     let mut bytes = Vec::new();

@@ -8,12 +8,13 @@ use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::states::MemberRole;
 use kingbus_core::api::status::{MemberStatus, Status};
 use kingbus_core::base::version::Version;
+use serde_json::json;
 
 use super::client::{Client, Method, note};
 use super::confirm::ConfirmArgs;
 use super::members_preview::removal;
 use super::node_args::NodeArgs;
-use super::output::{pretty, say};
+use super::output::{done, is_json, message, parse, pretty, show};
 use super::status::fetch_status;
 use super::status_text;
 use crate::http::members::Change;
@@ -33,34 +34,27 @@ const CONFLICT_RETRIES_MAX: u32 = 5;
 /// The leader assigns a new node ID to a rejoining node within this time.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is done with members.
 #[derive(Debug, Subcommand)]
 pub enum MembersCommand {
-    /// List the members
-    List {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// As JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Add a node as a learner: it gets the log and serves replicas, and has no vote
+    /// List the members, with their role, lag and disk usage
+    List(NodeArgs),
+    /// Add a node as a learner, which replicates and serves the binlog but does not vote
     Add {
         #[command(flatten)]
         node: NodeArgs,
-        /// Its cluster.id
+        /// The new node's cluster.id
         id: u64,
-        /// Where other nodes reach it
+        /// The new node's peer address, as HOST:PORT
         address: String,
-        /// Have the leader make it a voter when it has caught up, and wait for that
+        /// Promote it to voter once it has caught up, and wait for that
         #[arg(long)]
         voter: bool,
     },
-    /// Make learners that have caught up voters
+    /// Promote learners that have caught up to voters
     Promote {
         #[command(flatten)]
         node: NodeArgs,
-        /// Their numbers
+        /// Node IDs
         #[arg(required = true)]
         ids: Vec<u64>,
         /// Remove this node in the same step; may be repeated
@@ -69,11 +63,11 @@ pub enum MembersCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
-    /// Make voters learners
+    /// Demote voters to learners
     Demote {
         #[command(flatten)]
         node: NodeArgs,
-        /// Their numbers
+        /// Node IDs
         #[arg(required = true)]
         ids: Vec<u64>,
     },
@@ -81,27 +75,26 @@ pub enum MembersCommand {
     Remove {
         #[command(flatten)]
         node: NodeArgs,
-        /// Their numbers
+        /// Node IDs
         #[arg(required = true)]
         ids: Vec<u64>,
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
-    /// Put a new node in the place of another one: adds it, waits until it has caught up, then removes the
-    /// old one
+    /// Replace a node: add the new one, wait until it has caught up, and remove the old one
     Replace {
         #[command(flatten)]
         node: NodeArgs,
-        /// The node that goes
+        /// ID of the node to remove
         old: u64,
-        /// The `cluster.id` of the new one, which runs already
+        /// The new node's cluster.id. The node must be running
         new: u64,
-        /// Where other nodes reach the new one
+        /// The new node's peer address, as HOST:PORT
         address: String,
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
-    /// Bring back this node after its disk was replaced: it takes a new number, gets the log, and votes again
+    /// Rejoin this node under a new node ID after its disk was replaced
     Rejoin {
         #[command(flatten)]
         node: NodeArgs,
@@ -112,14 +105,12 @@ impl MembersCommand {
     /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         let (node, changes) = match self {
-            MembersCommand::List { node, json } => {
-                let value = node.client()?.ask(Method::Get, "/members")?;
-                if json {
-                    return say(&pretty(&value));
-                }
-                let members: Vec<MemberStatus> = serde_json::from_value(value)
-                    .map_err(|error| format!("members of another version ({error}): use --json"))?;
-                return say(&members.iter().map(status_text::member).collect::<String>());
+            MembersCommand::List(node) => {
+                let client = node.client()?;
+                return show(&match is_json() {
+                    true => pretty(&client.ask(Method::Get, "/members")?),
+                    false => status_text::nodes(&fetch_status(&client)?.status),
+                });
             }
             MembersCommand::Replace {
                 node,
@@ -146,7 +137,7 @@ impl MembersCommand {
             } => {
                 let effect = || removal(&fetch_status(&node.client()?)?.status, &remove, &ids);
                 let is_harmless = remove.is_empty() && !confirm.is_dry_run();
-                if !is_harmless && !confirm.proceed("Change the members?", effect)? {
+                if !is_harmless && !confirm.proceed("Change the membership?", effect)? {
                     return Ok(());
                 }
                 let promoted = ids.into_iter().map(Change::Promote);
@@ -164,8 +155,18 @@ impl MembersCommand {
                 (node, ids.into_iter().map(Change::Remove).collect())
             }
         };
+        let text: Vec<String> = changes.iter().map(describe).collect();
         change(&node.client()?, changes)?;
-        say("done: a majority of the voters knows it\n")
+        message(&text.join("\n"))
+    }
+}
+
+fn describe(change: &Change) -> String {
+    match change {
+        Change::Add { node, .. } => format!("Added node {node} as a learner."),
+        Change::Promote(node) => format!("Promoted node {node} to voter."),
+        Change::Demote(node) => format!("Demoted node {node} to learner."),
+        Change::Remove(node) => format!("Removed node {node}."),
     }
 }
 
@@ -183,8 +184,7 @@ fn change(client: &Client, changes: Vec<Change>) -> Result<(), Refusal> {
 }
 
 fn members(client: &Client) -> Result<Vec<MemberStatus>, String> {
-    let value = client.ask(Method::Get, "/members")?;
-    serde_json::from_value(value).map_err(|error| format!("members of another version ({error})"))
+    parse(client.ask(Method::Get, "/members")?)
 }
 
 fn find(members: &[MemberStatus], id: u64) -> Option<&MemberStatus> {
@@ -205,16 +205,16 @@ fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
     };
     add_missing(client, &before, id, add(id, address, by_itself))?;
     if !by_itself {
-        note("only this command promotes the node: if it is interrupted, run it again");
+        note("This command promotes the node. If it is interrupted, run it again.");
     }
     when_caught_up(client, id, |members| match find(members, id) {
         Some(member) if member.role == MemberRole::Voter => Ok(Vec::new()),
         Some(member) if by_itself && !is_to_vote(member) => Err(format!(
-            "node {id} was demoted meanwhile, and stays a learner"
+            "node {id} was demoted in the meantime and remains a learner"
         )),
         Some(_) | None => Ok(vec![Change::Promote(id)]),
     })?;
-    say(&format!("done: node {id} is a voter\n"))
+    message(&format!("Node {id} is now a voter."))
 }
 
 /// Replaces node `old` with node `new`. Resumes an interrupted attempt.
@@ -228,7 +228,7 @@ fn replace(
     let before = members(client)?;
     let Some(leaves) = find(&before, old) else {
         return Err(format!(
-            "node {old} is not a member: nothing is to be replaced"
+            "node {old} is not a member, so it cannot be replaced"
         ));
     };
     let effect = || {
@@ -247,31 +247,31 @@ fn replace(
         let promoted = (is_to_vote(leaves) && !votes).then_some(Change::Promote(new));
         Ok(promoted.into_iter().chain([Change::Remove(old)]).collect())
     })?;
-    say(&format!(
-        "done: node {new} is there in the place of node {old}, which can be stopped\n"
+    message(&format!(
+        "Replaced node {old} with node {new}. You can now stop node {old}."
     ))
 }
 
 /// Requests a rejoin and waits for the node's new ID. The node does the rest automatically.
 fn rejoin(client: &Client) -> Result<(), String> {
     let (old, begun) = (client.get::<Status>("/status")?.node, Instant::now());
-    client.ask(Method::Post(serde_json::json!({})), "/v1/rejoin")?;
+    client.ask(Method::Post(json!({})), "/v1/rejoin")?;
     while begun.elapsed() < REJOIN_TIMEOUT {
         sleep(PAUSE);
         // The node does not respond while it restarts.
         if let Ok(Status { node, .. }) = client.get("/status")
             && node != old
         {
-            return say(&format!(
-                "done: node {old} is node {node} now. It gets the log and checks it; a former voter then \
-                 votes again. `kingbus status` shows how far it is\n"
-            ));
+            let text = format!(
+                "Node {old} has rejoined as node {node}. If it was a voter, it votes again once it has \
+                 caught up. Watch its progress with `kingbus status`."
+            );
+            return done(&text, json!({ "node": node }));
         }
     }
     Err(format!(
-        "no leader has called for node {old} yet, and it goes on waiting. It must still be a member, at the \
-         same address, and a majority of the voters must run without it: look at `kingbus status` on \
-         another node"
+        "the leader has not contacted node {old} yet; the node keeps waiting. It must still be a member at \
+         the same address, and the other voters must have quorum. Check `kingbus status` on another node"
     ))
 }
 
@@ -286,7 +286,7 @@ fn add_missing(
     }
     change(client, vec![add])?;
     note(&format!(
-        "added node {id} as a learner; waiting for it to catch up"
+        "Added node {id} as a learner. Waiting for it to catch up."
     ));
     Ok(())
 }
@@ -308,8 +308,8 @@ fn when_caught_up(
         if let Some(MemberStatus { address, .. }) = unseen.filter(|_| Instant::now() >= reminder) {
             reminder += REMINDER_PAUSE;
             note(&format!(
-                "node {id} has not answered at {address} for {} s. Check that it is running with \
-                 cluster.id = {id}, join = true and the cluster's secret, and that the other nodes can \
+                "node {id} has not responded at {address} for {} s. Check that it is running with \
+                 cluster.id = {id}, join = true and the cluster secret, and that the other nodes can \
                  reach this address. If the address is wrong, press Ctrl-C and run `kingbus members \
                  remove {id}`",
                 begun.elapsed().as_secs()

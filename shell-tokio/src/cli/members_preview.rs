@@ -16,8 +16,8 @@ pub(super) fn removal(
     let mut text = String::new();
     for id in removed {
         let member = status.members.iter().find(|member| member.node == *id);
-        let member = member
-            .ok_or_else(|| format!("node {id} is not a member: see `kingbus members list`"))?;
+        let member =
+            member.ok_or_else(|| format!("node {id} is not a member: see `kingbus members`"))?;
         let role = if status.leader == Some(*id) {
             "leader"
         } else {
@@ -68,7 +68,7 @@ pub(super) fn removal(
         )),
         Some(0) => Ok(format!("{text}{state}. One more failure loses quorum.\n")),
         Some(spare) => Ok(format!(
-            "{text}{state}. Quorum survives the failure of {spare}.\n"
+            "{text}{state}. Further failures tolerated: {spare}.\n"
         )),
     }
 }

@@ -1,6 +1,7 @@
 //! Defines the command line and dispatches its subcommands.
 
 mod archive;
+mod candidates;
 mod changes;
 mod client;
 mod confirm;
@@ -10,9 +11,11 @@ mod failover;
 mod failover_text;
 mod file_order;
 mod find;
+pub mod help;
 mod import;
 mod init;
 mod inspect_log;
+mod leader;
 mod listings;
 mod local_node;
 mod members;
@@ -37,29 +40,33 @@ mod upgrade;
 mod users;
 mod verify;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use clap::{Parser, Subcommand};
+use clap::{Args, FromArgMatches as _, Parser, Subcommand};
+use clap_complete::Shell;
 use serde_json::json;
 
 use self::archive::ArchiveCommand;
+use self::candidates::CandidatesCommand;
 use self::changes::ChangesArgs;
-use self::client::Method;
 use self::dump::DumpArgs;
+use self::failover::{FailoverCommand, SwitchoverArgs};
 use self::find::FindArgs;
 use self::import::ImportArgs;
 use self::init::{ConvertArgs, InitArgs};
-use self::listings::ListingArgs;
+use self::leader::LeaderCommand;
+use self::listings::BinlogsCommand;
 use self::members::MembersCommand;
 use self::node_args::NodeArgs;
-use self::output::say;
+use self::output::done;
 use self::purge::PurgeArgs;
 use self::recover::RecoverArgs;
+use self::replicas::ReplicasCommand;
 use self::restore::{RestoreArgs, RestorePointArgs};
 use self::source::SourceCommand;
 use self::status::StatusArgs;
 use self::upgrade::UpgradeCommand;
-use self::users::UserCommand;
+use self::users::UsersCommand;
 use self::verify::VerifyArgs;
 use crate::cli::consumers::ConsumersCommand;
 use crate::cli::retention::RetentionCommand;
@@ -67,39 +74,30 @@ use crate::cli::schema::SchemaCommand;
 use crate::config::{Config, Log, Record};
 use crate::serve::{self, logging};
 
-/// A distributed store for MySQL binlogs: follows a source, keeps its binlog on several nodes, serves it
-/// to replicas as if it were the source.
+/// A distributed store for MySQL binlogs. kingbus replicates from a source, keeps the binlog in a Raft
+/// log, and serves it to replicas and CDC consumers.
 #[derive(Debug, Parser)]
 #[command(version, max_term_width = 100)]
 pub struct Cli {
+    /// Print the result as JSON
+    #[arg(long, global = true)]
+    json: bool,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Write the configuration of a new node
+    /// Create the configuration of a new node or cluster
     Init(Box<InitArgs>),
-    /// Write the configuration of a new node from that of kingbus 0.8
+    /// Create a configuration from a kingbus 0.8 one
     Convert(Box<ConvertArgs>),
-    /// Run a node
-    Serve {
-        /// The node's configuration, see kingbus.example.toml
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
-        /// Record what the node is told, for its developers: a new file, which will hold binlog
-        #[arg(long, value_name = "FILE")]
-        record: Option<PathBuf>,
-        /// The recording ends when its file would be longer
-        #[arg(long, value_name = "MIB", default_value_t = 4096, requires = "record")]
-        record_mib_max: u64,
-    },
-    /// Say whether a configuration can be used, and what is wrong with it
+    /// Validate a configuration file
     CheckConfig {
-        /// The file [default: kingbus.toml, here or in /etc/kingbus]
+        /// Configuration file [default: ./kingbus.toml or /etc/kingbus/kingbus.toml]
         #[arg(value_name = "FILE")]
         file: Option<PathBuf>,
-        /// The same
+        /// Same as FILE
         #[arg(
             long = "config",
             value_name = "FILE",
@@ -108,97 +106,123 @@ enum Command {
         )]
         named: Option<PathBuf>,
     },
-    /// Show how the cluster is, and what is wrong
+    /// Run a node
+    Serve {
+        /// Configuration file; see kingbus.example.toml
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// Record the node's inputs in a new file, for debugging. The file contains binlog
+        #[arg(long, value_name = "FILE")]
+        record: Option<PathBuf>,
+        /// Stop recording when the file reaches this size
+        #[arg(long, value_name = "MIB", default_value_t = 4096, requires = "record")]
+        record_mib_max: u64,
+    },
+    /// Print a shell completion script
+    Completions {
+        /// The shell, such as bash, zsh or fish
+        shell: Shell,
+    },
+    /// Show the cluster's state and alerts
     Status(StatusArgs),
-    /// Fail, with the reason, unless the node serves replicas: for the health checks of containers
-    Health {
-        #[command(flatten)]
-        node: NodeArgs,
-    },
-    /// Delete old binlog files on all nodes
-    Purge(PurgeArgs),
-    /// Show or change how much binlog is kept, on all nodes
-    Retention {
-        #[command(subcommand)]
-        command: RetentionCommand,
-    },
-    /// Have another voter lead
-    #[command(name = "hand-over")]
-    TransferLeadership {
-        #[command(flatten)]
-        node: NodeArgs,
-    },
-    /// List the binlog files that are stored: length, last commit and GTIDs
-    Binlogs(ListingArgs),
-    /// List the clients that read binlog from any node, and the replicas that have disconnected
-    Replicas(replicas::ReplicasArgs),
-    /// Say where a transaction is: file, position, length and time
-    Find(FindArgs),
-    /// Print the changes of rows as they come, a JSON object a line
-    Changes(ChangesArgs),
-    /// List the programs that read changes under a name, or say how far one is
-    Consumers {
-        #[command(subcommand)]
-        command: ConsumersCommand,
-    },
-    /// Keep the names of columns, for a source that does not write them into its binlog
-    Schema {
-        #[command(subcommand)]
-        command: SchemaCommand,
-    },
-    /// Bring a server with a restored backup to a point in time, and verify the result
-    Restore(Box<RestoreArgs>),
-    /// Print the SQL for a point-in-time recovery by hand
-    RestorePoint(RestorePointArgs),
-    /// List, get back or check the binlog files that are archived
-    Archive {
-        #[command(subcommand)]
-        command: ArchiveCommand,
-    },
-    /// Write binlog files as they were on the source, from the nodes and the archive
-    Dump(DumpArgs),
-    /// Begin a store from binlog files or an archive; the node must not run meanwhile
-    Import(ImportArgs),
-    /// Read all binlog of a node and of the archive, and say what is damaged or missing
-    Verify(VerifyArgs),
-    /// Try, name, show, pause or leave the source that the cluster follows
-    Source {
-        #[command(subcommand)]
-        command: SourceCommand,
-    },
-    /// List, make, change or remove accounts of the port for replicas
-    User {
-        #[command(subcommand)]
-        command: UserCommand,
-    },
-    /// Look whether a new version can be installed
+    /// Exit with an error unless the node serves replicas, for container probes
+    Health(NodeArgs),
+    /// List the replicas and other binlog clients, with their lag
+    Replicas(Resource<ReplicasCommand>),
+    /// Manage the replication source
+    Source(Resource<SourceCommand>),
+    /// Manage the failover candidates
+    Candidates(Resource<CandidatesCommand>),
+    /// Manage automatic failover
+    Failover(Resource<FailoverCommand>),
+    /// Make a candidate the source
+    Switchover(SwitchoverArgs),
+    /// Manage the cluster's membership
+    Members(Resource<MembersCommand>),
+    /// Show the leader, or transfer leadership
+    Leader(Resource<LeaderCommand>),
+    /// Manage the accounts of the MySQL port
+    #[command(alias = "user")]
+    Users(Resource<UsersCommand>),
+    /// Prepare a rolling upgrade
     Upgrade {
         #[command(subcommand)]
         command: UpgradeCommand,
     },
-    /// Have one node go on alone after most voters are lost for good; it must not run meanwhile
+    /// Restart from one stopped node after quorum is permanently lost
     Recover(RecoverArgs),
-    /// Show or change which nodes belong to the cluster
-    Members {
+    /// List the stored binlog files
+    Binlogs(Resource<BinlogsCommand>),
+    /// Locate a transaction by GTID, SCN, time or statement text
+    Find(FindArgs),
+    /// Download binlog files from the cluster and its archive
+    Dump(DumpArgs),
+    /// Roll a restored backup forward to a point in time, and verify the result
+    Restore(Box<RestoreArgs>),
+    /// Print the SQL for a manual point-in-time recovery
+    RestorePoint(RestorePointArgs),
+    /// Delete old binlog files on all nodes
+    Purge(PurgeArgs),
+    /// Manage how much binlog is retained
+    Retention(Resource<RetentionCommand>),
+    /// List, download or verify archived binlog files
+    Archive {
         #[command(subcommand)]
-        command: MembersCommand,
+        command: ArchiveCommand,
     },
+    /// Load binlog files or an archive into a stopped node
+    Import(ImportArgs),
+    /// Check a node's binlog and the archive for corruption and gaps
+    Verify(VerifyArgs),
+    /// Stream row changes, one JSON object per line
+    Changes(ChangesArgs),
+    /// Manage the stored positions of change consumers
+    Consumers(Resource<ConsumersCommand>),
+    /// Manage the schema history, which supplies column names
+    Schema(Resource<SchemaCommand>),
+    #[command(hide = true)]
+    HandOver(NodeArgs),
+}
+
+/// A noun with its verbs. Without a verb, it is listed or shown.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+struct Resource<Verb: Subcommand> {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+impl<Verb: Subcommand> Resource<Verb> {
+    fn or(self, default: fn(NodeArgs) -> Verb) -> Verb {
+        self.verb.unwrap_or_else(|| default(self.node))
+    }
 }
 
 impl Cli {
+    /// Parses the process's arguments. Exits after printing help or a usage error.
+    pub fn from_command_line() -> Cli {
+        Cli::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|error| error.exit())
+    }
+
     /// Runs the command and returns the exit code, or an error message for the user.
     pub fn run(self) -> Result<u8, String> {
+        output::set_json(self.json);
         let done = match self.command {
-            Command::Status(status) => return status.run(),
-            Command::Health { node } => status::serves(&node.client()?),
             Command::Init(init) => init.run(),
             Command::Convert(convert) => convert.run(),
+            Command::CheckConfig { file, named } => {
+                check_config(&file.or(named).unwrap_or_else(local_node::place))
+            }
             Command::Serve {
                 config,
                 record,
                 record_mib_max,
             } => {
-                logging::start(&Log::of(&config));
+                let mut log = Log::of(&config);
+                log.json |= self.json;
+                logging::start(&log);
                 let mut config = Config::load(&config).map_err(|error| error.to_string())?;
                 config.record = record.map(|file| Record {
                     file,
@@ -206,47 +230,52 @@ impl Cli {
                 });
                 serve::run(&config)
             }
-            Command::Purge(purge) => purge.run(),
-            Command::CheckConfig { file, named } => {
-                let file = file.or(named).unwrap_or_else(local_node::place);
-                logging::start(&Log::default());
-                let config = Config::load(&file).map_err(|error| error.to_string());
-                logging::flush();
-                let config = config?;
-                let mistakes: Vec<String> =
-                    config.mistakes().iter().map(ToString::to_string).collect();
-                if !mistakes.is_empty() {
-                    return Err(mistakes.join("\n"));
-                }
-                say(&format!(
-                    "{} can be used by node {}\n",
-                    file.display(),
-                    config.node()
-                ))
+            Command::Completions { shell } => {
+                output::response(help::completions(shell).into(), |script: String| script)
             }
-            Command::Binlogs(look) => look.binlogs(),
-            Command::Replicas(replicas) => replicas.run(),
+            Command::Status(status) => return status.run(),
+            Command::Health(node) => status::health(&node.client()?),
+            Command::Replicas(replicas) => replicas.or(ReplicasCommand::List).run(),
+            Command::Source(source) => source.or(SourceCommand::Show).run(),
+            Command::Candidates(candidates) => candidates.or(CandidatesCommand::List).run(),
+            Command::Failover(failover) => failover.or(FailoverCommand::Show).run(),
+            Command::Switchover(switchover) => switchover.run(),
+            Command::Members(members) => members.or(MembersCommand::List).run(),
+            Command::Leader(leader) => leader.or(LeaderCommand::Show).run(),
+            Command::HandOver(node) => LeaderCommand::Transfer { node, id: None }.run(),
+            Command::Users(users) => users.or(UsersCommand::List).run(),
+            Command::Upgrade { command } => command.run(),
+            Command::Recover(recover) => recover.run(),
+            Command::Binlogs(binlogs) => binlogs.or(BinlogsCommand::List).run(),
             Command::Find(find) => find.run(),
-            Command::Changes(changes) => changes.run(),
-            Command::Consumers { command } => command.run(),
-            Command::Schema { command } => command.run(),
+            Command::Dump(dump) => dump.run(),
             Command::Restore(restore) => restore.run(),
             Command::RestorePoint(restore) => restore.run(),
+            Command::Purge(purge) => purge.run(),
+            Command::Retention(retention) => retention.or(RetentionCommand::Show).run(),
             Command::Archive { command } => command.run(),
-            Command::Dump(dump) => dump.run(),
             Command::Import(import) => import.run(),
             Command::Verify(verify) => verify.run(),
-            Command::TransferLeadership { node } => {
-                node.client()?.ask(Method::Post(json!({})), "/handover")?;
-                say("done: another node leads\n")
-            }
-            Command::Retention { command } => command.run(),
-            Command::Source { command } => command.run(),
-            Command::Recover(recover) => recover.run(),
-            Command::Upgrade { command } => command.run(),
-            Command::Members { command } => command.run(),
-            Command::User { command } => command.run(),
+            Command::Changes(changes) => changes.run(),
+            Command::Consumers(consumers) => consumers.or(ConsumersCommand::List).run(),
+            Command::Schema(schema) => schema.or(SchemaCommand::Show).run(),
         };
         done.map(|()| 0)
     }
+}
+
+fn check_config(file: &Path) -> Result<(), String> {
+    logging::start(&Log::default());
+    let config = Config::load(file).map_err(|error| error.to_string());
+    logging::flush();
+    let config = config?;
+    let mistakes: Vec<String> = config.mistakes().iter().map(ToString::to_string).collect();
+    if !mistakes.is_empty() {
+        return Err(mistakes.join("\n"));
+    }
+    let (file, node) = (file.display().to_string(), config.node());
+    done(
+        &format!("{file} is valid for node {node}."),
+        json!({ "file": file, "node": node }),
+    )
 }

@@ -10,23 +10,25 @@ use super::option_files::{secret, text_of};
 use crate::config::{ADMIN_DEFAULT, Config, user_input};
 use crate::http::cross_site;
 
-/// Which node to ask.
+const HEADING: &str = "Connection options";
+
+/// The options that select a node and authenticate to it.
 #[derive(Debug, Args)]
 pub struct NodeArgs {
-    /// The node's admin.listen, as HOST (port 9306), HOST:PORT or a URL; https:// requires TLS [default:
-    /// that of the configuration on this machine, or 127.0.0.1:9306]
-    #[arg(long, value_name = "ADDRESS", env = "KINGBUS_ADMIN")]
+    /// The node's admin address, as HOST (port 9306), HOST:PORT or a URL; https:// requires TLS [default:
+    /// admin.listen from the configuration file, or 127.0.0.1:9306]
+    #[arg(long, value_name = "ADDRESS", env = "KINGBUS_ADMIN", help_heading = HEADING)]
     admin: Option<String>,
-    /// File with the node's admin.token; or KINGBUS_ADMIN_TOKEN in the environment [default: that of the
-    /// configuration, for its own address]
-    #[arg(long, value_name = "FILE")]
+    /// File containing the admin token; or set KINGBUS_ADMIN_TOKEN [default: the token in the configuration
+    /// file, for that node only]
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
     token_file: Option<PathBuf>,
-    /// File with the authority that the node's certificate has to come from: ca.pem in the data folder of
-    /// each node, unless admin.ssl_cert is set
-    #[arg(long, value_name = "FILE", env = "KINGBUS_ADMIN_CA")]
+    /// CA certificate for verifying the node: ca.pem from any node's data directory, unless admin.ssl_cert
+    /// is set
+    #[arg(long, value_name = "FILE", env = "KINGBUS_ADMIN_CA", help_heading = HEADING)]
     ca: Option<PathBuf>,
-    /// Configuration of a node on this machine [default: kingbus.toml, here or in /etc/kingbus]
-    #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
+    /// Configuration file of a node on this host [default: ./kingbus.toml or /etc/kingbus/kingbus.toml]
+    #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG", help_heading = HEADING)]
     config: Option<PathBuf>,
 }
 
@@ -75,14 +77,13 @@ impl NodeArgs {
         let encryption = match scheme {
             Some("https") => Encryption::Always,
             Some("http") if ca.is_some() => {
-                let text =
-                    "--ca: nothing is encrypted with http://: write https://, or leave out --ca";
+                let text = "--ca cannot be used with http://. Use https://, or omit --ca";
                 return Err(text.to_owned());
             }
             Some("http") => Encryption::Never,
             Some(other) => {
                 return Err(format!(
-                    "--admin: `{other}://` is neither http:// nor https://"
+                    "--admin: unsupported scheme `{other}://`; expected http:// or https://"
                 ));
             }
             None if ca.is_some() || own.as_ref().is_some_and(|own| own.requires_tls) => {

@@ -1,23 +1,100 @@
-//! Writes command output to stdout.
+//! Writes command output, as text or, with `--json`, as one JSON document.
 
 use std::io::{ErrorKind, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+/// Whether `--json` was given.
+static JSON: AtomicBool = AtomicBool::new(false);
+
+pub(super) fn set_json(json: bool) {
+    JSON.store(json, Ordering::Relaxed);
+}
+
+pub(super) fn is_json() -> bool {
+    JSON.load(Ordering::Relaxed)
+}
 
 pub(super) fn pretty(value: &Value) -> String {
     format!("{value:#}\n")
 }
 
+/// Prints the result of a command: `text`, or with `--json` the object `fields` with `text` as its
+/// `message`.
+pub(super) fn done(text: &str, mut fields: Value) -> Result<(), String> {
+    let text = text.trim_end();
+    if !is_json() {
+        return show(&format!("{text}\n"));
+    }
+    fields["message"] = text.into();
+    show(&pretty(&fields))
+}
+
+/// Like [`done`], for a result without fields.
+pub(super) fn message(text: &str) -> Result<(), String> {
+    done(text, json!({}))
+}
+
+/// Prints the result of a command that has no final line of text.
+pub(super) fn json_only(value: &Value) -> Result<(), String> {
+    match is_json() {
+        true => show(&pretty(value)),
+        false => Ok(()),
+    }
+}
+
+/// Prints the result of a verification, and fails if it found problems.
+pub(super) fn verified(success: &str, problems: &[String]) -> Result<(), String> {
+    let fields = json!({ "problems": problems });
+    if problems.is_empty() {
+        return done(success, fields);
+    }
+    if is_json() {
+        done("Verification failed.", fields)?;
+    }
+    Err(problems.join("\n"))
+}
+
+/// Prints a node's response: unchanged with `--json`, and otherwise formatted by `text`.
+pub(super) fn response<T: DeserializeOwned>(
+    value: Value,
+    text: impl FnOnce(T) -> String,
+) -> Result<(), String> {
+    match is_json() {
+        true => show(&pretty(&value)),
+        false => show(&text(parse(value)?)),
+    }
+}
+
+/// Deserializes a node's response.
+pub(super) fn parse<T: DeserializeOwned>(value: Value) -> Result<T, String> {
+    serde_json::from_value(value).map_err(|error| {
+        format!("cannot parse the response; the node may run another version: {error}")
+    })
+}
+
+/// Prints text that precedes the result. With `--json` it goes to standard error.
+pub(super) fn detail(text: &str) -> Result<(), String> {
+    if !is_json() {
+        return say(text);
+    }
+    // Ignore a closed standard error.
+    let _ = std::io::stderr().write_all(text.as_bytes());
+    Ok(())
+}
+
 pub(super) fn say(text: &str) -> Result<(), String> {
     let said = std::io::stdout().write_all(text.as_bytes());
-    said.map_err(|error| format!("the output cannot be written: {error}"))
+    said.map_err(|error| format!("cannot write to standard output: {error}"))
 }
 
 /// Prints a report of which the reader may want only a part, as `head` and `grep -q` do.
 pub(super) fn show(text: &str) -> Result<(), String> {
     match std::io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(format!("the output cannot be written: {error}"))
+            Err(format!("cannot write to standard output: {error}"))
         }
         Ok(()) | Err(_) => Ok(()),
     }

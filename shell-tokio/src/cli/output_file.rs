@@ -19,7 +19,7 @@ pub(super) struct NewFile {
 impl NewFile {
     pub(super) fn create(directory: &Path, name: &str) -> Result<NewFile, String> {
         if name.contains('/') {
-            return Err(format!("`{name}` cannot be the name of a file"));
+            return Err(format!("`{name}` is not a valid file name"));
         }
         // The leading dot keeps `binlog.*` from matching.
         let part = directory.join(format!(".{name}.part"));
@@ -58,7 +58,7 @@ impl NewFile {
                 Ok(len) if sha256(&self.path, len)? == sha256(&self.part, len)? => {}
                 Ok(_) => {
                     return Err(io::Error::other(
-                        "another file is there: remove it, or take another folder",
+                        "a different file with this name exists. Remove it, or use another directory",
                     ));
                 }
             }

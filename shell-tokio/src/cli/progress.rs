@@ -4,7 +4,7 @@
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
-use super::output::say;
+use super::output::detail;
 
 /// Minimum interval between progress updates.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -48,7 +48,7 @@ impl Progress {
             let percent = (self.done * 100 / self.total.max(1)).min(100);
             let rate = self.done as f64 / 1e6 / self.began.elapsed().as_secs_f64();
             show(&format!(
-                "{name}  {percent} % of {} MB  {rate:.0} MB/s",
+                "{name}  {percent}% of {} MB  {rate:.0} MB/s",
                 self.total / 1_000_000
             ));
         }
@@ -62,7 +62,7 @@ impl Progress {
     /// Prints a permanent line.
     pub(crate) fn say(&self, line: &str) -> Result<(), String> {
         show("");
-        say(&format!("{line}\n"))
+        detail(&format!("{line}\n"))
     }
 }
 

@@ -14,7 +14,7 @@ use super::client::{Client, Method};
 use super::confirm::ConfirmArgs;
 use super::find::{locate, parse_position};
 use super::node_args::NodeArgs;
-use super::output::say;
+use super::output::done;
 use super::status::fetch_status;
 use crate::config::units;
 use crate::http::binlogs::Binlog;
@@ -26,8 +26,8 @@ pub(super) struct PurgeArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Delete the files before this binlog file, or before the one that contains this time, GTID or SCN
-    #[arg(long, visible_alias = "before", value_name = "POSITION")]
-    to: String,
+    #[arg(long, alias = "to", value_name = "POSITION")]
+    before: String,
     #[command(flatten)]
     confirm: ConfirmArgs,
 }
@@ -39,28 +39,28 @@ impl PurgeArgs {
         let effect = || {
             let (files, status) = (stored_files(&client)?, fetch_status(&client)?.status);
             let count = files.iter().position(|file| file.name == to);
-            let count = count.ok_or_else(|| format!("the store has no binlog file {to}"))?;
+            let count = count
+                .ok_or_else(|| format!("binlog file {to} does not exist; see `kingbus binlogs`"))?;
             let readers = "The purge is refused while these still need them";
             Ok(describe(&files, count, &status, readers))
         };
         if self.confirm.proceed("Purge on all nodes?", effect)? {
             client.ask(Method::Post(json!({ "to": to })), "/purge")?;
-            say(&format!(
-                "Purged the binlog before {to}. Each node now deletes its files.\n"
-            ))?;
+            let text = format!("Purged the binlog before {to}. Each node now deletes its files.");
+            done(&text, json!({ "first_file": to }))?;
         }
         Ok(())
     }
 
     /// Returns the name of the oldest file to keep.
     fn first_retained(&self, client: &Client) -> Result<String, String> {
-        let text = self.to.trim();
+        let text = self.before.trim();
         let position = match parse_position(client, text) {
             Ok(Position::File { name, .. }) => return Ok(name),
             Ok(Position::Scn(_)) if text.parse::<u64>().is_ok() => {
                 return Err(format!(
-                    "--to: `{text}` is ambiguous: it could mean a file number or an SCN. Write the file's \
-                     name or scn:{text}"
+                    "--before: `{text}` is ambiguous: it could mean a file number or an SCN. Write the \
+                     file's name or scn:{text}"
                 ));
             }
             Ok(position) => position,
@@ -68,7 +68,7 @@ impl PurgeArgs {
             Err(_) if stored_files(client)?.iter().any(|file| file.name == text) => {
                 return Ok(text.to_owned());
             }
-            Err(error) => return Err(format!("--to: {error}")),
+            Err(error) => return Err(format!("--before: {error}")),
         };
         let status = fetch_status(client)?.status;
         match (locate(client, &position), &position) {
@@ -79,7 +79,7 @@ impl PurgeArgs {
             (Err(refusal), Position::Time(_)) if refusal.code == ErrorCode::NotReceived => {
                 Ok(status.binlog.file)
             }
-            (Err(refusal), _) => Err(format!("--to: {refusal}")),
+            (Err(refusal), _) => Err(format!("--before: {refusal}")),
         }
     }
 }

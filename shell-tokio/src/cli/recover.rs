@@ -11,11 +11,12 @@ use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::state::index::Checkpoint;
 use kingbus_core::node::force_new_cluster;
 use kingbus_core::node::io::{DiskEffect, DiskInput};
+use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::cli::confirm::ConfirmArgs;
-use crate::cli::output::say;
+use crate::cli::output::{detail, done};
 use crate::cli::status_text::table;
 use crate::config::Config;
 use crate::disk::data_dir::Directory;
@@ -28,19 +29,18 @@ use crate::serve::{self, logging};
 /// Timeout for writing the records.
 const WRITTEN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Which node, and what else is left of the cluster.
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
-    /// The configuration of the node that is to go on
+    /// Configuration file of the surviving node
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Data folders of other nodes, or copies of them, to compare with
-    #[arg(value_name = "FOLDER")]
+    /// Data directories of other nodes, or copies of them, to compare with
+    #[arg(value_name = "DIR")]
     others: Vec<PathBuf>,
-    /// Begin a cluster of this node alone, with the binlog that it has. The other nodes of before cannot
-    /// come back
-    #[arg(long)]
-    begin: bool,
+    /// Make this node a new single-node cluster with the binlog that it has. The other nodes can never
+    /// rejoin with their data
+    #[arg(long, alias = "begin")]
+    force_new_cluster: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
 }
@@ -74,28 +74,34 @@ impl RecoverArgs {
         let mut all = vec![own];
         for other in &self.others {
             if !log_directory(other).is_dir() {
-                return Err(format!("{}: no data folder of kingbus", other.display()));
+                return Err(format!(
+                    "{} is not a kingbus data directory",
+                    other.display()
+                ));
             }
             let _locked = Directory::open(other)?;
             all.push(found(other, &open(other)?));
         }
-        say(&shown(&all))?;
+        detail(&shown(&all))?;
         let best = all.iter().max_by_key(|found| found.last);
         let best = best.expect("the node's own is there");
         if best.last > all[0].last {
             return Err(format!(
-                "{} has more: go on with that node, or copy its data folder here",
+                "{} has a newer Raft log. Recover that node instead, or copy its data directory here",
                 best.directory.display()
             ));
         }
-        say(&missing(&all[0]))?;
-        if !self.begin {
-            return say("No log was changed. With --begin, this node goes on alone\n");
+        detail(&missing(&all[0]))?;
+        let fields = json!({ "node": config.node(), "executed": all[0].executed.to_string() });
+        if !self.force_new_cluster {
+            let text =
+                "Nothing was changed. To make this node a new cluster, add --force-new-cluster.";
+            return done(text, fields);
         }
         let opened = open(&config.data)?;
         if opened.recovered.disk.is_none() {
             return Err(format!(
-                "{}: there is no log to go on with",
+                "{} has no Raft log to recover from",
                 config.data.display()
             ));
         }
@@ -117,13 +123,13 @@ impl RecoverArgs {
         };
         let node_config = serve::node_config(&config, &identity);
         let runtime = tokio::runtime::Runtime::new();
-        let runtime = runtime.map_err(|error| format!("the runtime cannot be started: {error}"))?;
+        let runtime =
+            runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
         let effects = force_new_cluster(&node_config, &opened.recovered, founder);
         runtime.block_on(write(opened, effects))?;
-        say(
-            "done: start this node. Add others with `kingbus members add`, each with a new number and an \
-             empty data folder\n",
-        )
+        let text = "Recovered. Start this node, and then add others with `kingbus members add`, each with a \
+                    new node ID and an empty data directory.";
+        done(text, fields)
     }
 }
 
@@ -155,7 +161,7 @@ fn found(directory: &Path, opened: &Opened) -> LogSummary {
         ),
         commit: applied.last.map(|last| match last.committed_us {
             0 => last.gtid.to_string(),
-            at => format!("{} of {}", last.gtid, timestamp::text(at)),
+            at => format!("{}, committed {}", last.gtid, timestamp::text(at)),
         }),
     }
 }
@@ -165,12 +171,12 @@ fn shown(all: &[LogSummary]) -> String {
         let (term, index) = found.last;
         [
             found.directory.display().to_string(),
-            format!("{index} of term {term}"),
+            format!("{index} (term {term})"),
             found.executed.count().to_string(),
             found.binlog.clone(),
         ]
     });
-    let heads = ["FOLDER", "LAST ENTRY", "TRANSACTIONS", "BINLOG UP TO"];
+    let heads = ["DIRECTORY", "LAST ENTRY", "TRANSACTIONS", "BINLOG POSITION"];
     table(heads, &rows.collect::<Vec<_>>())
 }
 
@@ -178,14 +184,14 @@ fn shown(all: &[LogSummary]) -> String {
 fn missing(own: &LogSummary) -> String {
     let last = match &own.commit {
         Some(last) => format!(
-            "This node has {}\nIts last transaction is {last}. ",
+            "Executed GTIDs on this node: {}\nLast transaction: {last}\n",
             own.executed
         ),
         None => String::new(),
     };
     format!(
-        "{last}What the source committed later may have been on other nodes alone. If the source runs, it is \
-         fetched again; if not, it is lost\n"
+        "{last}Later transactions may have been stored only on the lost nodes. They are fetched again if \
+         the source still has them; otherwise they are lost.\n"
     )
 }
 
@@ -209,7 +215,7 @@ async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
                     Some(DiskInput::Corrupt { text } | DiskInput::IndexFailed(text)) => {
                         return Err(text);
                     }
-                    None => return Err("the disk does not answer".to_owned()),
+                    None => return Err("the disk is not responding".to_owned()),
                     Some(_) => {}
                 }
             }
@@ -217,8 +223,8 @@ async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
         Ok(())
     };
     let written = timeout(WRITTEN_TIMEOUT, writing).await;
-    let written = written.unwrap_or_else(|_| Err("the disk is too slow".to_owned()));
-    written.map_err(|text| format!("{text}: see to that, and run this again"))?;
+    let written = written.unwrap_or_else(|_| Err("the write timed out".to_owned()));
+    written.map_err(|text| format!("{text}. Fix that and run this command again"))?;
     disk.stop().await;
     Ok(())
 }

@@ -1,29 +1,20 @@
 //! Implements `kingbus replicas`, which lists the connected clients and the disconnected replicas.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use kingbus_core::api::status::{DisconnectedReplica, Status};
 use kingbus_core::base::types::Coordinate;
 
 use super::client::Method;
-use super::listings::ListingArgs;
 use super::node_args::NodeArgs;
-use super::output::say;
+use super::output::{is_json, message, response};
 use super::status_text::table;
 use crate::config::units::span;
 use crate::http::replicas::{Replica, all_replicas};
 
-/// The arguments of `kingbus replicas`.
-#[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(super) struct ReplicasArgs {
-    #[command(flatten)]
-    listing: ListingArgs,
-    #[command(subcommand)]
-    command: Option<ReplicasCommand>,
-}
-
 #[derive(Debug, Subcommand)]
-enum ReplicasCommand {
+pub(super) enum ReplicasCommand {
+    /// List the clients that read binlog from any node, and the replicas that have disconnected
+    List(NodeArgs),
     /// Forget a disconnected replica that will not return, which clears its alert
     Forget {
         #[command(flatten)]
@@ -33,20 +24,22 @@ enum ReplicasCommand {
     },
 }
 
-impl ReplicasArgs {
+impl ReplicasCommand {
     /// Runs the command. The error is a message for the user.
     pub(super) fn run(self) -> Result<(), String> {
-        match self.command {
-            Some(ReplicasCommand::Forget { node, server_id }) => {
-                let path = format!("/v1/replicas/{server_id}");
-                node.client()?.ask(Method::Delete, &path)?;
-                say(&format!("Forgot the replica with server ID {server_id}.\n"))
+        match self {
+            ReplicasCommand::List(node) => {
+                // The text form uses `/status`, which version 0.1 nodes also support.
+                let path = if is_json() { "/v1/replicas" } else { "/status" };
+                response(node.client()?.ask(Method::Get, path)?, |status| {
+                    text(&status)
+                })
             }
-            // The text form uses `/status`, which version 0.1 nodes also support.
-            None if !self.listing.json => self.listing.show("/status", |status| text(&status)),
-            None => self
-                .listing
-                .show("/v1/replicas", |_: serde_json::Value| String::new()),
+            ReplicasCommand::Forget { node, server_id } => {
+                node.client()?
+                    .ask(Method::Delete, &format!("/v1/replicas/{server_id}"))?;
+                message(&format!("Forgot the replica with server ID {server_id}."))
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::client::{Client, Method};
 use super::confirm::ConfirmArgs;
 use super::node_args::NodeArgs;
-use super::output::{pretty, say};
+use super::output::{done, is_json, message, pretty, say};
 use super::status::fetch_status;
 use super::{purge, status_text};
 use crate::os;
@@ -23,13 +23,7 @@ const CONFIGURED_PATH: &str = "/v1/retention/configured";
 #[derive(Debug, Subcommand)]
 pub enum RetentionCommand {
     /// Show the retention limits
-    Show {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// As JSON
-        #[arg(long)]
-        json: bool,
-    },
+    Show(NodeArgs),
     /// Change retention limits for the whole cluster. Limits that are not given keep their values
     Set {
         #[command(flatten)]
@@ -39,7 +33,7 @@ pub enum RetentionCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
-    /// Go back to the limits in the leader's configuration file
+    /// Revert to the limits in the leader's configuration file
     Unset {
         #[command(flatten)]
         node: NodeArgs,
@@ -73,9 +67,9 @@ impl RetentionCommand {
     /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         match self {
-            RetentionCommand::Show { node, json } => {
+            RetentionCommand::Show(node) => {
                 let client = node.client()?;
-                if json {
+                if is_json() {
                     return say(&pretty(&client.ask(Method::Get, PATH)?));
                 }
                 say(&(status_text::retention(&fetch_status(&client)?.status) + "\n"))
@@ -105,7 +99,7 @@ fn set(client: &Client, args: LimitArgs, confirm: &ConfirmArgs) -> Result<(), St
     if confirm.proceed("Change the retention?", || effect(client, &status, &limits))? {
         // PUT stores exactly the limits that were shown, and older nodes have no PATCH.
         client.ask(Method::Put(json!(limits)), PATH)?;
-        say(&format!("Retention on all nodes: {limits}\n"))?;
+        done(&format!("Retention on all nodes: {limits}"), json!(limits))?;
     }
     Ok(())
 }
@@ -127,9 +121,9 @@ fn unset(client: &Client, confirm: &ConfirmArgs) -> Result<(), String> {
         }
         Ok(text)
     };
-    if confirm.proceed("Go back to the configured retention?", effect)? {
+    if confirm.proceed("Revert to the configured retention?", effect)? {
         client.ask(Method::Delete, PATH)?;
-        say("Retention now follows the leader's configuration file.\n")?;
+        message("Retention now follows the leader's configuration file.")?;
     }
     Ok(())
 }

@@ -6,11 +6,12 @@ use clap::{Args, Subcommand};
 use kingbus_core::api::states::Commits;
 use serde_json::{Value, json};
 
+use super::candidates::{AddArgs, CandidatesCommand, RemoveArgs};
 use super::client::{Client, Method, note};
-use super::failover::{AddArgs, FailoverArgs, ListArgs, RemoveArgs, SwitchArgs};
+use super::failover::{self, FailoverCommand, PromotionArgs, SwitchoverArgs};
 use super::node_args::NodeArgs;
 use super::option_files::{secret, text_of};
-use super::output::{pretty, say};
+use super::output::{detail, is_json, message, pretty, say};
 use super::{listings, status, status_text};
 use crate::config::parse_start;
 use crate::http::source::leaders_source;
@@ -22,16 +23,11 @@ const SETTINGS: &str = "/v1/source/settings";
 
 #[derive(Debug, Subcommand)]
 pub enum SourceCommand {
-    /// Log in to a source as the store would, and say what is wrong
-    Test {
-        #[command(flatten)]
-        node: NodeArgs,
-        #[command(flatten)]
-        source: Box<SourceArgs>,
-    },
+    /// Show the source and the state of replication
+    Show(NodeArgs),
     /// Configure the source, or change some of its settings
     ///
-    /// With both --host and --user, omitted options return to their defaults, except for those of TLS.
+    /// With both --host and --user, omitted options other than the TLS ones return to their defaults.
     /// Otherwise only the given settings change.
     Set {
         #[command(flatten)]
@@ -39,98 +35,95 @@ pub enum SourceCommand {
         #[command(flatten)]
         source: Box<SourceArgs>,
     },
-    /// Follow no source; what is stored stays and is served
-    Stop {
+    /// Test the connection to a source without changing anything
+    Test {
         #[command(flatten)]
         node: NodeArgs,
+        #[command(flatten)]
+        source: Box<SourceArgs>,
     },
-    /// List the failover candidates, with their blockers and warnings
-    Candidates(ListArgs),
-    /// Add a failover candidate, or change its settings
+    /// Pause replication, like STOP REPLICA
+    Pause(NodeArgs),
+    /// Resume replication, like START REPLICA
+    Resume(NodeArgs),
+    /// Remove the source's settings. The stored binlog is kept and served
+    #[command(alias = "stop")]
+    Unset(NodeArgs),
+    // The released spellings of `candidates`, `failover` and `switchover`.
+    #[command(hide = true)]
+    Candidates(NodeArgs),
+    #[command(hide = true)]
     Add(AddArgs),
-    /// Remove a failover candidate
+    #[command(hide = true)]
     Remove(RemoveArgs),
-    /// Configure automatic failover
-    Failover(FailoverArgs),
-    /// Switch over to a candidate
-    Switch(SwitchArgs),
-    /// Treat the failover hook that is being retried as successful
-    SkipHook {
+    #[command(hide = true)]
+    Failover {
         #[command(flatten)]
         node: NodeArgs,
-    },
-    /// Stop following the source for a while; it stays named
-    Pause {
+        #[arg(long, required_unless_present = "off")]
+        after: Option<String>,
         #[command(flatten)]
-        node: NodeArgs,
+        promotion: PromotionArgs,
+        #[arg(long, conflicts_with_all = ["after", "promote"])]
+        off: bool,
     },
-    /// Follow the source again
-    Resume {
-        #[command(flatten)]
-        node: NodeArgs,
-    },
-    /// Show the source
-    Show {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// As JSON
-        #[arg(long)]
-        json: bool,
-    },
+    #[command(hide = true)]
+    Switch(SwitchoverArgs),
+    #[command(hide = true)]
+    SkipHook(NodeArgs),
 }
 
-/// A source.
+/// The connection settings of a source or a candidate.
 #[derive(Debug, Args)]
 pub struct SourceArgs {
-    /// Name or address
+    /// Host name or IP address
     #[arg(long)]
-    host: Option<String>,
+    pub(super) host: Option<String>,
     /// TCP port [default: 3306]
     #[arg(long)]
     port: Option<u16>,
-    /// Account with REPLICATION SLAVE
+    /// Account with the REPLICATION SLAVE privilege
     #[arg(long)]
     user: Option<String>,
-    /// File with its password; or KINGBUS_SOURCE_PASSWORD in the environment
+    /// File containing the password; or set KINGBUS_SOURCE_PASSWORD
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Where an empty store begins: earliest, now, or a GTID set [default: earliest]
-    #[arg(long)]
+    /// Where an empty cluster starts replicating: earliest, now, or after a GTID set [default: earliest]
+    #[arg(long, value_name = "POSITION")]
     start: Option<String>,
-    /// Acknowledge transactions as a semi-synchronous replica, which is the default
+    /// Acknowledge transactions as a semi-sync replica (the default)
     #[arg(long, conflicts_with = "no_semi_sync")]
     semi_sync: bool,
-    /// Do not be a semi-synchronous replica
+    /// Replicate asynchronously
     #[arg(long)]
     no_semi_sync: bool,
-    /// What the connection is compressed by: zlib, zstd, uncompressed, or several with commas, of which the
-    /// first that the source has is taken [default: uncompressed]
+    /// Connection compression: zlib, zstd, uncompressed, or a comma-separated list in order of preference
+    /// [default: uncompressed]
     #[arg(long, value_name = "ALGORITHMS")]
     compression_algorithms: Option<String>,
-    /// Level of zstd, 1 to 22 [default: 3]
+    /// zstd compression level, 1 to 22 [default: 3]
     #[arg(long, value_name = "LEVEL")]
     zstd_compression_level: Option<u8>,
-    /// disabled, preferred, required, verify_ca or verify_identity, as with mysql [default: preferred; with
-    /// --ssl-ca verify_ca]
+    /// disabled, preferred, required, verify_ca or verify_identity, as with mysql [default: preferred, or
+    /// verify_ca with --ssl-ca]
     #[arg(long, value_name = "MODE")]
     ssl_mode: Option<String>,
-    /// File with the authorities that the source's certificate may come from
+    /// CA certificates for verifying the source
     #[arg(long, value_name = "FILE")]
     ssl_ca: Option<PathBuf>,
-    /// File with a certificate for the source, whose account asks for one
+    /// Client certificate, if the account requires one
     #[arg(long, value_name = "FILE")]
     ssl_cert: Option<PathBuf>,
-    /// File with the certificate's private key
+    /// Private key of the client certificate
     #[arg(long, value_name = "FILE")]
     ssl_key: Option<PathBuf>,
     /// Stop presenting a client certificate
     #[arg(long, conflicts_with_all = ["ssl_cert", "ssl_key"])]
     no_ssl_cert: bool,
-    /// File with the source's RSA key (its public_key.pem), for the password where the connection is not
-    /// encrypted
+    /// The source's RSA public key (public_key.pem), which encrypts the password when TLS is not used
     #[arg(long, value_name = "FILE")]
     public_key: Option<PathBuf>,
-    /// Take any such key that the other side sends: on a network that you trust
+    /// Accept any RSA public key that the source sends. Use only on a trusted network
     #[arg(long)]
     get_public_key: bool,
     /// Undo --public-key or --get-public-key
@@ -145,7 +138,7 @@ impl SourceCommand {
             SourceCommand::Test { node, source } => {
                 let client = node.client()?;
                 let begun = client.ask(Method::Post(source.body()?), "/v1/source/test")?;
-                say(&listings::wait_for_operation(&client, &begun)?)
+                message(&listings::wait_for_operation(&client, &begun)?)
             }
             SourceCommand::Set { node, source } => {
                 let client = node.client()?;
@@ -162,38 +155,43 @@ impl SourceCommand {
                     }
                     _ => client.ask(Method::Patch(body), "/v1/source")?,
                 };
-                say("Saved the source's settings.\n")?;
+                detail("Saved the source's settings.\n")?;
                 if let (Some(before), Ok(after)) = (before, client.ask(Method::Get, SETTINGS)) {
-                    say(&changes(&before, &after))?;
+                    detail(&changes(&before, &after))?;
                 }
-                say(&status::wait_until_streaming(&client))
+                message(&status::wait_until_streaming(&client))
             }
-            SourceCommand::Stop { node } => {
+            SourceCommand::Unset(node) => {
                 let client = node.client()?;
                 warn_of_semi_sync(&client);
                 client.ask(Method::Delete, "/source")?;
-                say("Removed the source.\n")
+                message("Removed the source.")
             }
-            SourceCommand::Candidates(list) => list.run(),
-            SourceCommand::Add(add) => add.run(),
-            SourceCommand::Remove(remove) => remove.run(),
-            SourceCommand::Failover(failover) => failover.run(),
-            SourceCommand::Switch(switch) => switch.run(),
-            SourceCommand::SkipHook { node } => super::failover::skip_hook(&node),
-            SourceCommand::Pause { node } => {
+            SourceCommand::Candidates(node) => CandidatesCommand::List(node).run(),
+            SourceCommand::Add(add) => CandidatesCommand::Add(add).run(),
+            SourceCommand::Remove(remove) => CandidatesCommand::Remove(remove).run(),
+            SourceCommand::Failover {
+                node,
+                after,
+                promotion,
+                ..
+            } => failover::set_policy(&node, after.as_deref(), &promotion),
+            SourceCommand::Switch(switchover) => switchover.run(),
+            SourceCommand::SkipHook(node) => FailoverCommand::SkipHook(node).run(),
+            SourceCommand::Pause(node) => {
                 let client = node.client()?;
                 warn_of_semi_sync(&client);
                 client.ask(Method::Post(json!({})), "/v1/source/pause")?;
-                say("Paused replication until `kingbus source resume`.\n")
+                message("Paused replication until `kingbus source resume`.")
             }
-            SourceCommand::Resume { node } => {
+            SourceCommand::Resume(node) => {
                 let client = node.client()?;
                 client.ask(Method::Post(json!({})), "/v1/source/resume")?;
-                say("Resumed replication. Check it with `kingbus status`.\n")
+                message("Resumed replication. Check it with `kingbus status`.")
             }
-            SourceCommand::Show { node, json } => {
+            SourceCommand::Show(node) => {
                 let client = node.client()?;
-                if json {
+                if is_json() {
                     return say(&pretty(&client.ask(Method::Get, "/source")?));
                 }
                 let answer = status::fetch_status(&client)?;
@@ -208,8 +206,8 @@ fn warn_of_semi_sync(client: &Client) {
         .is_ok_and(|now| leaders_source(&now.status).commits == Commits::Quorum)
     {
         note(
-            "warning: commits on the source wait for kingbus. They are blocked from now on, until \
-             it acknowledges again or semi-sync is disabled there",
+            "warning: commits on the source wait for kingbus. They are now blocked until kingbus \
+             acknowledges again or semi-sync is disabled on the source",
         );
     }
 }
@@ -252,7 +250,7 @@ impl SourceArgs {
         let password = secret(self.password_file.as_ref(), "--password-file", variable)?;
         if password.is_none() && self.is_complete() {
             return Err(format!(
-                "no password: give --password-file FILE, or set {variable}"
+                "a password is required. Use --password-file FILE, or set {variable}"
             ));
         }
         let flag = |on: bool, off: bool| (on || off).then_some(on);

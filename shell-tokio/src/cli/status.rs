@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use kingbus_core::api::alert::Severity;
 use kingbus_core::api::states::SourceState;
+use serde_json::json;
 
 use super::client::{Client, Method, note};
 use super::node_args::NodeArgs;
-use super::output::{pretty, say, show};
+use super::output::{is_json, json_only, parse, pretty, response, say};
 use super::status_text;
 use crate::http::source::source_after;
 use crate::http::status::NodeStatus;
@@ -29,20 +30,16 @@ const NO_ANSWER: u8 = 2;
 /// Moves the cursor to the top left and clears the screen.
 const WIPE: &str = "\x1b[H\x1b[J";
 
-/// What `kingbus status` is told.
 #[derive(Debug, Args)]
 pub(super) struct StatusArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// All there is, as JSON
+    /// Print only critical alerts and warnings. Exit with 0 if there are none, 1 if there are any, and 2 if
+    /// the node is unreachable
     #[arg(long)]
-    json: bool,
-    /// Only what is wrong, for scripts: ends with 0 if nothing is, 1 if something is, 2 without an answer.
-    /// Notices do not count
-    #[arg(long, conflicts_with = "json")]
     check: bool,
-    /// Show it again every other second
-    #[arg(long, conflicts_with_all = ["json", "check"])]
+    /// Refresh every 2 seconds
+    #[arg(long, conflicts_with = "check")]
     watch: bool,
 }
 
@@ -53,19 +50,29 @@ impl StatusArgs {
             return Ok(self.checked());
         }
         let client = self.node.client()?;
-        if self.json {
-            return say(&pretty(&client.ask(Method::Get, "/status")?)).map(|()| 0);
-        }
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         if !self.watch {
-            return show(&status_text::status(&fetch_status(&client)?, colours)).map(|()| 0);
+            let status = client.ask(Method::Get, "/status")?;
+            return response(status, |status| status_text::status(&status, colours)).map(|()| 0);
         }
         loop {
             // Keep watching: an unresponsive node may come back.
-            let text = fetch_status(&client).map(|status| status_text::status(&status, colours));
-            let text = text.unwrap_or_else(|error| error + "\n");
-            let wipe = if colours { WIPE } else { "\n" };
-            say(&format!("{wipe}{text}"))?;
+            let status = client.ask(Method::Get, "/status");
+            if is_json() {
+                say(&format!(
+                    "{}\n",
+                    status.unwrap_or_else(|error| json!({ "error": error }))
+                ))?;
+            } else {
+                let text = status
+                    .and_then(parse)
+                    .map(|status| status_text::status(&status, colours));
+                let wipe = if colours { WIPE } else { "\n" };
+                say(&format!(
+                    "{wipe}{}",
+                    text.unwrap_or_else(|error| error + "\n")
+                ))?;
+            }
             sleep(PAUSE);
         }
     }
@@ -74,21 +81,21 @@ impl StatusArgs {
         let status = match self.node.client().and_then(|client| fetch_status(&client)) {
             Ok(status) => status,
             Err(text) => {
-                note(&text);
+                note(&format!("kingbus: {text}"));
                 return NO_ANSWER;
             }
         };
-        let alerts = status.status.alerts.iter();
-        let wrong = alerts.filter(|alert| alert.severity != Severity::Notice);
-        let text: String = wrong
-            .map(|one| status_text::alert_line(one) + "\n")
-            .collect();
-        if text.is_empty() {
-            return 0;
-        }
+        let mut alerts = status.status.alerts;
+        alerts.retain(|alert| alert.severity != Severity::Notice);
         // If the output is closed, only the exit code matters.
-        let _ = say(&text);
-        FOUND
+        let _ = say(&match is_json() {
+            true => pretty(&json!(alerts)),
+            false => alerts
+                .iter()
+                .map(|one| status_text::alert_line(one) + "\n")
+                .collect(),
+        });
+        if alerts.is_empty() { 0 } else { FOUND }
     }
 }
 
@@ -99,19 +106,21 @@ pub(super) fn wait_until_streaming(client: &Client) -> String {
     let mut named_at = None;
     loop {
         let Ok(NodeStatus { status, .. }) = fetch_status(client) else {
-            return String::new();
+            return "The node is not responding. Check `kingbus status`.\n".to_owned();
         };
         let named_at = *named_at.get_or_insert(status.applied);
         let source = source_after(&status, named_at);
         let state = source.map(|source| source.state);
         match (state, source.and_then(|source| source.error.as_ref())) {
-            (Some(SourceState::Streaming), None) => return "the source streams\n".to_owned(),
+            (Some(SourceState::Streaming), None) => {
+                return "Replicating from the source.\n".to_owned();
+            }
             (Some(SourceState::Failed), Some(error)) => {
-                return format!("but it is not followed: {error}\n");
+                return format!("Cannot replicate from the source: {error}\n");
             }
             (state, _) if Instant::now() >= until => {
-                let state = state.map_or("not followed yet", SourceState::as_str);
-                return format!("the source is {state}: `kingbus status` says more\n");
+                let state = state.map_or("not connected yet", SourceState::as_str);
+                return format!("Source state: {state}. Check `kingbus status`.\n");
             }
             (_, _) => sleep(STREAMING_POLL_INTERVAL),
         }
@@ -119,18 +128,16 @@ pub(super) fn wait_until_streaming(client: &Client) -> String {
 }
 
 /// Checks that the node serves replicas. The error gives the reason if it does not.
-pub(super) fn serves(client: &Client) -> Result<(), String> {
+pub(super) fn health(client: &Client) -> Result<(), String> {
     let status = fetch_status(client)?.status;
     if status.serving {
-        return Ok(());
+        return json_only(&json!({ "serving": true }));
     }
     let because = status.not_serving_because;
-    let because = because.unwrap_or_else(|| "not yet".to_owned());
-    Err(format!("replicas are not served: {because}"))
+    let because = because.unwrap_or_else(|| "starting".to_owned());
+    Err(format!("not serving replicas: {because}"))
 }
 
 pub fn fetch_status(client: &Client) -> Result<NodeStatus, String> {
-    let value = client.ask(Method::Get, "/status")?;
-    serde_json::from_value(value)
-        .map_err(|error| format!("a status of another version ({error}): use --json"))
+    parse(client.ask(Method::Get, "/status")?)
 }

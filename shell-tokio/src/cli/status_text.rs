@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use kingbus_core::api::alert::{AlertStatus, Severity};
 use kingbus_core::api::report::Report;
-use kingbus_core::api::states::{Commits, NodeRole, SourceState};
-use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, Status};
+use kingbus_core::api::states::{Commits, DiskState, NodeRole, SourceState};
+use kingbus_core::api::status::{DiskStatus, ReplicaStatus, Status};
 use kingbus_core::base::text::printable;
 
 use crate::config::units::{bytes, span};
@@ -30,27 +30,29 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
             ..
         } = alert;
         let (severity, span) = (severity(alert.severity, colours), span(*for_s));
-        let indent = " ".repeat(10);
+        let (text, indent) = (text.trim_end_matches('.'), " ".repeat(10));
         out += &format!("{severity} {text} (for {span})\n{indent}{means}\n{indent}{todo}\n");
     }
     let mut line = |name: &str, text: String| {
         writeln!(out, "{name:<9} {text}").expect("text can be written to a string");
     };
-    let leader = status.leader.map_or("no leader known".to_owned(), |id| {
-        format!("leader: node {id}")
-    });
+    let leader = status
+        .leader
+        .map_or("no leader".to_owned(), |id| format!("leader: node {id}"));
     line(
         "node",
         format!(
             "{}, {} ({leader}, term {})",
-            status.node, status.role, status.term
+            status.node,
+            role(status.role),
+            status.term
         ),
     );
     line(
-        "replicas",
+        "serving",
         match &status.not_serving_because {
-            Some(because) => format!("not served: {because}"),
-            None => "served".to_owned(),
+            Some(because) => format!("no: {because}"),
+            None => "yes".to_owned(),
         },
     );
     line("source", source(status));
@@ -72,12 +74,12 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     line(
         "purged",
         match &status.first_file {
-            Some(file) => format!("{purged}, begins with {file}"),
+            Some(file) => format!("{purged}; the oldest file is {file}"),
             None => purged,
         },
     );
     line(
-        "log",
+        "raft",
         format!(
             "last {}, committed {}, applied {}, segment {}",
             status.last, status.commit, status.applied, status.disk.segment
@@ -86,8 +88,8 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     line(
         "disk",
         match &status.disk.error {
-            Some(error) => format!("{}: {error}", status.disk.state),
-            None => status.disk.state.to_string(),
+            Some(error) => format!("{}: {error}", disk(status.disk.state)),
+            None => disk(status.disk.state).to_owned(),
         },
     );
     if status.disk.scrub.within_s > 0 {
@@ -95,17 +97,11 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     }
     // Version 1 binaries do not report these.
     if status.cluster_version > 0 {
-        line("keeps", retention(status));
-        line("speaks", version(status));
+        line("retention", retention(status));
+        line("version", version(status));
     }
     if let Some(text) = admin_open {
         line("admin", text.clone());
-    }
-    if let Some(text) = &status.stranger {
-        line("stranger", text.clone());
-    }
-    if let Some(text) = &status.impostor {
-        line("impostor", text.clone());
     }
     for one in &status.replicas {
         line("replica", replica(one));
@@ -114,14 +110,14 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
         let (client, id, span) = (&one.client, one.server_id, span(one.disconnected_s));
         line(
             "replica",
-            format!("{client} (server id {id}), disconnected for {span}"),
+            format!("{client} (server ID {id}), disconnected for {span}"),
         );
     }
     out + "\n" + &nodes(status)
 }
 
 /// Formats the table of nodes from their latest health reports.
-fn nodes(status: &Status) -> String {
+pub(super) fn nodes(status: &Status) -> String {
     let rows = status.members.iter().map(|member| {
         let said = status.nodes.iter().find(|said| said.node == member.node);
         let report = said.and_then(|said| said.report.as_ref());
@@ -136,12 +132,12 @@ fn nodes(status: &Status) -> String {
             {
                 "?".to_owned()
             }
-            Some(report) => report.role.to_string(),
+            Some(report) => role(report.role).to_owned(),
             None => "?".to_owned(),
         };
         let change = match (member.outgoing, member.becomes_voter) {
             (true, _) => ", changing",
-            (false, true) => ", to vote",
+            (false, true) => ", future voter",
             (false, false) => "",
         };
         let text = |of: fn(&Report) -> String| match report {
@@ -155,21 +151,37 @@ fn nodes(status: &Status) -> String {
             role,
             match report {
                 Some(report) if !is_silent => match report.behind_ms {
-                    ..=LAG_MS_SHOWN => "no".to_owned(),
+                    ..=LAG_MS_SHOWN => "none".to_owned(),
                     ms => span(ms / 1_000),
                 },
                 Some(_) | None => "?".to_owned(),
             },
-            text(|report| report.disk.to_string()),
+            text(|report| disk(report.disk).to_owned()),
             text(|report| bytes(report.kept_bytes)),
             text(|report| report.free_bytes.map_or_else(String::new, bytes)),
             text(|report| report.replicas.len().to_string()),
         ]
     });
     let heads = [
-        "NODE", "ADDRESS", "MEMBER", "ROLE", "BEHIND", "DISK", "BINLOG", "FREE", "REPLICAS",
+        "NODE", "ADDRESS", "MEMBER", "ROLE", "LAG", "DISK", "BINLOG", "FREE", "REPLICAS",
     ];
     table(heads, &rows.collect::<Vec<_>>())
+}
+
+/// Names a role. Two of the released JSON values are not the usual terms.
+fn role(role: NodeRole) -> &'static str {
+    match role {
+        NodeRole::Corrupt => "corrupt",
+        NodeRole::Outside => "not a member",
+        other => other.as_str(),
+    }
+}
+
+fn disk(state: DiskState) -> &'static str {
+    match state {
+        DiskState::Corrupt => "corrupt",
+        other => other.as_str(),
+    }
 }
 
 /// Formats rows under their headings, sizing each column to fit.
@@ -197,7 +209,7 @@ fn severity(severity: Severity, colours: bool) -> String {
     let (name, colour) = match severity {
         Severity::Critical => ("CRITICAL", "1;31"),
         Severity::Warning => ("WARNING", "1;33"),
-        Severity::Notice => ("notice", "1"),
+        Severity::Notice => ("NOTICE", "1"),
     };
     match colours {
         true => format!("\x1b[{colour}m{name:<9}\x1b[0m"),
@@ -208,7 +220,7 @@ fn severity(severity: Severity, colours: bool) -> String {
 /// Formats an alert as one line.
 pub(crate) fn alert_line(alert: &AlertStatus) -> String {
     let AlertStatus { text, for_s, .. } = alert;
-    let severity = severity(alert.severity, false);
+    let (text, severity) = (text.trim_end_matches('.'), severity(alert.severity, false));
     format!("{severity} {text} (for {})", span(*for_s))
 }
 
@@ -220,28 +232,30 @@ fn version(status: &Status) -> String {
         ..
     } = status;
     if cluster_version >= supported_version {
-        return format!("version {cluster_version}");
+        return format!("cluster version {cluster_version}");
     }
     let older = status.members.iter().filter_map(|member| {
         let is = member
             .supported_version
             .filter(|is| is < supported_version)?;
-        Some(format!("; node {} knows {is}", member.node))
+        Some(format!("; node {} supports only {is}", member.node))
     });
     let older: String = older.collect();
-    format!("version {cluster_version}, and {supported_version} when all members know it{older}")
+    format!(
+        "cluster version {cluster_version}; moves to {supported_version} once all nodes are upgraded{older}"
+    )
 }
 
 fn scrub(disk: &DiskStatus) -> String {
     let ended = match disk.scrub.ended_unix_s {
         Some(unix_s) => format!(
-            "the last pass ended {:.19}Z",
+            "last pass completed {:.19}Z",
             crate::os::timestamp::text(unix_s * 1_000_000)
         ),
-        None => "no pass has ended yet".to_owned(),
+        None => "no pass completed yet".to_owned(),
     };
     format!(
-        "{} % read, {ended}; repairs since the start: {}",
+        "{}% of the current pass; {ended}; repairs since startup: {}",
         disk.scrub.percent, disk.repaired
     )
 }
@@ -249,25 +263,10 @@ fn scrub(disk: &DiskStatus) -> String {
 /// Formats the retention limits and where they are set.
 pub(crate) fn retention(status: &Status) -> String {
     let by = match status.retention_agreed {
-        true => "on all nodes",
-        false => "by this node's configuration",
+        true => "set for the whole cluster",
+        false => "from this node's configuration",
     };
-    format!("{}, {by}", status.retention)
-}
-
-/// Formats a member as one line.
-pub(crate) fn member(member: &MemberStatus) -> String {
-    let mut text = format!("{} {} {}", member.node, member.role, member.address);
-    if member.outgoing {
-        text.push_str(", a change is running");
-    }
-    if member.becomes_voter {
-        text.push_str(", votes when it has caught up");
-    }
-    if let Some(lacks) = member.lacks.filter(|lacks| *lacks > 0) {
-        write!(text, ", lacks {lacks} entries").expect("text can be written to a string");
-    }
-    text + "\n"
+    format!("{}; {by}", status.retention)
 }
 
 /// Says what commits on the source wait for.
@@ -290,12 +289,13 @@ pub(crate) fn source(status: &Status) -> String {
     let source = leaders_source(status);
     let (Some(host), Some(port)) = (&source.host, source.port) else {
         return match status.leader {
-            Some(_) => "none; name one with `kingbus source set`".to_owned(),
+            Some(_) => "none; configure one with `kingbus source set`".to_owned(),
             None => "unknown until a leader is elected".to_owned(),
         };
     };
     let state = match source.state {
         SourceState::OnLeader if status.leader.is_none() => "stopped (no quorum)",
+        SourceState::OnLeader => "replicated by the leader",
         state => state.as_str(),
     };
     let mut text = format!(
@@ -319,16 +319,15 @@ pub(crate) fn source(status: &Status) -> String {
 
 fn replica(replica: &ReplicaStatus) -> String {
     let mut text = format!(
-        "{} (server id {}), {}, sent up to {}",
+        "{} (server ID {}), {}, sent up to entry {}",
         replica.client, replica.server_id, replica.state, replica.sent_index
     );
     if let Some(at) = &replica.acknowledged {
-        write!(text, ", has all before {}:{}", at.file, at.position)
+        write!(text, ", acknowledged up to {}:{}", at.file, at.position)
             .expect("text can be written to a string");
     }
     if !replica.ahead.is_empty() {
-        write!(text, ", has what this node has not: {}", replica.ahead)
-            .expect("text can be written to a string");
+        write!(text, ", errant GTIDs: {}", replica.ahead).expect("text can be written to a string");
     }
     text
 }

@@ -6,25 +6,24 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::version::Version;
+use serde_json::json;
 
 use super::node_args::NodeArgs;
-use super::output::say;
+use super::output::{detail, done};
 use super::status;
 use crate::config::Config;
 
-/// What is done about upgrades.
 #[derive(Debug, Subcommand)]
 pub enum UpgradeCommand {
-    /// Say whether this program can take the place of the one that runs, and what it changes
+    /// Check whether this binary can replace the running one, and show the upgrade order
     Check(CheckArgs),
 }
 
-/// Of what to check.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// The node's configuration, to see whether this program takes it
+    /// Also validate this configuration file with the new binary
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -35,57 +34,68 @@ impl UpgradeCommand {
         let UpgradeCommand::Check(CheckArgs { node, file }) = self;
         if let Some(file) = &file {
             let config = Config::load(file).map_err(|error| error.to_string())?;
-            say(&format!(
-                "{} can be used by this program, as node {}\n",
+            detail(&format!(
+                "{} is valid for node {}.\n",
                 file.display(),
                 config.node()
             ))?;
         }
         let status = status::fetch_status(&node.client()?)?.status;
-        say(&verdict(&status, Version::LAST)?)
+        let fields = json!({
+            "cluster_version": status.cluster_version.max(1),
+            "supported_version": Version::LAST.0,
+            "order": upgrade_order(&status),
+        });
+        done(&verdict(&status, Version::LAST)?, fields)
     }
 }
 
-/// Describes the effect of installing a binary whose highest supported version is `knows`. Fails if
-/// it cannot join.
+/// Returns the node IDs with the leader last.
+fn upgrade_order(status: &Status) -> Vec<u64> {
+    let mut order: Vec<u64> = status.members.iter().map(|member| member.node).collect();
+    order.sort_by_key(|node| Some(*node) == status.leader);
+    order
+}
+
+/// Describes the effect of installing a binary that supports up to `supported_version`. Fails if it
+/// cannot join, or if the cluster cannot spare a node now.
 fn verdict(status: &Status, supported_version: Version) -> Result<String, String> {
-    let program = env!("CARGO_PKG_VERSION");
+    let release = env!("CARGO_PKG_VERSION");
     // Version 1 binaries do not report the cluster version.
     let cluster_version = status.cluster_version.max(1);
     if supported_version.0 < cluster_version {
         return Err(format!(
-            "this program ({program}) knows versions up to {supported_version}, \
-             and the cluster speaks version {cluster_version}: \
-             it could not read the log. Take a later one"
+            "this binary ({release}) supports cluster versions up to {supported_version}, but the cluster \
+             is at version {cluster_version}. Use a newer binary"
         ));
     }
-    let mut text =
-        format!("This program ({program}) can join: the cluster speaks version {cluster_version}");
+    let mut text = format!(
+        "This binary ({release}) can join the cluster, which is at version {cluster_version}.\n"
+    );
     text += &match supported_version.0 > cluster_version {
         true => format!(
-            ", and {supported_version} when all members run it. \
-             Until then each node can go back to the program that it \
-             runs now; after that, none can\n"
+            "The cluster moves to version {supported_version} once all nodes are upgraded. You can roll back \
+             until then, but not afterwards.\n"
         ),
-        false => ". Each node can go back to the program that it runs now\n".to_owned(),
+        false => {
+            "The cluster version does not change, so you can roll back at any time.\n".to_owned()
+        }
     };
-    let mut order: Vec<u64> = status.members.iter().map(|member| member.node).collect();
-    order.sort_by_key(|node| Some(*node) == status.leader);
-    let silent = status.nodes.iter().filter(|node| node.report.is_none());
-    let silent: Vec<String> = silent.map(|node| node.node.to_string()).collect();
-    if !status.serving || (status.cluster_version >= 2 && !silent.is_empty()) {
+    let unreachable = status.nodes.iter().filter(|node| node.report.is_none());
+    let unreachable: Vec<String> = unreachable.map(|node| node.node.to_string()).collect();
+    if !status.serving || (status.cluster_version >= 2 && !unreachable.is_empty()) {
+        let problem = match unreachable.is_empty() {
+            true => "this node is not serving replicas".to_owned(),
+            false => format!("node {} is unreachable", unreachable.join(", ")),
+        };
         return Err(format!(
-            "{text}But wait: {} The others must do without the node that is stopped",
-            match silent.is_empty() {
-                true => "replicas are not served by this node.".to_owned(),
-                false => format!("node {} is not heard of.", silent.join(", ")),
-            }
+            "do not upgrade yet: {problem}, so stopping a node could lose quorum\n{text}"
         ));
     }
-    let order: Vec<String> = order.iter().map(u64::to_string).collect();
+    let order: Vec<String> = upgrade_order(status).iter().map(u64::to_string).collect();
     if order.len() > 1 {
         text += &format!(
-            "Upgrade one node after the other, the leader last: {}\n",
+            "Upgrade one node at a time, the leader last: {}\n",
             order.join(", ")
         );
     }

@@ -1,4 +1,4 @@
-//! Implements `kingbus user`, which manages the accounts stored in the Raft log.
+//! Implements `kingbus users`, which manages the accounts stored in the Raft log.
 
 use std::path::PathBuf;
 
@@ -9,55 +9,57 @@ use serde_json::json;
 use super::client::{Method, encoded};
 use super::node_args::NodeArgs;
 use super::option_files::secret;
-use super::output::{pretty, say};
+use super::output::{done, message, response};
+use super::status_text::table;
 use crate::http::users::{NewPassword, NewUser, User};
 use crate::os;
+use crate::secret::hex;
 
 const PASSWORD_VARIABLE: &str = "KINGBUS_USER_PASSWORD";
 
-/// What is done with accounts.
 #[derive(Debug, Subcommand)]
-pub enum UserCommand {
-    /// List the accounts that are kept in the log; those of the configuration are not among them
-    List {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// As JSON
-        #[arg(long)]
-        json: bool,
-    },
+pub enum UsersCommand {
+    /// List the accounts, except those in the configuration file
+    List(NodeArgs),
     /// Create an account on all nodes. Without a password, one is generated and printed
     Add {
         #[command(flatten)]
         node: NodeArgs,
-        /// The user name. Accounts are valid from every host, so the only host that may follow is @%
+        /// User name. Accounts are valid from every host, so the only host that may follow is @%
         name: String,
-        /// File with its password; or KINGBUS_USER_PASSWORD in the environment
+        /// File containing the password; or set KINGBUS_USER_PASSWORD
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
-        /// replicate, monitor, admin, or several with commas
-        #[arg(long, value_delimiter = ',', default_value = "replicate,monitor")]
-        rights: Vec<String>,
-        /// What its connections must have: ssl or x509
-        #[arg(long)]
+        /// Comma-separated list of replicate, monitor and admin
+        #[arg(
+            long,
+            alias = "rights",
+            value_delimiter = ',',
+            default_value = "replicate,monitor"
+        )]
+        privileges: Vec<String>,
+        /// Require TLS (ssl) or a client certificate (x509)
+        #[arg(long, value_name = "LEVEL")]
         require: Option<String>,
-        /// mysql_native_password, for replicas of MySQL 5
+        /// Authentication plugin; MySQL 5 replicas need mysql_native_password [default:
+        /// caching_sha2_password]
         #[arg(long, value_name = "NAME")]
         plugin: Option<String>,
     },
-    /// Give an account another password, which is made and printed unless given
-    Password {
+    /// Change an account's password. Without a password, one is generated and printed
+    #[command(alias = "password")]
+    SetPassword {
         #[command(flatten)]
         node: NodeArgs,
-        /// Its name
+        /// User name
         name: String,
-        /// File with the new one; or KINGBUS_USER_PASSWORD in the environment
+        /// File containing the new password; or set KINGBUS_USER_PASSWORD
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
-        /// The present password counts, too, until --discard-old
+        /// Keep accepting the current password too, like RETAIN CURRENT PASSWORD
         #[arg(long)]
         keep_old: bool,
-        /// Change nothing, and let only the newest password count
+        /// Only stop accepting the previous password, like DISCARD OLD PASSWORD
         #[arg(long, conflicts_with_all = ["keep_old", "password_file"])]
         discard_old: bool,
     },
@@ -65,57 +67,46 @@ pub enum UserCommand {
     Remove {
         #[command(flatten)]
         node: NodeArgs,
-        /// Its name
+        /// User name
         name: String,
     },
 }
 
-impl UserCommand {
+impl UsersCommand {
     /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         match self {
-            UserCommand::List { node, json } => {
-                let value = node.client()?.ask(Method::Get, "/v1/users")?;
-                if json {
-                    return say(&pretty(&value));
-                }
-                let users: Vec<User> = serde_json::from_value(value)
-                    .map_err(|error| format!("a list of another version ({error}): use --json"))?;
-                say(&users.iter().map(line).collect::<String>())
+            UsersCommand::List(node) => {
+                response(node.client()?.ask(Method::Get, "/v1/users")?, list)
             }
-            UserCommand::Add {
+            UsersCommand::Add {
                 node,
                 name,
                 password_file,
-                rights,
+                privileges,
                 require,
                 plugin,
             } => {
-                let (password, told) = password(password_file.as_ref())?;
+                let (password, generated) = password(password_file.as_ref())?;
                 let user = NewUser {
                     name,
                     password,
                     plugin,
-                    rights: Some(rights),
+                    rights: Some(privileges),
                     require,
                 };
                 node.client()?.ask(Method::Post(json!(user)), "/v1/users")?;
-                say(&format!("Created user '{}'.\n{told}", user.name))
+                report("Created", &user.name, generated)
             }
-            UserCommand::Password {
+            UsersCommand::SetPassword {
                 node,
                 name,
                 password_file,
                 keep_old,
                 discard_old,
             } => {
-                let (password, told) = match discard_old {
-                    true => (None, String::new()),
-                    false => {
-                        let (password, told) = password(password_file.as_ref())?;
-                        (Some(password), told)
-                    }
-                };
+                let new = (!discard_old).then(|| password(password_file.as_ref()));
+                let (password, generated) = new.transpose()?.unzip();
                 let new = NewPassword {
                     password,
                     keep_old,
@@ -123,13 +114,13 @@ impl UserCommand {
                 };
                 let path = format!("/v1/users/{}", encoded(&name));
                 node.client()?.ask(Method::Post(json!(new)), &path)?;
-                say(&format!("Updated user '{}'.\n{told}", printable(&name)))
+                report("Updated", &name, generated.flatten())
             }
-            UserCommand::Remove { node, name } => {
+            UsersCommand::Remove { node, name } => {
                 let path = format!("/v1/users/{}", encoded(&name));
                 node.client()?.ask(Method::Delete, &path)?;
-                say(&format!(
-                    "Removed user '{}'. Its open connections continue; end them with KILL on each node.\n",
+                message(&format!(
+                    "Removed user '{}'. Its open connections continue; end them with KILL on each node.",
                     printable(&name)
                 ))
             }
@@ -137,31 +128,40 @@ impl UserCommand {
     }
 }
 
-/// Returns the given password or a generated one, and the text to print for it.
-fn password(file: Option<&PathBuf>) -> Result<(String, String), String> {
+/// Returns the password, and a copy to print if it was generated.
+fn password(file: Option<&PathBuf>) -> Result<(String, Option<String>), String> {
     if let Some(given) = secret(file, "--password-file", PASSWORD_VARIABLE)? {
-        return Ok((given.reveal().to_owned(), String::new()));
+        return Ok((given.reveal().to_owned(), None));
     }
-    let bytes: [u8; 16] = os::random();
-    let made: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    let told = format!("password: {made}\n");
-    Ok((made, told))
+    let generated = hex(&os::random::<[u8; 16]>());
+    Ok((generated.clone(), Some(generated)))
 }
 
-fn line(user: &User) -> String {
-    let require = user
-        .require
-        .as_ref()
-        .map(|what| format!("  requires {what}"));
-    let old = user
-        .has_old_password
-        .then_some("  has an old password, too");
-    format!(
-        "{:<20}  {:<24}  {}{}{}\n",
-        printable(&user.name),
-        user.rights.join(","),
-        user.plugin,
-        require.unwrap_or_default(),
-        old.unwrap_or_default()
+fn report(verb: &str, name: &str, generated: Option<String>) -> Result<(), String> {
+    let mut text = format!("{verb} user '{}'.", printable(name));
+    if let Some(password) = &generated {
+        text += &format!("\npassword: {password}");
+    }
+    done(&text, json!({ "user": name, "password": generated }))
+}
+
+fn list(users: Vec<User>) -> String {
+    let rows = users.into_iter().map(|user| {
+        let old = if user.has_old_password {
+            "retained"
+        } else {
+            ""
+        };
+        [
+            user.name,
+            user.rights.join(","),
+            user.plugin,
+            user.require.unwrap_or_default(),
+            old.to_owned(),
+        ]
+    });
+    table(
+        ["USER", "PRIVILEGES", "PLUGIN", "REQUIRE", "OLD PASSWORD"],
+        &rows.collect::<Vec<_>>(),
     )
 }

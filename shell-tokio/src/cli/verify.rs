@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use super::archive::{self, block_on};
 use super::client::Client;
 use super::node_args::NodeArgs;
-use super::output::say;
+use super::output;
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
 use crate::archive::Bucket;
@@ -26,18 +26,17 @@ const ONLINE_BYTES_S: u64 = 50_000_000;
 /// At a lower rate the node would consider the client dead.
 const BYTES_S_MIN: u64 = 100_000;
 
-/// What is read, and how fast.
 #[derive(Debug, Args)]
 pub(super) struct VerifyArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Read the data folder of a node that does not run
+    /// Read the data directory of a stopped node
     #[arg(long)]
     offline: bool,
-    /// Bytes a second at most, such as 200MB [default: 50MB; with --offline no limit]
+    /// Maximum bytes per second, such as 200MB [default: 50MB, or unlimited with --offline]
     #[arg(long, value_name = "SIZE")]
     rate: Option<String>,
-    /// Leave the archive out
+    /// Skip the archive
     #[arg(long)]
     no_archive: bool,
 }
@@ -47,19 +46,14 @@ impl VerifyArgs {
         let rate = self.rate.as_ref().map(|text| {
             match size::parse_rate(text).map_err(|error| format!("--rate: {error}"))? {
                 rate @ BYTES_S_MIN.. => Ok(rate),
-                _ => Err(format!(
-                    "--rate: `{text}` must be 100kB or more, such as 200MB"
-                )),
+                _ => Err(format!("--rate: `{text}` must be at least 100kB")),
             }
         });
         let wrong = match (self.offline, rate.transpose()?) {
             (true, rate) => self.offline(rate)?,
             (false, rate) => self.online(rate.unwrap_or(ONLINE_BYTES_S))?,
         };
-        match wrong.is_empty() {
-            true => say("all is there and right\n"),
-            false => Err(wrong.join("\n")),
-        }
+        output::verified("No corruption or gaps found.", &wrong)
     }
 
     fn offline(&self, rate: Option<u64>) -> Result<Vec<String>, String> {
@@ -94,9 +88,9 @@ impl VerifyArgs {
             match check(&client, file, nth == own.len(), &mut progress) {
                 Err(text) => wrong.push(text),
                 Ok(Some(sha256)) if *seen.entry(&file.name).or_insert(sha256.clone()) != sha256 => {
-                    wrong.push(file.with_name("it differs from the file that the node has"));
+                    wrong.push(file.with_name("differs from the node's copy"));
                 }
-                Ok(_) => progress.say(&file.with_name("right"))?,
+                Ok(_) => progress.say(&file.with_name("OK"))?,
             }
         }
         Ok(wrong)

@@ -1,122 +1,139 @@
 //! Generates the command reference from the clap definitions.
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command};
 
 use super::table;
-use crate::cli::Cli;
+use crate::cli::help;
 
 const HEAD: &str = "\
 # Commands
 
-`kingbus --help`, and `--help` after each command, say the same. `KINGBUS_LOG` in the environment chooses what
-`kingbus serve` logs: `error`, `warn`, `info` (the default) or `debug`.
+`kingbus --help` lists the commands, and `kingbus COMMAND --help` shows a command's options and examples. A
+noun without a verb, such as `kingbus members`, means `list` or `show`. `KINGBUS_LOG` sets the log level of
+`kingbus serve`: `error`, `warn`, `info` (the default) or `debug`.
+
+Every command takes `--json`, and then prints one JSON document to standard output. A command that changes
+something prints an object with a `message` and, where it has any, its results. Progress and errors go to
+standard error as text. `changes` and `status --watch` print one document per line, and `serve` logs as JSON.
 ";
 
 const TO_OVERVIEW: &str = "
-[commands.md](commands.md) has the options that say which node is asked, and the exit codes.
+See [commands.md](commands.md) for `--json`, the connection options and the exit codes.
 ";
 
-/// A command whose only options are those that select the node.
-const ASKS_ONLY: &str = "hand-over";
+/// A command that has only the connection options.
+const CONNECTS_ONLY: &str = "health";
 
-/// Each page's name, title and top-level commands.
-const TOPICS: [(&str, &str, &str); 4] = [
+/// Each page's name and title, and its groups in `kingbus --help`.
+const TOPICS: [(&str, &str, &[&str]); 4] = [
     (
         "commands-node",
-        "Commands for a node",
-        "init convert serve check-config status health",
-    ),
-    (
-        "commands-cluster",
-        "Commands for the cluster",
-        "hand-over members recover upgrade user",
+        "Setup and monitoring commands",
+        &["Setup", "Monitoring"],
     ),
     (
         "commands-source",
-        "Commands for the source",
-        "source schema",
+        "Source and failover commands",
+        &["Source and failover"],
     ),
+    ("commands-cluster", "Cluster commands", &["Cluster"]),
     (
         "commands-binlog",
-        "Commands for binlog",
-        "purge retention binlogs replicas find changes consumers restore-point archive dump import verify",
+        "Binlog and CDC commands",
+        &["Binlog", "Change data capture"],
     ),
 ];
 
 /// Returns the overview page and the named topic pages.
 pub fn pages() -> (String, Vec<(&'static str, String)>) {
-    let mut all = Cli::command();
+    let mut all = help::command();
     all.build();
-    let asks = all.find_subcommand(ASKS_ONLY).expect("it is there");
-    let of_nodes: Vec<&Arg> = arguments(asks).collect();
+    let connects = all.find_subcommand(CONNECTS_ONLY).expect("it exists");
+    let shared: Vec<&Arg> = arguments(connects).collect();
     // clap treats arguments with the same name as equal.
-    let is_of_nodes = |argument: &&Arg| {
-        let mut same = of_nodes.iter().filter(|known| *known == argument);
+    let is_shared = |argument: &&Arg| {
+        let mut same = shared.iter().filter(|known| *known == argument);
         same.any(|known| known.get_help() == argument.get_help())
     };
     let head = ["option", "default", "meaning"];
-    let mut pages = TOPICS.map(|(name, title, _)| (name, format!("# {title}\n{TO_OVERVIEW}")));
-    let mut others = Vec::new();
-    for (path, command) in leaves("kingbus", &all) {
-        let about = command.get_about();
-        let about = about.unwrap_or_else(|| panic!("`{path}` has no text: write one above it"));
-        let word = path.split(' ').nth(1).expect("it follows `kingbus`");
-        let topic = TOPICS
+    let (mut pages, mut topics, mut offline) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, title, groups) in TOPICS {
+        let groups = help::GROUPS
             .iter()
-            .position(|(.., words)| words.split(' ').any(|one| one == word));
-        let (_, page) =
-            &mut pages[topic.unwrap_or_else(|| panic!("`{path}` is in none of TOPICS"))];
-        *page += &format!("\n## `{path}`\n\n{about}.\n");
-        let own = arguments(command).filter(|argument| !is_of_nodes(argument));
-        let rows: Vec<[String; 3]> = own.map(row).collect();
-        if !rows.is_empty() {
-            *page += &table(head, rows);
+            .filter(|(group, _)| groups.contains(group));
+        let names = groups.flat_map(|(_, names)| names.split(' '));
+        let commands: Vec<&Command> = names.filter_map(|name| all.find_subcommand(name)).collect();
+        let mut page = format!("# {title}\n{TO_OVERVIEW}");
+        for (path, command) in commands
+            .iter()
+            .flat_map(|command| leaves("kingbus", command))
+        {
+            let about = command.get_long_about().or(command.get_about());
+            let about = about
+                .unwrap_or_else(|| panic!("`{path}` needs a doc comment"))
+                .to_string();
+            page += &format!(
+                "\n## `{path}`\n\n{}.\n",
+                about.trim_end_matches('.').replace("\n\n", ". ")
+            );
+            let rows: Vec<_> = arguments(command)
+                .filter(|argument| !is_shared(argument))
+                .map(row)
+                .collect();
+            if !rows.is_empty() {
+                page += &table(head, rows);
+            }
+            if !arguments(command).any(|argument| is_shared(&argument)) {
+                offline.push(format!("`{path}`"));
+            }
         }
-        if !arguments(command).any(|argument| is_of_nodes(&argument)) {
-            others.push(format!("`{path}`"));
-        }
+        pages.push((name, page));
+        let names: Vec<_> = commands
+            .iter()
+            .map(|command| format!("`{}`", command.get_name()))
+            .collect();
+        topics.push([format!("[{title}]({name}.md)"), names.join(", ")]);
     }
-    let rows = table(head, of_nodes.iter().map(|argument| row(argument)));
-    let others = others.join(", ");
-    let topics = TOPICS.map(|(name, title, words)| {
-        [
-            format!("[{title}]({name}.md)"),
-            format!("`{}`", words.replace(' ', "`, `")),
-        ]
-    });
-    let topics = table(["page", "commands"], topics);
     let overview = format!(
-        "{HEAD}{topics}\n## Which node is asked\n\n\
-         All commands ask a running node, and have these options, except {others}:\n{rows}"
+        "{HEAD}{}\n## Connection options\n\nAll commands connect to a running node and take these options, \
+         except {}:\n{}",
+        table(["page", "commands"], topics),
+        offline.join(", "),
+        table(head, shared.iter().map(|argument| row(argument)))
     );
-    (overview, pages.into())
+    (overview, pages)
 }
 
-/// Returns the commands that can be run, with their full names.
-fn leaves<'a>(path: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
+/// Returns a command's documented subcommands, or else the command itself, with their full names.
+fn leaves<'a>(parent: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
+    let path = format!("{parent} {}", command.get_name());
+    if !command.has_subcommands() {
+        return vec![(path, command)];
+    }
     let shown = command.get_subcommands();
     let shown = shown.filter(|inner| !inner.is_hide_set() && inner.get_name() != "help");
-    let inner = shown.flat_map(|inner| leaves(&format!("{path} {}", inner.get_name()), inner));
-    let own = (!command.is_subcommand_required_set()).then(|| (path.to_owned(), command));
-    own.into_iter().chain(inner).collect()
+    shown.flat_map(|inner| leaves(&path, inner)).collect()
 }
 
 fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
     let all = command.get_arguments();
     all.filter(|argument| {
-        !argument.is_hide_set() && !["help", "version"].contains(&argument.get_id().as_str())
+        !argument.is_hide_set()
+            && !["help", "version", "json"].contains(&argument.get_id().as_str())
     })
 }
 
 fn row(argument: &Arg) -> [String; 3] {
     let name = argument.to_string();
     let help = argument.get_help().map(ToString::to_string);
-    let help = help.unwrap_or_else(|| panic!("{name} has no text: write one above it"));
+    let help = help.unwrap_or_else(|| panic!("{name} needs a doc comment"));
     let values = argument.get_default_values().iter();
     let values = values.map(|value| format!("`{}`", value.to_string_lossy()));
     let variable = argument.get_env();
     let variable = variable.map(|name| format!("`{}`", name.to_string_lossy()));
-    let needed = argument.is_required_set().then(|| "**needed**".to_owned());
+    let needed = argument
+        .is_required_set()
+        .then(|| "**required**".to_owned());
     let (help, said) = match help.split_once(" [default: ") {
         Some((help, said)) => (help.to_owned(), Some(said.trim_end_matches(']').to_owned())),
         None => (help, None),

@@ -32,7 +32,7 @@ const BASE: &str = r#"
     [cluster]
     id = 1
     secret = "0123456789abcdef"
-    secret_before = "fedcba9876543210"
+    previous_secret = "fedcba9876543210"
     nodes = [{ id = 1, address = "a:1" }]
     [archive]
     url = "/a"
@@ -41,14 +41,14 @@ const BASE: &str = r#"
 const HEAD: &str = "\
 # Configuration
 
-`kingbus serve --config FILE` reads these keys from a TOML file. Other keys are errors.
-[kingbus.example.toml](../../kingbus.example.toml) is one to copy from. In paths, `~` is the home folder of
-the user that runs the node.
+`kingbus serve --config FILE` reads these keys from a TOML file, and rejects unknown keys.
+[kingbus.example.toml](../../kingbus.example.toml) is a template. In paths, `~` is the home directory of the
+user that runs the node.
 
-A secret is given by its key, by the key that ends in `_file`, or in the variable of the environment that is
-named as its default. A line end after a secret in a file or a variable does not count.
+A secret can be set inline, with the key that ends in `_file`, or in the environment variable listed as its
+default. A trailing newline in a file or a variable is ignored.
 
-After a change, SIGHUP (`kill -HUP`) is enough where the table says so. Other keys count from the next start.
+The column `reload` shows whether a change takes effect on SIGHUP (`kill -HUP`) or needs a restart.
 ";
 
 /// Renders the page.
@@ -80,7 +80,7 @@ fn section(path: &str, kind: &Type) -> String {
         "" => String::new(),
         path => format!("\n## `[{}]`\n", path.trim_end_matches('.')),
     };
-    let head = ["key", "value", "default", "after a change", "meaning"];
+    let head = ["key", "value", "default", "reload", "meaning"];
     let inner = sections
         .iter()
         .map(|field| section(&format!("{path}{}.", field.name), &field.kind));
@@ -103,7 +103,7 @@ fn default(name: &str, key: &Field) -> String {
         let given = read(&with(name, Some(&given["x"]))).0;
         assert_eq!(given, left_out, "{name}: the default is not {value}");
     }
-    let needed = left_out.is_err().then(|| "**needed**".to_owned());
+    let needed = left_out.is_err().then(|| "**required**".to_owned());
     let parts = needed.into_iter().chain(variables);
     let parts = parts.chain(stated);
     parts.collect::<Vec<_>>().join(", or ")

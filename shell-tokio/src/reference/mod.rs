@@ -10,16 +10,19 @@ mod schema;
 const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference");
 const OPENAPI: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
 
-const MADE: &str = "<!-- Made from the code: see docs/internals/tests.md -->\n\n";
+const MADE: &str = "<!-- Generated from the code: see docs/internals/tests.md -->\n\n";
 
 const EXIT_CODES: &str = "
 ## Exit codes
 
 | code | meaning |
 |---|---|
-| 0 | It is done. `kingbus serve`: it was told to stop, by SIGTERM or SIGINT |
-| 1 | It failed. Standard error says why, and what to do |
-| 2 | The command line cannot be understood. Standard error says what is wrong |
+| 0 | Success. For `kingbus serve`, a clean shutdown on SIGTERM or SIGINT |
+| 1 | Failure. Standard error gives the cause and the remedy |
+| 2 | Invalid command line |
+
+`kingbus status --check` exits with 1 if there is a critical alert or a warning, and with 2 if the node is
+unreachable.
 ";
 
 #[test]

@@ -24,8 +24,8 @@ pub fn text() -> String {
         "openapi": "3.1.0",
         "info": {
             "title": "kingbus",
-            "description": "The port for operators of a kingbus node. Each node knows the whole cluster, and \
-                            has the leader do what only the leader can.",
+            "description": "The admin API of a kingbus node. Any node reports on the whole cluster, and \
+                            forwards requests to the leader when necessary.",
             "version": env!("CARGO_PKG_VERSION"),
             "license": { "name": "Apache-2.0", "identifier": "Apache-2.0" },
         },
@@ -46,8 +46,8 @@ fn operation(route: &Route, path: &str, types: &mut SchemaGenerator) -> Value {
     let words = route.request.split(|c: char| !c.is_ascii_alphanumeric());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
     let (status, meaning) = match endpoint.is_accepted {
-        true => ("202", "It is begun"),
-        false => ("200", "It is so, or done"),
+        true => ("202", "The operation has started"),
+        false => ("200", "Success"),
     };
     let content = match endpoint.response {
         Some(schema_of) => json!({ "schema": schema_of(types) }),
@@ -59,7 +59,7 @@ fn operation(route: &Route, path: &str, types: &mut SchemaGenerator) -> Value {
         "summary": without_link(route.text),
         "responses": {
             status: { "description": meaning, "content": { endpoint.media_type: content } },
-            "default": { "description": "It is not done", "content": error },
+            "default": { "description": "Error", "content": error },
         },
     });
     if is_open(path) {

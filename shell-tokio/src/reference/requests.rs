@@ -9,35 +9,35 @@ use crate::http::{auth, tokens};
 const HEAD: &str = "\
 # HTTP
 
-The port of `admin.listen` takes these requests, over HTTP and HTTPS. Where a token is configured, they need
-the header `Authorization: Bearer TOKEN`. Bodies and answers are JSON. Programs find the same in
-[openapi.json](../openapi.json), which each node answers, too. Every node has the leader do what only the
-leader can.
+The admin port (`admin.listen`) serves these endpoints over HTTP and HTTPS. If a token is configured, requests
+need the header `Authorization: Bearer TOKEN`. Request and response bodies are JSON.
+[openapi.json](../openapi.json) describes the same API, and every node serves it. Any node accepts any
+request, and forwards it to the leader if necessary.
 
 The `token` column names the least privileged token that a request accepts.
 
-What answers with an `Operation` takes long: it is begun, and `GET /v1/operations/{id}` says how it goes.
+An endpoint that returns an `Operation` runs in the background. Poll `GET /v1/operations/{id}` for its result.
 ";
 
 const ANSWERS: &str = r#"
-| answer | meaning |
+| status | meaning |
 |---|---|
-| 200 | What was asked for. Of a request that changes something: `{"done": true}`, when a majority has it |
-| 202 | It is begun |
-| 400 | The body cannot be used. As for all errors below, `error` says why and `code` identifies it |
+| 200 | Success. A change returns `{"done": true}` once a quorum has committed it |
+| 202 | The operation has started |
+| 400 | The request is invalid. Every error has a reason in `error` and a stable `code` |
 | 401 | The token is missing or wrong |
-| 403 | The request comes from a web page of another site, or its token does not permit it |
-| 413 | The body is longer than 4 MiB |
-| 426 | `admin.require_tls` is set: use `https://` |
-| 503 | It was not done, or the node cannot answer now |
-| 404 | There is no such request, or not what was looked for |
-| 405 | There is a request with this path, and another method |
+| 403 | The request is cross-site, or its token does not permit it |
+| 404 | The endpoint or the object does not exist |
+| 405 | The endpoint does not support this method |
+| 413 | The body is larger than 4 MiB |
+| 426 | `admin.require_tls` is set; use `https://` |
+| 503 | The request failed, or the node is unavailable |
 "#;
 
 const STATUS: &str = "\
 # Status
 
-`GET /status` and `kingbus status --json` answer with these fields. `[]` stands for each entry of a list.
+`GET /status` and `kingbus status --json` return these fields. `[]` stands for each element of a list.
 ";
 
 /// Renders the HTTP page.
@@ -57,7 +57,7 @@ pub fn page() -> String {
             route.text.to_owned(),
         ]
     });
-    let requests = table(["request", "token", "what it does or answers"], rows);
+    let requests = table(["request", "token", "description"], rows);
     format!("{HEAD}{requests}{ANSWERS}{}", bodies(&all))
 }
 

@@ -127,7 +127,7 @@ impl Client {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|error| format!("the runtime cannot be started: {error}"))?;
+            .map_err(|error| format!("cannot start the async runtime: {error}"))?;
         Ok(Client {
             tls_name: match is_cluster || !is_name {
                 true => ANY_NODE.to_owned(),
@@ -159,7 +159,7 @@ impl Client {
         if answer.status().as_u16() != 200 {
             return Ok(self.read(answer).map(drop)?);
         }
-        let ended = |error| format!("{}: the answer ended: {error}", self.address);
+        let ended = |error| format!("the stream from {} was interrupted: {error}", self.address);
         while let Some(chunk) = self.next_chunk(&mut answer).map_err(ended)? {
             // A closed standard output means that the reader has had enough.
             if to.write_all(&chunk).and_then(|()| to.flush()).is_err() {
@@ -177,7 +177,12 @@ impl Client {
     /// Sends a GET and deserializes the response.
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Refusal> {
         let read = serde_json::from_value(self.call(Method::Search, path)?);
-        read.map_err(|error| Refusal::rejected(format!("an answer of another version: {error}")))
+        read.map_err(|error| {
+            Refusal::rejected(format!(
+                "cannot parse the response; the node may run \
+            another version: {error}"
+            ))
+        })
     }
 
     /// Downloads a file, passing each block to `each` as it arrives.
@@ -190,7 +195,13 @@ impl Client {
         if answer.status().as_u16() != 200 {
             return Ok(self.read(answer).map(drop)?);
         }
-        let ended = |error| format!("{} broke off ({error}): its log says why", self.address);
+        let ended = |error| {
+            format!(
+                "the download from {} was interrupted ({error}); see that node's \
+            server log",
+                self.address
+            )
+        };
         while let Some(chunk) = self.next_chunk(&mut answer).map_err(ended)? {
             each(&chunk)?;
         }
@@ -209,7 +220,7 @@ impl Client {
             .as_ref()
             .map(|token| HeaderValue::from_bytes(format!("Bearer {}", token.reveal()).as_bytes()))
             .transpose()
-            .map_err(|_| "the admin token has a line end or another control character in it")?;
+            .map_err(|_| "the admin token contains a newline or another control character")?;
         let plain = format!("http://{}{path}", self.address);
         let encrypted = format!("https://{}{path}", self.tls_name);
         let answer = match self.encryption {
@@ -218,7 +229,7 @@ impl Client {
             Encryption::IfPossible => match self.send(method, &encrypted, token.clone()) {
                 Err(error) if matches!(tls_error(&error), Some(TlsError::InvalidMessage(_))) => {
                     note(&format!(
-                        "{} has no encryption, as kingbus 0.1: what is sent there can be read on the way",
+                        "warning: {} does not support TLS (kingbus 0.1), so this request is sent unencrypted",
                         self.address
                     ));
                     self.send(method, &plain, token)
@@ -230,23 +241,21 @@ impl Client {
     }
 
     fn read(&self, mut answer: Response) -> Result<Value, Refusal> {
-        let broken =
-            |error| Refusal::unavailable(format!("{}: a broken answer: {error}", self.address));
+        let broken = |error| {
+            Refusal::unavailable(format!("invalid response from {}: {error}", self.address))
+        };
         let mut body = Vec::new();
         while let Some(chunk) = self.next_chunk(&mut answer).map_err(broken)? {
             body.extend_from_slice(&chunk);
             if body.len() > ANSWER_BYTES_MAX {
                 return Err(broken(format!(
-                    "it is longer than {ANSWER_BYTES_MAX} bytes"
+                    "it is larger than {ANSWER_BYTES_MAX} bytes"
                 )));
             }
         }
         let text = String::from_utf8_lossy(&body);
         let value: Value = serde_json::from_str(&text).map_err(|_| {
-            Refusal::unavailable(format!(
-                "{} is not the admin port of a kingbus",
-                self.address
-            ))
+            Refusal::unavailable(format!("{} is not a kingbus admin port", self.address))
         })?;
         match (answer.status().as_u16(), value["error"].as_str()) {
             (200 | 202, _) => Ok(value),
@@ -254,7 +263,7 @@ impl Client {
                 let token_error = self.token_error.as_ref();
                 let token_error = token_error.map_or(String::new(), |text| format!(" ({text})"));
                 let text = format!(
-                    "{} needs a token: give admin.token of its configuration with --token-file FILE or \
+                    "{} requires a token. Pass its admin.token with --token-file FILE or \
                      KINGBUS_ADMIN_TOKEN{token_error}",
                     self.address
                 );
@@ -265,7 +274,7 @@ impl Client {
                 Err(Refusal::received(code, text.to_owned()))
             }
             (code, None) => Err(Refusal::unavailable(format!(
-                "{} answered with status {code}",
+                "{} responded with HTTP status {code}",
                 self.address
             ))),
         }
@@ -306,30 +315,30 @@ impl Client {
             Some(TlsError::InvalidCertificate(wrong)) => wrong,
             Some(TlsError::InvalidMessage(_)) => {
                 return format!(
-                    "{address} has no encryption: write http:// for a node of version 0.1"
+                    "{address} does not support TLS. Use http:// for a kingbus 0.1 node"
                 );
             }
             Some(_) | None => {
                 let error = http_error::describe(error);
                 return format!(
-                    "no answer from kingbus at {address}: {error}. Is `kingbus serve` running? Its \
-                     admin.listen is given with --admin ADDRESS or KINGBUS_ADMIN"
+                    "cannot reach kingbus at {address}: {error}. Check that `kingbus serve` is running, or \
+                     give its admin address with --admin or KINGBUS_ADMIN"
                 );
             }
         };
         let text = match wrong {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-                "its certificate is of another authority than --ca says: take ca.pem out of the data folder \
-                 of a node, or the authority of admin.ssl_cert"
+                "its certificate was not issued by the CA in --ca. Use ca.pem from a node's data \
+                 directory, or the CA that issued admin.ssl_cert"
                     .to_owned()
             }
             CertificateError::NotValidForNameContext { presented, .. } => format!(
-                "its certificate is for {}: ask for one of these names",
-                presented.join(", ")
+                "its certificate is valid for {}. Connect to one of these names",
+                tls::names(presented)
             ),
             other => tls::certificate_reason(other),
         };
-        format!("{address} is not known to be the node, and was sent nothing: {text}")
+        format!("cannot verify {address}, so no request was sent: {text}")
     }
 }
 
@@ -370,7 +379,7 @@ pub fn encoded(name: &str) -> String {
 /// Prints a note to standard error.
 pub(super) fn note(text: &str) {
     // Ignore a closed standard error.
-    let _ = writeln!(std::io::stderr(), "kingbus: {text}");
+    let _ = writeln!(std::io::stderr(), "{text}");
 }
 
 #[cfg(all(test, not(feature = "simulated")))]

@@ -53,10 +53,7 @@ async fn external_certificate_must_match_the_given_name() {
         let asked = |name: &str| asked_as(name, &at, Encryption::Always, Some(&pem));
         assert_eq!(asked("kb.example:9306"), Ok(json!(1)));
         let refused = asked("localhost:9306").expect_err("another name");
-        assert!(
-            refused.contains("is for") && refused.contains("kb.example"),
-            "{refused}"
-        );
+        assert!(refused.contains("is valid for kb.example."), "{refused}");
     };
     tokio::task::spawn_blocking(asks)
         .await
@@ -84,11 +81,11 @@ async fn node_is_verified_against_its_ca() {
         let other = authority("other").pem();
         let refused = asked(&at, Encryption::Always, Some(&other)).expect_err("another one");
         assert!(
-            refused.contains("another authority") && refused.contains("ca.pem"),
+            refused.contains("not issued by the CA") && refused.contains("ca.pem"),
             "{refused}"
         );
         let wrong = asked(&at, Encryption::Always, Some("?")).expect_err("no certificate");
-        assert!(wrong.contains("--ca holds no certificate"), "{wrong}");
+        assert!(wrong.contains("--ca contains no certificate"), "{wrong}");
     };
     tokio::task::spawn_blocking(asks)
         .await
@@ -104,7 +101,7 @@ async fn client_falls_back_to_plain_http_unless_tls_is_required() {
     let asks = move || {
         assert_eq!(asked(&at, Encryption::IfPossible, None), Ok(json!(1)));
         let refused = asked(&at, Encryption::Always, None).expect_err("no encryption");
-        assert!(refused.contains("has no encryption"), "{refused}");
+        assert!(refused.contains("does not support TLS"), "{refused}");
     };
     tokio::task::spawn_blocking(asks)
         .await
@@ -135,7 +132,7 @@ async fn bodies_are_streamed_and_redirects_are_not_followed() {
     tokio::spawn(async { axum::serve(listener, routes).await });
     let asks = move || {
         let refused = asked(&at, Encryption::Never, None).expect_err("a redirect");
-        assert_eq!(refused, format!("{at} answered with status 307"));
+        assert_eq!(refused, format!("{at} responded with HTTP status 307"));
         let client = Client::new(at.clone(), at, Encryption::Never, None, None, None);
         let stop = |chunk: &[u8]| Err(String::from_utf8_lossy(chunk).into_owned());
         let received = client.expect("a client").download("/endless", stop);

@@ -84,7 +84,8 @@ impl Files {
         match listed(&bucket, None).await? {
             (inventory, flaws) if flaws.is_empty() => Files::archived(&bucket, inventory.files()),
             (_, flaws) => Err(format!(
-                "{}\nA store has no gaps: use --archive, or import files",
+                "{}\nThe stored binlog cannot have gaps. Use --archive, or import a contiguous range of \
+                 files",
                 flaws.join("\n")
             )),
         }
@@ -96,7 +97,7 @@ impl Files {
         key_file: Option<&Path>,
     ) -> Result<Files, String> {
         let none = format!(
-            "--archive: {} has no section [archive]",
+            "--archive: {} has no [archive] section",
             config.file.display()
         );
         let bucket = open(config.archive.clone().ok_or(none)?, key_file)?;
@@ -134,7 +135,7 @@ impl Files {
                 .map_err(|error| format!("{}: {error}", path.display()))?
                 .len();
             if number(&name(&path)).is_none() {
-                let advice = "unpack it if it is packed, and give it its name on the server, such as \
+                let advice = "decompress the file if necessary, and restore its original name, such as \
                               binlog.000042";
                 return Err(format!(
                     "{}: the name does not end in a number: {advice}",
@@ -153,10 +154,12 @@ impl Files {
             .find(|pair| number(&pair[0].name) == number(&pair[1].name))
         {
             Some([a, b]) => Err(format!(
-                "{} and {} have one number: name the files of one binlog",
+                "{} and {} have the same number. Import the files of one server only",
                 a.name, b.name
             )),
-            _ if all.is_empty() => Err("no binlog file is there, such as binlog.000042".to_owned()),
+            _ if all.is_empty() => {
+                Err("no binlog files found; expected names such as binlog.000042".to_owned())
+            }
             _ => Ok(Files { all, purged: None }),
         }
     }
@@ -224,7 +227,7 @@ impl File {
                 let bytes = reader
                     .next()
                     .await?
-                    .ok_or("it has no head with GTIDs: leave it out")?;
+                    .ok_or("the file has no Previous_gtids event. Leave it out")?;
                 // Errors after the header are reported when the import reaches them.
                 survey
                     .take(&bytes)

@@ -8,29 +8,29 @@ use std::path::PathBuf;
 
 use clap::Args;
 use kingbus_core::source::number;
+use serde_json::json;
 
 use self::files::{File, Files};
 use self::offline::OfflineNode;
 use crate::cli::archive::block_on;
-use crate::cli::output::say;
+use crate::cli::output::done;
 use crate::cli::progress::Progress;
 use crate::config::Config;
 use crate::disk::data_dir::Directory;
 use crate::os;
 
-/// What, and for which node.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// The configuration of a node that has not followed a source yet
+    /// Configuration file of a node that has never had a source
     #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
     config: PathBuf,
-    /// Binlog files of one server, a folder with them, or the URL of an archive
-    #[arg(value_name = "FILES|FOLDER|URL", required_unless_present = "archive")]
+    /// Binlog files of one server, a directory containing them, or the URL of an archive
+    #[arg(value_name = "FILES|DIR|URL", required_unless_present = "archive")]
     from: Vec<String>,
-    /// Continue the archive of the configuration: take its end, and serve the rest from there
+    /// Resume from the configured archive: import its newest file, and serve older ones from the archive
     #[arg(long, conflicts_with = "from")]
     archive: bool,
-    /// File with the keys of the archive, as archive.key_file
+    /// File containing the archive's encryption keys, like archive.key_file
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
 }
@@ -56,13 +56,14 @@ impl ImportArgs {
             copied.and(executed)
         })?;
         let others = match config.cluster {
-            Some(_) => ", add others with `kingbus members add`,",
+            Some(_) => " Add other nodes with `kingbus members add`.",
             None => "",
         };
-        say(&format!(
-            "done: the store ends behind {executed}\n\
-             Start this node{others} and name a source with `kingbus source set`, if there is one\n"
-        ))
+        let text = format!(
+            "Import complete. Executed GTIDs: {executed}\nStart this node, and configure a source with \
+             `kingbus source set` if there is one.{others}"
+        );
+        done(&text, json!({ "executed": executed.to_string() }))
     }
 }
 
@@ -70,8 +71,9 @@ impl ImportArgs {
 async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> Result<(), String> {
     let from = match stored {
         Some(stored) if number(&all[0].name) <= number(&stored) => {
-            let text =
-                format!("the store ends in {stored}: name that file too, or only later ones");
+            let text = format!(
+                "the stored binlog ends in {stored}. Include that file, or give only later ones"
+            );
             all.iter()
                 .position(|file| file.name == stored)
                 .ok_or(text)?
@@ -90,7 +92,7 @@ async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> R
             node.import().end(nth == all.len())?;
             node.wait_committed().await
         };
-        let again = "What came before stays; the same command goes on from there";
+        let again = "The earlier files are imported; run the same command to resume";
         copied
             .await
             .map_err(|text| format!("{}: {text}. {again}", file.name))?;

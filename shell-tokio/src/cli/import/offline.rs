@@ -55,9 +55,9 @@ impl OfflineNode {
         let identity = Identity::find(config, directory)?;
         let mut given = serve::node_config(config, &identity);
         let own = given.members.get(given.id).cloned();
-        given.members = Members::new(vec![
-            own.ok_or("this node begins a store: remove cluster.join")?,
-        ]);
+        given.members = Members::new(vec![own.ok_or(
+            "an import starts a new cluster. Remove cluster.join from the configuration",
+        )?]);
         given.limits = Limits::default();
         let opened =
             open::open(&config.data, identity.server_uuid).map_err(|error| match error {
@@ -74,7 +74,7 @@ impl OfflineNode {
         if has_source || applied.members.iter().any(|member| member.id != given.id) {
             let data = config.data.display();
             return Err(format!(
-                "data = {data}: this store has a source or other nodes: take an empty folder"
+                "data = {data}: this node already has a source or other members. Use an empty data directory"
             ));
         }
         let (to, answers) = mpsc::unbounded_channel();
@@ -111,7 +111,7 @@ impl OfflineNode {
             let missing = facts.purged.minus(&status.executed);
             if !missing.is_empty() {
                 return Err(format!(
-                    "between the store and these files, this is missing: {missing}"
+                    "there is a gap between the stored binlog and these files: {missing}"
                 ));
             }
             facts.executed = status.executed;
@@ -188,7 +188,7 @@ impl OfflineNode {
             if began.elapsed() > STALL_TIMEOUT {
                 let disk = self.status().disk;
                 self.failure = Some(format!(
-                    "the log takes nothing more; its disk is {}",
+                    "the import has stalled; the disk state is {}",
                     disk.state
                 ));
             }
@@ -200,7 +200,7 @@ impl OfflineNode {
                     self.failure = Some(text)
                 }
                 Ok(Some(answer)) => self.step(Input::Disk(answer)),
-                Ok(None) => self.failure = Some("the disk does not answer".to_owned()),
+                Ok(None) => self.failure = Some("the disk is not responding".to_owned()),
                 Err(_) => {
                     self.disk.tick();
                     self.step(Input::Tick);
@@ -216,7 +216,7 @@ impl OfflineNode {
                 Effect::Disk(effect) => {
                     let is_taken = self.disk.carry_out(effect);
                     if !is_taken {
-                        self.failure = Some("a thread of the disk ended".to_owned());
+                        self.failure = Some("a disk thread exited".to_owned());
                     }
                 }
                 Effect::Admin(AdminEffect::Status { status, .. }) => self.status = Some(status),
@@ -238,7 +238,7 @@ impl OfflineNode {
                     self.import().committed(seq);
                 }
                 Effect::Source(SourceEffect::Disconnect { .. }) if self.epoch.is_some() => {
-                    self.failure = Some("the log does not take it".to_owned());
+                    self.failure = Some("the Raft log rejected the binlog".to_owned());
                 }
                 // There are no peers or clients to notify.
                 _ => {}

@@ -13,16 +13,15 @@ use crate::cli::option_files::text_of;
 use crate::config::user_input;
 use crate::secret::Secret;
 
-/// What `kingbus convert` is told.
 #[derive(Debug, Args)]
 pub struct ConvertArgs {
-    /// The configuration of any node of kingbus 0.8
+    /// Configuration file of any kingbus 0.8 node
     #[arg(value_name = "OLD.YAML")]
     old: PathBuf,
-    /// What the old node answers to GET /binlog/syncer/status: has the source and its account
+    /// The old node's response to GET /binlog/syncer/status, which has the source and its account
     #[arg(long, value_name = "FILE")]
     syncer: Option<PathBuf>,
-    /// What the old node answers to GET /binlog/server/status: has the account for replicas
+    /// The old node's response to GET /binlog/server/status, which has the replicas' account
     #[arg(long, value_name = "FILE")]
     server: Option<PathBuf>,
     #[command(flatten)]
@@ -74,9 +73,9 @@ impl ConvertArgs {
         }
         if init.source.source.is_none() {
             note(
-                "The source is not in this file: kingbus 0.8 was told of it by HTTP. Name it with --source, \
-                 or save what the old node answers to GET /binlog/syncer/status, and name that file with \
-                 --syncer.\n",
+                "kingbus 0.8 configured its source over HTTP, so this file does not have it. Give it with \
+                 --source, or save the old node's response to GET /binlog/syncer/status and pass that \
+                 file with --syncer.\n",
             );
         }
         init.run()
@@ -95,7 +94,7 @@ fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>, S
                 let hosts: Vec<String> = hosts.into_iter().map(|(host, _)| host).collect();
                 init.nodes = Some(hosts.join(","));
             }
-            "the nodes are numbered in this order; their port is 7307, unless --nodes says another"
+            "node IDs are assigned in this order; the peer port is 7307 unless --nodes gives another"
                 .to_owned()
         }
         "initial-cluster-state" => return Ok(None),
@@ -103,25 +102,25 @@ fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>, S
             let directory = format!("{}-new", value.trim_end_matches('/'));
             let data = init.place.data.get_or_insert(PathBuf::from(directory));
             format!(
-                "the old binlog cannot be read; the new one goes to {}",
+                "the old data format cannot be read; the new data directory is {}",
                 data.display()
             )
         }
         "reserve-data-size" => {
             let size = value.parse::<u64>();
-            let size = size.map_err(|_| format!("{key}: `{value}` is no number of GiB"))?;
+            let size = size.map_err(|_| format!("{key}: `{value}` is not a number of GiB"))?;
             init.retain_bytes = Some(format!("{size}GiB"));
             return Ok(None);
         }
         "admin-url" => {
             let at = &init.ports.admin_listen;
-            format!("operators connect to {at}, with a token; --admin-listen names another address")
+            format!("the admin port is {at} and requires a token; change it with --admin-listen")
         }
-        "metrics-addr" => "GET /metrics on the port for operators has the figures".to_owned(),
-        "heartbeat-interval" | "election-timeout" => "needs no setting any more".to_owned(),
-        "log-dir" => "the log goes to standard error".to_owned(),
-        "log-level" => format!("write level = \"{}\" in [log]", value.to_lowercase()),
-        _ => "not known, and left out".to_owned(),
+        "metrics-addr" => "metrics are served at GET /metrics on the admin port".to_owned(),
+        "heartbeat-interval" | "election-timeout" => "no longer needs to be set".to_owned(),
+        "log-dir" => "the server log goes to standard error".to_owned(),
+        "log-level" => format!("set level = \"{}\" in [log]", value.to_lowercase()),
+        _ => "unknown key, ignored".to_owned(),
     };
     Ok(Some(said))
 }
@@ -138,7 +137,7 @@ fn answer<T: DeserializeOwned>(file: &Path, option: &str, route: &str) -> Result
     // The file may contain a password, so the error gives only the line number.
     let wrong = |error: serde_json::Error| {
         format!(
-            "{option} {}: line {} is not what GET {route} answers",
+            "{option} {}: line {} is not a valid response to GET {route}",
             file.display(),
             error.line()
         )

@@ -13,7 +13,7 @@ pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
             continue;
         }
         if let Some(item) = line.strip_prefix("- ") {
-            let at = list_below.ok_or_else(|| wrong("a list that belongs to no key"))?;
+            let at = list_below.ok_or_else(|| wrong("list item without a key"))?;
             let item = scalar(item).map_err(|text| wrong(&text))?;
             let items = &mut found[at].1;
             if !items.is_empty() {
@@ -24,12 +24,13 @@ pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
         }
         let is_pair =
             |(_, value): &(&str, &str)| value.is_empty() || value.starts_with(char::is_whitespace);
-        let (key, value) = line.split_once(':').filter(is_pair).ok_or_else(|| {
-            wrong("not `key: value`, with a space behind the colon, as kingbus 0.8 had it")
-        })?;
+        let (key, value) = line
+            .split_once(':')
+            .filter(is_pair)
+            .ok_or_else(|| wrong("expected `key: value`, with a space after the colon"))?;
         let key = scalar(key).map_err(|text| wrong(&text))?;
         if found.iter().any(|(known, _)| *known == key) {
-            return Err(wrong(&format!("{key} is there twice: remove one")));
+            return Err(wrong(&format!("duplicate key {key}")));
         }
         let value = value.trim();
         let value = match value.strip_prefix('[').map(|rest| rest.strip_suffix(']')) {
@@ -38,14 +39,14 @@ pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
                 let items: Result<Vec<_>, _> = items.split(',').map(scalar).collect();
                 items.map(|items| items.join(","))
             }
-            Some(None) => Err("a list that does not end on this line".to_owned()),
+            Some(None) => Err("the list must end on the same line".to_owned()),
         };
         let value = value.map_err(|text| wrong(&format!("{key}: {text}")))?;
         list_below = value.is_empty().then_some(found.len());
         found.push((key, value));
     }
     if found.is_empty() {
-        return Err("there is no key in it: it is empty, or was not saved completely".to_owned());
+        return Err("no keys found; the file is empty or truncated".to_owned());
     }
     Ok(found)
 }
@@ -74,17 +75,17 @@ fn scalar(text: &str) -> Result<String, String> {
     let text = text.trim();
     let inside = |quote: char| {
         let inside = text.strip_prefix(quote)?.strip_suffix(quote);
-        Some(inside.ok_or("quotes that do not end on this line"))
+        Some(inside.ok_or("the quoted string must end on the same line"))
     };
     if let Some(inside) = inside('\'') {
         return Ok(inside?.replace("''", "'"));
     }
     if inside('"').is_some() {
-        return serde_json::from_str(text).map_err(|_| "quotes that cannot be read".to_owned());
+        return serde_json::from_str(text).map_err(|_| "invalid quoted string".to_owned());
     }
     match text.chars().next() {
         Some(c) if "|>&*!{%@`".contains(c) => Err(format!(
-            "`{c}` begins what kingbus 0.8 did not need: write the plain text"
+            "YAML syntax starting with `{c}` is not supported. Write the value as plain text"
         )),
         _ => Ok(text.to_owned()),
     }
@@ -119,7 +120,7 @@ mod tests {
     #[test]
     fn what_is_more_than_that_is_refused_with_its_line() {
         for (text, begin) in [
-            ("# all of it\n", "there is no key"),
+            ("# all of it\n", "no keys found"),
             ("name: a\nname: b", "line 2"),
             ("name: a\r\n- b", "line 2"),
             ("name:a", "line 1"),

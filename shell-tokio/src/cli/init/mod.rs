@@ -31,21 +31,20 @@ use crate::os;
 use crate::secret::{Keys, Secret};
 use crate::source::check;
 
-/// What `kingbus init` is told.
 #[derive(Debug, Args)]
 pub struct InitArgs {
     #[command(flatten)]
     place: PathArgs,
     #[command(flatten)]
     source: SourceArgs,
-    /// All nodes of a cluster, with commas; writes a file for each [default: this node is alone]
+    /// Hosts of a cluster; writes one configuration file for each [default: a standalone node]
     #[arg(long, value_name = "HOST,HOST,HOST")]
     nodes: Option<String>,
     #[command(flatten)]
     ports: PortArgs,
     #[command(flatten)]
     dialect: DialectArgs,
-    /// Of an old configuration.
+    /// Taken from a kingbus 0.8 configuration.
     #[arg(skip)]
     retain_bytes: Option<String>,
 }
@@ -53,20 +52,20 @@ pub struct InitArgs {
 /// The ports of a new node.
 #[derive(Debug, Args)]
 struct PortArgs {
-    /// Where the node listens for replicas
+    /// Address of the MySQL port, to which replicas connect
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:3307")]
     listen: String,
-    /// The account that replicas log in with, which kingbus makes [default: repl]
+    /// User name to create for replicas [default: repl]
     #[arg(long, value_name = "NAME")]
     replicas_user: Option<String>,
-    /// File with that account's password; or KINGBUS_REPLICAS_PASSWORD in the environment [default: a new
-    /// one, which is printed]
+    /// File containing that user's password; or set KINGBUS_REPLICAS_PASSWORD [default: generated and
+    /// printed]
     #[arg(long, value_name = "FILE")]
     replicas_password_file: Option<PathBuf>,
-    /// Address of the admin port. Use 0.0.0.0:9306 to reach it from Prometheus on another machine
+    /// Address of the admin port. Use 0.0.0.0:9306 to reach it from Prometheus on another host
     #[arg(long, value_name = "ADDRESS:PORT", default_value = ADMIN_DEFAULT)]
     admin_listen: String,
-    /// Of an old node, if no other is given.
+    /// The kingbus 0.8 node's password, used if no other is given.
     #[arg(skip)]
     known_password: Option<Secret>,
 }
@@ -81,13 +80,16 @@ impl InitArgs {
         let questions = Questions(if is_enough { None } else { Terminal::open() });
         terminal::handle_interrupt(questions.0.as_ref());
         if questions.0.is_some() {
-            note("Enter takes what is in brackets. Ctrl-C ends this, and nothing is written.\n\n");
+            note(
+                "Press Enter to accept the default in brackets, or Ctrl-C to quit without writing \
+                  anything.\n\n",
+            );
         }
 
         let nodes = questions.text(
             self.nodes,
             "--nodes",
-            "Nodes of a cluster, HOST,HOST,HOST; empty: this one alone",
+            "Cluster nodes as HOST,HOST,HOST (empty for a standalone node)",
             Some(""),
             cluster::parse,
         )?;
@@ -124,7 +126,7 @@ impl PortArgs {
         let user = questions.text(
             self.replicas_user.clone(),
             "--replicas-user",
-            "Account for replicas, which kingbus makes",
+            "User name to create for replicas",
             Some("repl"),
             |text| Ok(text.to_owned()),
         )?;
@@ -136,7 +138,8 @@ impl PortArgs {
         let given = given.or_else(|| self.known_password.clone());
         let given = match (given, &questions.0) {
             (None, Some(terminal)) => {
-                let answer = terminal.ask_hidden("Its password; empty: a new one")?;
+                let answer =
+                    terminal.ask_hidden("Password for that user (empty to generate one)")?;
                 Some(answer).filter(|answer| !answer.reveal().is_empty())
             }
             (given, _) => given,
@@ -158,7 +161,7 @@ impl Outcome {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|error| format!("the runtime cannot be started: {error}"))?;
+            .map_err(|error| format!("cannot start the async runtime: {error}"))?;
         loop {
             let config = self.read()?;
             let Some(source) = config.source.filter(|_| !args.no_check) else {
@@ -175,14 +178,15 @@ impl Outcome {
             };
             let Some(terminal) = &questions.0 else {
                 return Err(format!(
-                    "{text}\nNothing is written. To write the configuration all the same: --no-check"
+                    "{text}\nNothing was written. Use --no-check to write the configuration anyway"
                 ));
             };
             note(&format!("\n{text}\n\n"));
-            let question = "Try again (t), change the answers (c), or write it all the same (w)?";
+            let question =
+                "Try again (t), change the answers (c), or write the configuration anyway (w)?";
             let choice = terminal.ask(question, Some("t"), |text| match text {
                 "t" | "c" | "w" => Ok(text.to_owned()),
-                _ => Err("t, c or w".to_owned()),
+                _ => Err("answer t, c or w".to_owned()),
             })?;
             match choice.as_str() {
                 "w" => return Ok(None),

@@ -6,12 +6,14 @@ use std::io::IsTerminal as _;
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use serde_json::json;
+
 use super::cluster::{is_here, with_number};
 use super::paths::{self, Owner, SERVICE_CONFIG, SERVICE_DATA};
 use super::render::Answers;
 use super::replica;
 use super::terminal::note;
-use crate::cli::output::say;
+use crate::cli::output::done;
 use crate::cli::replica_sql::Dialect;
 use crate::config::Config;
 use crate::os;
@@ -70,12 +72,16 @@ impl Outcome {
             true => account.password.reveal(),
             false => replica::PLACEHOLDER,
         };
-        say(&replica::statements(
-            dialect,
-            &reached,
-            &account.user,
-            password,
-        ))
+        let statements = replica::statements(dialect, &reached, &account.user, password);
+        let files: Vec<_> = nodes
+            .iter()
+            .map(|node| node.file.display().to_string())
+            .collect();
+        let generated = self.made_password.then_some(password);
+        done(
+            &statements,
+            json!({ "files": files, "user": account.user, "password": generated }),
+        )
     }
 
     /// Lists the nodes. The first local one gets the requested file name, and the others get
@@ -119,8 +125,7 @@ impl Outcome {
         match used.filter(|_| self.answers.cluster.is_some()) {
             None => Ok(()),
             Some(data) => Err(format!(
-                "--data {}: holds the log of another node, and a new cluster begins without one. Name \
-                 another folder",
+                "--data {}: contains another node's data, but a new cluster needs an empty data directory",
                 data.display()
             )),
         }
@@ -140,7 +145,7 @@ impl Outcome {
                     Ok((host.to_owned(), port))
                 }
                 (false, _) => Err(format!(
-                    "--listen {listen} is an address of one machine, and the nodes are on several: give \
+                    "--listen {listen} is specific to one host, but the nodes run on several. Use \
                      0.0.0.0:{port}"
                 )),
                 (true, "") => Ok((own_address(config), port)),
@@ -160,7 +165,7 @@ impl Outcome {
         }
         let others: Vec<&Node> = nodes.iter().filter(|node| !node.is_here).collect();
         if !others.is_empty() {
-            out += "\nBring the other files to their machines:\n\n";
+            out += "\nCopy the other files to their hosts:\n\n";
             for node in others {
                 let _ = writeln!(out, "  {}", self.copy(node));
             }
@@ -181,26 +186,26 @@ impl Outcome {
         if self.owner.is_some() && !self.answers.data.starts_with(SERVICE_DATA) {
             let _ = writeln!(
                 out,
-                "\nThe service of a package writes below {SERVICE_DATA} only. For another folder, run \
-                 `systemctl edit kingbus`, and write:\n\n  [Service]\n  ReadWritePaths={}",
+                "\nThe packaged service can write only under {SERVICE_DATA}. To allow another directory, \
+                 run `systemctl edit kingbus` and add:\n\n  [Service]\n  ReadWritePaths={}",
                 self.answers.data.display()
             );
         }
         out += match std::io::stdout().is_terminal() {
-            true => "\nExecute on each replica",
-            false => "\nExecute on each replica what went to standard output",
+            true => "\nRun this on each replica",
+            false => "\nOn each replica, run the statements that were written to standard output",
         };
         if !self.made_password {
             let user = &self.answers.account.user;
             let _ = write!(
                 out,
-                ", with the password of '{user}' in the place of {}",
+                ", using the password of '{user}' instead of {}",
                 replica::PLACEHOLDER
             );
         }
         let is_local = |(host, _): &(String, u16)| host.starts_with("127.");
         if reached.iter().any(is_local) && !self.answers.listen.starts_with("127.") {
-            out += "; on other machines, with the address of this one";
+            out += " (on other hosts, use this host's address)";
         }
         out + ":\n\n"
     }

@@ -20,18 +20,18 @@ const SERVICE_USER: &str = "kingbus";
 pub const SERVICE_CONFIG: &str = "/etc/kingbus/kingbus.toml";
 pub const SERVICE_DATA: &str = "/var/lib/kingbus";
 
-/// Where a new node is to lie.
+/// The paths and the owner of a new node.
 #[derive(Debug, Args)]
 pub struct PathArgs {
-    /// The file to write [default: kingbus.toml; for root, where there is a user kingbus,
-    /// /etc/kingbus/kingbus.toml]
+    /// File to write [default: kingbus.toml, or /etc/kingbus/kingbus.toml if run as root and the user kingbus
+    /// exists]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Folder for the binlog [default: data; for root, where there is a user kingbus, /var/lib/kingbus]
-    #[arg(long, value_name = "FOLDER")]
+    /// Data directory [default: ./data, or /var/lib/kingbus if run as root and the user kingbus exists]
+    #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// The user that will run the node [default: this one; of /etc/kingbus/kingbus.toml kingbus, if there is
-    /// such a user]
+    /// System user that will run the node [default: the current user, or kingbus for
+    /// /etc/kingbus/kingbus.toml]
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
 }
@@ -58,13 +58,9 @@ impl PathArgs {
         let given = self.data.as_ref().map(|data| data.display().to_string());
         let usual = whole(Path::new(owner.map_or("data", |_| SERVICE_DATA)))?;
         let usual = usual.display().to_string();
-        questions.text(
-            given,
-            "--data",
-            "Folder for the binlog",
-            Some(&usual),
-            |text| whole(Path::new(text)),
-        )
+        questions.text(given, "--data", "Data directory", Some(&usual), |text| {
+            whole(Path::new(text))
+        })
     }
 }
 
@@ -91,11 +87,11 @@ impl Owner {
             None if is_root && is_service => Ok(find_user(&users, SERVICE_USER)),
             None => Ok(None),
             Some(_) if !is_root => {
-                Err("--owner: only root can give files to another user".to_owned())
+                Err("--owner: only root can change the owner of files".to_owned())
             }
             Some(name) => find_user(&users, name)
                 .map(Some)
-                .ok_or_else(|| format!("--owner: /etc/passwd has no user `{name}`")),
+                .ok_or_else(|| format!("--owner: user `{name}` is not in /etc/passwd")),
         }
     }
 
@@ -108,7 +104,12 @@ impl Owner {
         let made = fs::create_dir_all(parent)
             .and_then(|()| DirBuilder::new().mode(0o750).create(directory))
             .and_then(|()| chown(directory, Some(self.uid), Some(self.gid)));
-        made.map_err(|error| format!("--data {}: cannot be made: {error}", directory.display()))
+        made.map_err(|error| {
+            format!(
+                "--data {}: cannot create the directory: {error}",
+                directory.display()
+            )
+        })
     }
 }
 
@@ -129,8 +130,8 @@ pub fn check_free(file: &Path) -> Result<(), String> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(format!("{}: {error}", file.display())),
         Ok(_) => Err(format!(
-            "{0} is there already, and stays as it is. Name another file with --config, or move this one \
-             away: mv {0} {0}.old",
+            "{0} already exists and was not changed. Choose another file with --config, or move it aside: \
+             mv {0} {0}.old",
             file.display()
         )),
     }
@@ -142,7 +143,7 @@ pub fn write(files: &[(PathBuf, String)], owner: Option<&Owner>) -> Result<(), S
     for (at, (file, text)) in files.iter().enumerate() {
         let written = check_free(file).and_then(|()| {
             write_one(file, text, owner)
-                .map_err(|error| format!("{}: cannot be written: {error}", file.display()))
+                .map_err(|error| format!("cannot write {}: {error}", file.display()))
         });
         if let Err(text) = written {
             for (file, _) in &files[..at] {
@@ -202,7 +203,7 @@ mod tests {
         let mode = fs::metadata(file("b").0).expect("there").permissions();
         assert_eq!(mode.mode() & 0o777, 0o600);
         let wrong = write(&[file("a"), file("b")], None).expect_err("refused");
-        assert!(wrong.contains("there already"), "{wrong}");
+        assert!(wrong.contains("already exists"), "{wrong}");
         assert_eq!(fs::read_dir(directory.path()).expect("a folder").count(), 1);
     }
 }

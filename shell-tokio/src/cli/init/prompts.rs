@@ -42,5 +42,5 @@ impl Questions {
 }
 
 fn missing(flag: &str) -> String {
-    format!("{flag} is missing, and there is no terminal to ask at")
+    format!("{flag} is required when there is no terminal to prompt on")
 }

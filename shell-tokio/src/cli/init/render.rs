@@ -57,15 +57,15 @@ impl Answers {
         let own = self.of_node(id);
         let path = |path: &Path| quoted(&path.to_string_lossy());
         let mut out = String::from(
-            "# Configuration of a kingbus node. kingbus.example.toml shows every key.\n\n\
-             # Folder of this node alone.\n",
+            "# Configuration of a kingbus node. kingbus.example.toml shows every key.\n\n# Data directory, \
+             private to this node.\n",
         );
         keys(&mut out, &[("data", path(&own.data))]);
         if let Some(bytes) = &own.retain_bytes {
-            out.push_str("\n# Binlog to keep.\n");
+            out.push_str("\n# Retention limit.\n");
             keys(&mut out, &[("retain_bytes", quoted(bytes))]);
         }
-        out.push_str("\n# What replicas connect to.\n[replicas]\n");
+        out.push_str("\n# The MySQL port, for replicas.\n[replicas]\n");
         keys(&mut out, &[("listen", quoted(&own.listen))]);
         account(&mut out, &own.account);
         out.push_str("\n# The admin port. monitor_token is read-only, for Prometheus.\n[admin]\n");
@@ -81,16 +81,16 @@ impl Answers {
             &tokens.map(|(key, token)| (key, quoted(token.reveal()))),
         );
         if let Some(source) = &own.source {
-            out.push_str("\n# What a new store follows. Later: `kingbus source set`.\n[source]\n");
+            out.push_str(
+                "\n# The initial source. Change it later with `kingbus source set`.\n[source]\n",
+            );
             let (host, port) = (quoted(&source.host), source.port.to_string());
             keys(&mut out, &[("host", host), ("port", port)]);
             account(&mut out, &source.account);
             keys(&mut out, &source.more);
         }
         if let Some(cluster) = &own.cluster {
-            out.push_str(
-                "\n# The same on all nodes, but for `id`, which is this node.\n[cluster]\n",
-            );
+            out.push_str("\n# The same on all nodes, except for `id`.\n[cluster]\n");
             let secret = quoted(cluster.secret.reveal());
             keys(&mut out, &[("id", id.to_string()), ("secret", secret)]);
             // On its own machine, a host name often resolves to an address that others cannot

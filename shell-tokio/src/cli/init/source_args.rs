@@ -14,45 +14,44 @@ const MYSQL_PORT: u16 = 3306;
 const PASSWORD_FILE: &str = "--source-password-file";
 const PASSWORD_VARIABLE: &str = "KINGBUS_SOURCE_PASSWORD";
 
-/// What the flags say of the source.
+/// The options that describe the source.
 #[derive(Debug, Args)]
 pub struct SourceArgs {
-    /// The MySQL server to follow
+    /// The MySQL server to replicate from
     #[arg(long, value_name = "HOST[:PORT]")]
     pub source: Option<String>,
-    /// Its account with REPLICATION SLAVE
+    /// Account on the source with the REPLICATION SLAVE privilege
     #[arg(long, value_name = "NAME")]
     pub source_user: Option<String>,
-    /// File with that account's password; or KINGBUS_SOURCE_PASSWORD in the environment
+    /// File containing that account's password; or set KINGBUS_SOURCE_PASSWORD
     #[arg(long, value_name = "FILE")]
     source_password_file: Option<PathBuf>,
-    /// Where the store begins: earliest, now, or after a GTID set [default: earliest]
-    #[arg(long, value_name = "WHERE")]
+    /// Where to start replicating: earliest, now, or after a GTID set [default: earliest]
+    #[arg(long, value_name = "POSITION")]
     start: Option<String>,
-    /// disabled, preferred, required, verify_ca or verify_identity, as with mysql [default: preferred; with
-    /// --ssl-ca verify_ca]
+    /// disabled, preferred, required, verify_ca or verify_identity, as with mysql [default: preferred, or
+    /// verify_ca with --ssl-ca]
     #[arg(long, value_name = "MODE")]
     ssl_mode: Option<String>,
-    /// File with the authorities that the source's certificate may come from
+    /// CA certificates for verifying the source
     #[arg(long, value_name = "FILE")]
     ssl_ca: Option<PathBuf>,
-    /// File with a certificate for the source, whose account asks for one
+    /// Client certificate, if the account requires one
     #[arg(long, value_name = "FILE")]
     ssl_cert: Option<PathBuf>,
-    /// File with the certificate's private key
+    /// Private key of the client certificate
     #[arg(long, value_name = "FILE")]
     ssl_key: Option<PathBuf>,
-    /// File with the source's RSA key (its public_key.pem), for the password where the connection is not
-    /// encrypted
+    /// The source's RSA public key (public_key.pem), which encrypts the password when TLS is not used
     #[arg(long, value_name = "FILE")]
     public_key: Option<PathBuf>,
-    /// Take any such key that the source sends: on a network that you trust
+    /// Accept any RSA public key that the source sends. Use only on a trusted network
     #[arg(long)]
     get_public_key: bool,
-    /// Write the configuration without trying the source
+    /// Write the configuration without testing the source
     #[arg(long)]
     pub no_check: bool,
-    /// Of an old node, if no other is given.
+    /// The kingbus 0.8 node's password, used if no other is given.
     #[arg(skip)]
     pub known_password: Option<Secret>,
 }
@@ -74,21 +73,21 @@ impl SourceArgs {
         let (host, port) = questions.text(
             given(&self.source),
             "--source",
-            "MySQL server to follow, HOST or HOST:PORT",
+            "Source MySQL server, as HOST or HOST:PORT",
             address.as_deref(),
             |text| user_input::server(text, MYSQL_PORT),
         )?;
         let user = questions.text(
             given(&self.source_user),
             "--source-user",
-            "Its account for kingbus",
+            "Replication user on the source",
             Some(before.map_or("kingbus", |source| &source.account.user)),
             |text| Ok(text.to_owned()),
         )?;
         let password = questions.password(
             self.password()?.filter(|_| !again),
             &format!("{PASSWORD_FILE} (or the variable {PASSWORD_VARIABLE})"),
-            "Password of that account",
+            "Password for that user",
         )?;
         Ok(Source {
             host,

@@ -57,7 +57,7 @@ impl Terminal {
             let line = self.line(&prompt)?;
             let parsed = match (line.trim(), default) {
                 ("", Some(default)) => parse(default),
-                ("", None) => Err("an answer is needed".to_owned()),
+                ("", None) => Err("an answer is required".to_owned()),
                 (answer, _) => parse(answer),
             };
             match parsed {
@@ -74,10 +74,10 @@ impl Terminal {
         hidden.local_modes.insert(LocalModes::ECHONL);
         let set = |modes| {
             tcsetattr(io::stdin(), OptionalActions::Now, modes)
-                .map_err(|error| format!("the terminal cannot hide a password: {error}"))
+                .map_err(|error| format!("cannot turn off terminal echo for the password: {error}"))
         };
         set(&hidden)?;
-        let line = self.line(&format!("{question} (not shown): "));
+        let line = self.line(&format!("{question} (hidden): "));
         set(&self.usual)?;
         line.map(Secret::new)
     }
@@ -89,9 +89,9 @@ impl Terminal {
         note(prompt);
         let mut line = String::new();
         match io::stdin().read_line(&mut line) {
-            Ok(0) => Err("no answer; nothing is written".to_owned()),
+            Ok(0) => Err("no answer; nothing was written".to_owned()),
             Ok(_) => Ok(line.trim_end_matches(['\r', '\n']).to_owned()),
-            Err(error) => Err(format!("the answer cannot be read: {error}")),
+            Err(error) => Err(format!("cannot read the answer: {error}")),
         }
     }
 }

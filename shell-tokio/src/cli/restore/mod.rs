@@ -16,6 +16,7 @@ use kingbus_core::api::input::position::Position;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::restore::{self, Progress, Restore, Server, Settings};
+use serde_json::json;
 
 use self::server_args::{ChannelArgs, ServerArgs};
 pub(super) use self::steps::RestorePointArgs;
@@ -23,7 +24,7 @@ use super::client::{Client, note};
 use super::confirm::ConfirmArgs;
 use super::find::{parse_position, search_statements};
 use super::node_args::NodeArgs;
-use super::output::say;
+use super::output::done;
 use super::progress::show;
 use super::status::fetch_status;
 use crate::http::binlogs::Place;
@@ -107,10 +108,14 @@ impl RestoreArgs {
                 .map_err(|error| format!("{error}\nThe same command resumes the restore."))?;
             restore.finish()
         })?;
-        say(&format!(
-            "Applied {applied} transactions in {}. Verified: the server is exactly at the target.\n",
+        let text = format!(
+            "Applied {applied} transactions in {}. Verified: the server is exactly at the target.",
             clock_time(began.elapsed().as_secs())
-        ))
+        );
+        done(
+            &text,
+            json!({ "applied": applied, "executed": point.executed.to_string() }),
+        )
     }
 }
 

@@ -4,11 +4,12 @@ use clap::Args;
 use kingbus_core::api::input::position::Position;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::restore::{arrival_guard, guards};
+use serde_json::json;
 
 use super::target;
 use crate::cli::find::parse_position;
 use crate::cli::node_args::NodeArgs;
-use crate::cli::output::show;
+use crate::cli::output::done;
 use crate::cli::replica_sql::{DialectArgs, quoted};
 use crate::cli::status::fetch_status;
 use crate::os::timestamp;
@@ -74,7 +75,7 @@ impl RestorePointArgs {
             true => ("REPLICA", "Replica_SQL_Running"),
             false => ("SLAVE", "Slave_SQL_Running"),
         };
-        show(&format!(
+        let sql = format!(
             "-- Everything {what}.\n{warning}\
              -- Run this on a server with a backup from before then. `kingbus restore` does all of it.\n\
              -- 1. Check the server. Do not continue if a statement fails.\n{}\
@@ -87,6 +88,7 @@ impl RestorePointArgs {
              STOP {replica}; RESET {replica} ALL;\n",
             guards(&target, dialect.release()),
             arrival_guard(&target),
-        ))
+        );
+        done(&sql, json!(point))
     }
 }
