@@ -6,7 +6,7 @@ use kingbus_core::base::types::{Epoch, NodeId};
 use kingbus_core::binlog::gtid::{GtidSet, Tsid};
 use kingbus_core::node::config::RETRY_DUPLICATE_UUID_MS;
 use kingbus_core::node::io::{AdminInput, Input, SourceInput};
-use kingbus_core::source::lease::Rival;
+use kingbus_core::source::lease::{LeaseReport, Rival};
 
 use crate::source_retry::Alone;
 use crate::support::binlog::UUID;
@@ -39,6 +39,10 @@ fn probe(alone: &mut Alone, epoch: Epoch, facts: SourceFacts) -> Commits {
 fn follow(alone: &mut Alone, follow: bool) {
     alone.tell(Input::Admin(AdminInput::Follow { token: 2, follow }));
     alone.wait(4_000);
+}
+
+fn lease(epoch: Epoch, report: LeaseReport) -> Input {
+    Input::Source(SourceInput::Lease { epoch, report })
 }
 
 fn alerts(alone: &mut Alone) -> Vec<String> {
@@ -102,7 +106,7 @@ fn commit_that_outlasts_two_probes_is_blocked() {
 fn cluster_stays_down_after_it_has_lost_the_source_to_another() {
     let mut alone = streaming(source(Some(true)));
     let epoch = alone.epoch;
-    let rival = |rival| Input::Source(SourceInput::Rival { epoch, rival });
+    let rival = |rival| lease(epoch, LeaseReport::Rival(rival));
     alone.tell(rival(Rival::RecoveredFrom(NodeId(1))));
     assert!(
         alone.full_status().serving,
@@ -118,4 +122,31 @@ fn cluster_stays_down_after_it_has_lost_the_source_to_another() {
     assert_eq!(alerts(&mut alone), ["stood-down"]);
     follow(&mut alone, true);
     assert!(alone.epoch > epoch);
+    assert!(!alone.full_status().serving, "the rival may still be there");
+    let (epoch, facts) = (alone.epoch, source(Some(true)));
+    alone.tell(Input::Source(SourceInput::Established { epoch, facts }));
+    alone.wait(100);
+    assert!(alone.full_status().serving && alone.epoch == epoch);
+}
+
+#[test]
+fn resumed_cluster_serves_if_the_source_is_down() {
+    let mut alone = streaming(source(None));
+    alone.tell(lease(alone.epoch, LeaseReport::Rival(Rival::Established)));
+    follow(&mut alone, true);
+    assert!(!alone.full_status().serving);
+    let (epoch, failure) = (alone.epoch, "connection refused".into());
+    alone.tell(Input::Source(SourceInput::Failed { epoch, failure }));
+    assert!(alone.full_status().serving);
+}
+
+#[test]
+fn replicating_without_the_lease_raises_an_alert() {
+    let mut alone = streaming(source(None));
+    let missing = LeaseReport::Missing("error 1226".to_owned());
+    for (report, expected) in [(missing, &["no-lease"][..]), (LeaseReport::Held, &[])] {
+        alone.tell(lease(alone.epoch, report));
+        alone.wait(4_000);
+        assert_eq!(alerts(&mut alone), expected);
+    }
 }

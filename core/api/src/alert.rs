@@ -104,6 +104,8 @@ pub enum Kind {
     CommitsBlocked,
     /// The cluster has left the source to another one with the same server UUID.
     StoodDown,
+    /// The cluster replicates without the lease that keeps its copies away from the source.
+    NoLease,
 }
 
 impl Kind {
@@ -130,6 +132,7 @@ impl Kind {
             | Kind::SourceLeftGroup
             | Kind::CommitsBlocked
             | Kind::StoodDown
+            | Kind::NoLease
             | Kind::EventsDisabled => true,
             Kind::NodeUnreachable
             | Kind::DiskCorrupt
@@ -150,7 +153,7 @@ impl Kind {
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 36] = [
+    pub const ALL: [Kind; 37] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -187,6 +190,7 @@ impl Kind {
         Kind::AmbiguousSetting,
         Kind::CommitsBlocked,
         Kind::StoodDown,
+        Kind::NoLease,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
@@ -252,6 +256,14 @@ impl Kind {
                 "Stop these nodes. To add one to the other cluster, empty its data directory and start it \
                  with `join = true`. If this is the cluster to keep, stop the other one and run `kingbus \
                  source resume`.",
+            ),
+            Kind::NoLease => (
+                "no-lease",
+                Notice,
+                "Replication works, but a copy of this cluster could displace it at the source and \
+                 acknowledge commits.",
+                "Allow the replication account a second connection and `GET_LOCK()` on the source. If the \
+                 source is another kingbus, which has no locks, make sure that no copy of this cluster runs.",
             ),
             Kind::DiskCorrupt => (
                 "disk-damaged",
@@ -558,7 +570,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::StoodDown as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::NoLease as usize + 1, Kind::ALL.len());
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

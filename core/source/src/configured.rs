@@ -9,6 +9,90 @@
 
 use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_protocol::encryption::PublicKey;
+
+use crate::settings::NamedSettings;
+
+/// A group of keys in `[source]` that is compared with the previous start as a whole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setting {
+    Server,
+    User,
+    Password,
+    Start,
+    SemiSync,
+    Compression,
+    Tls,
+}
+
+/// Keyed hashes of a section's values. Each list has one for each secret, the current one first.
+#[derive(Clone, Debug)]
+pub struct Fingerprints {
+    pub each: [(Setting, Vec<String>); 7],
+    /// Those of all values together, which is what version 0.2 recorded.
+    pub whole: Vec<String>,
+    /// Whether the section has any TLS key.
+    pub has_tls: bool,
+}
+
+impl Fingerprints {
+    /// Returns what the next start is compared with: a line for each setting.
+    pub fn record(&self) -> String {
+        let current = self.each.iter().flat_map(|(_, prints)| prints.first());
+        current.cloned().collect::<Vec<_>>().join("\n")
+    }
+
+    /// Compares the section with an earlier [`record`](Self::record), and returns the edited settings.
+    pub fn compare(&self, record: Option<&str>) -> (Section, Vec<Setting>) {
+        let lines: Vec<&str> = record.unwrap_or_default().lines().collect();
+        let matches = |at: usize, prints: &[String]| prints.iter().any(|one| lines.get(at) == Some(&&**one));
+        // Without a line of its own, nothing shows that TLS keys were removed.
+        let may_edit_tls = lines.len() > 1 || self.has_tls;
+        let edited = self.each.iter().enumerate().filter(|(at, (setting, prints))| {
+            !matches(0, &self.whole) && !matches(*at, prints) && (*setting != Setting::Tls || may_edit_tls)
+        });
+        let edited: Vec<Setting> = edited.map(|(_, (setting, _))| *setting).collect();
+        let section = match record {
+            None => Section::New,
+            Some(_) if edited.is_empty() => Section::Unchanged,
+            Some(_) => Section::Changed,
+        };
+        (section, edited)
+    }
+}
+
+/// Returns a request that names only the edited settings of a section. `has_ssl_mode` says whether the
+/// section has that key.
+pub fn edits(section: &SourceDefinition, has_ssl_mode: bool, edited: &[Setting]) -> NamedSettings {
+    let mut named = NamedSettings::default();
+    for setting in edited {
+        match setting {
+            Setting::Server => {}
+            Setting::User => named.user = Some(section.user.clone()),
+            Setting::Password => named.password = Some(section.password.clone()),
+            Setting::Start => named.start = Some(section.start.clone()),
+            Setting::SemiSync => named.semi_sync = Some(section.semi_sync),
+            Setting::Compression => {
+                named.compression_algorithms = Some(section.compression.algorithms.to_string());
+                named.zstd_compression_level = Some(section.compression.zstd_level);
+            }
+            Setting::Tls => {
+                let tls = section.encryption.clone();
+                // A CA alone must not turn a stored `verify_identity` into `verify_ca`.
+                named.ssl_mode = (has_ssl_mode || tls.ca.is_none()).then_some(tls.mode);
+                (named.ssl_ca, named.ssl_key) = (tls.ca, tls.key);
+                named.ssl_cert = Some(tls.certificate.unwrap_or_default());
+                named.get_public_key = Some(tls.public_key == PublicKey::Fetched);
+                named.public_key = Some(match tls.public_key {
+                    PublicKey::Given(key) => key,
+                    PublicKey::None | PublicKey::Fetched => String::new(),
+                });
+            }
+        }
+    }
+    named
+}
 
 /// How the `[source]` section compares with the one at the previous start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,7 +15,18 @@ use serde::{Deserialize, Serialize};
 use crate::Reply;
 
 /// The interval at which a lease is renewed.
-pub const RENEWAL_MS: u64 = 1_000;
+const RENEWAL_MS: u64 = 1_000;
+
+/// After this many failures, a source that shows no other holder is replicated from without
+/// the lease. Until then commits may be waiting, so the retries are quick.
+const FAILURES_MAX: u32 = 3;
+const QUICK_RETRY_MS: u64 = 200;
+const RECONNECT_MS: u64 = 5_000;
+
+/// The errors of a server without user-level locks: `ER_NOT_SUPPORTED_YET` and `ER_SP_DOES_NOT_EXIST`.
+const UNSUPPORTED: [u16; 2] = [1235, 1305];
+
+const ERROR_CHARS_MAX: usize = 512;
 
 /// The source releases a lease that has not been renewed for this long.
 const EXPIRY_S: u32 = 5;
@@ -59,15 +70,23 @@ pub enum Rival {
     RecoveredFrom(NodeId),
 }
 
-/// The result of a statement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// Send the next statement at once.
-    Pending,
-    /// The lease is held. Send the next statement after [`RENEWAL_MS`].
+/// What the node is told about the lease.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseReport {
+    /// The lease is held again, after it was missing.
     Held,
-    /// The source has no user-level locks, so nothing guards it.
-    Unsupported,
+    /// The lease cannot be had, for this reason.
+    Missing(String),
+    Rival(Rival),
+}
+
+/// What the shell does after a reply or a failure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// Pass this to the node before acting on [`Lease::may_dump`].
+    pub report: Option<LeaseReport>,
+    /// The pause before the next statement or session. `None` ends the lease for good.
+    pub pause_ms: Option<u64>,
 }
 
 /// The state of the session that asks for the lease.
@@ -75,27 +94,30 @@ pub enum Verdict {
 pub struct Lease {
     claim: Claim,
     has_expiry: bool,
+    may_dump: bool,
     /// The number of consecutive attempts that found the lease taken.
     attempts: u32,
+    /// The number of statements and sessions that have failed since the lease was last held.
+    failures: u32,
+    /// The rival that the latest attempt found.
+    rival: Option<Rival>,
 }
 
 impl Lease {
     pub fn new(claim: Claim) -> Lease {
         Lease {
+            may_dump: claim.succeeds_holder,
             claim,
             has_expiry: false,
             attempts: 0,
+            failures: 0,
+            rival: None,
         }
     }
 
-    /// Starts over in a new session.
-    pub fn reconnect(&mut self) {
-        self.has_expiry = false;
-    }
-
-    /// Whether the lease was taken at the latest attempt.
-    pub fn is_contested(&self) -> bool {
-        self.attempts > 0
+    /// Whether the cluster may register on the source and request its binlog. Once true, it stays so.
+    pub fn may_dump(&self) -> bool {
+        self.may_dump
     }
 
     /// Returns the next statement. Its columns are the lease, the rivals' locks, and our own.
@@ -117,31 +139,80 @@ impl Lease {
         text
     }
 
-    /// Handles the reply to that statement, and returns any rival that it reveals.
-    pub fn receive(&mut self, reply: &Reply) -> (Verdict, Option<Rival>) {
+    /// Handles the reply to that statement. An error leaves the session and its locks intact.
+    pub fn receive(&mut self, reply: &Reply) -> Step {
         let row = match reply {
             Reply::Done if !self.has_expiry => {
                 self.has_expiry = true;
-                return (Verdict::Pending, None);
+                return Step {
+                    report: None,
+                    pause_ms: Some(0),
+                };
+            }
+            Reply::Error { code, .. } if UNSUPPORTED.contains(code) => {
+                self.may_dump = true;
+                let text = "the source has no user-level locks".to_owned();
+                return Step {
+                    report: Some(LeaseReport::Missing(text)),
+                    pause_ms: None,
+                };
+            }
+            Reply::Error { code, message } => {
+                return self.failed(&format!("error {code}: {message}"), RENEWAL_MS);
             }
             Reply::Rows { rows, .. } => rows.first().and_then(|row| row.split_first()),
-            Reply::Done | Reply::Error { .. } => None,
+            Reply::Done => None,
         };
-        let (verdict, holders) = match row.map(|(lease, holders)| (lease.as_str(), holders)) {
-            Some(("1", holders)) => (Verdict::Held, holders),
-            Some(("0", holders)) => (Verdict::Pending, holders),
-            Some(_) | None => return (Verdict::Unsupported, None),
-        };
-        self.attempts = match verdict {
-            Verdict::Held => 0,
-            Verdict::Pending | Verdict::Unsupported => self.attempts.saturating_add(1),
-        };
+        match row.map(|(lease, holders)| (lease.as_str(), holders)) {
+            Some((lease @ ("0" | "1"), holders)) => self.attempted(lease == "1", holders),
+            // GET_LOCK returns NULL if it is killed.
+            Some(_) | None => self.failed("GET_LOCK returned no result", RENEWAL_MS),
+        }
+    }
+
+    /// Handles the loss of the session, or the failure to open one.
+    pub fn session_failed(&mut self, error: &str) -> Step {
+        self.has_expiry = false;
+        self.failed(error, RECONNECT_MS)
+    }
+
+    fn attempted(&mut self, is_held: bool, holders: &[String]) -> Step {
+        let was_missing = self.failures >= FAILURES_MAX;
+        match is_held {
+            true => (self.attempts, self.failures) = (0, 0),
+            false => self.attempts = self.attempts.saturating_add(1),
+        }
         let mut rivals = self.rivals().into_iter().zip(holders);
         let rival = match self.attempts >= ATTEMPTS_MAX {
             true => Some(Rival::Established),
             false => rivals.find_map(|((rival, _), holder)| (!holder.is_empty()).then_some(rival)),
         };
-        (verdict, rival)
+        // The node may dismiss a recovered rival. Otherwise it has disconnected by the next renewal.
+        let before = std::mem::replace(&mut self.rival, rival);
+        let is_dismissed = rival == before && rival != Some(Rival::Established);
+        self.may_dump |= is_held && (rival.is_none() || is_dismissed);
+        let held = (was_missing && is_held).then_some(LeaseReport::Held);
+        Step {
+            report: rival.map(LeaseReport::Rival).or(held),
+            pause_ms: Some(if is_held { RENEWAL_MS } else { 0 }),
+        }
+    }
+
+    fn failed(&mut self, error: &str, pause_ms: u64) -> Step {
+        self.failures = self.failures.saturating_add(1);
+        if self.failures < FAILURES_MAX {
+            return Step {
+                report: None,
+                pause_ms: Some(QUICK_RETRY_MS),
+            };
+        }
+        // A source without a second free connection must not stop replication.
+        self.may_dump |= self.attempts == 0 && self.rival.is_none();
+        let error = error.chars().take(ERROR_CHARS_MAX).collect();
+        Step {
+            report: Some(LeaseReport::Missing(error)),
+            pause_ms: Some(pause_ms),
+        }
     }
 
     /// Returns the rivals that outrank this cluster, each with the lock that it holds.
@@ -192,7 +263,7 @@ mod tests {
             ..Claim::default()
         });
         assert_eq!(lease.statement(), "SET SESSION wait_timeout = 5");
-        assert_eq!(lease.receive(&Reply::Done), (Verdict::Pending, None));
+        assert_eq!(lease.receive(&Reply::Done).report, None);
         lease
     }
 
@@ -203,22 +274,28 @@ mod tests {
         }
     }
 
+    fn error(code: u16) -> Reply {
+        let message = "refused".to_owned();
+        Reply::Error { code, message }
+    }
+
+    fn rival(rival: Rival) -> Option<LeaseReport> {
+        Some(LeaseReport::Rival(rival))
+    }
+
     #[test]
     fn only_a_lease_that_outlasts_its_expiry_has_a_rival() {
         let mut lease = lease(Standing::Established, None);
         let taken = row(&["0", "", "", "0"]);
-        for _ in 0..2 {
+        for round in 0..2 {
             for _ in 1..ATTEMPTS_MAX {
-                assert_eq!(lease.receive(&taken), (Verdict::Pending, None));
+                assert_eq!(lease.receive(&taken).report, None);
             }
-            assert!(lease.is_contested());
-            assert_eq!(
-                lease.receive(&row(&["1", "", "", "1"])),
-                (Verdict::Held, None)
-            );
+            assert_eq!(lease.may_dump(), round > 0);
+            assert_eq!(lease.receive(&row(&["1", "", "", "1"])).report, None);
         }
-        let last = (0..ATTEMPTS_MAX).map(|_| lease.receive(&taken)).last();
-        assert_eq!(last, Some((Verdict::Pending, Some(Rival::Established))));
+        let last = (0..ATTEMPTS_MAX).map(|_| lease.receive(&taken).report);
+        assert_eq!(last.last(), Some(rival(Rival::Established)));
     }
 
     #[test]
@@ -233,27 +310,49 @@ mod tests {
         assert!(outranks(&old, &stray) && !outranks(&stray, &old));
         assert!(!outranks(&new, &stray) && !outranks(&old, &old));
         assert!(recovered.own_locks().iter().all(|name| name.len() <= 64));
-        assert_eq!(
-            stray.receive(&row(&["1", "12", "", ""])).1,
-            Some(Rival::Established)
-        );
-        assert_eq!(
-            stray.receive(&row(&["1", "", "12", ""])).1,
-            Some(Rival::RecoveredFrom(NodeId(1)))
-        );
+        for _ in 0..2 {
+            let step = stray.receive(&row(&["1", "12", "", ""]));
+            assert_eq!(step.report, rival(Rival::Established));
+            assert!(!stray.may_dump());
+        }
+        for is_dismissed in [false, true] {
+            let step = stray.receive(&row(&["1", "", "12", ""]));
+            assert_eq!(step.report, rival(Rival::RecoveredFrom(NodeId(1))));
+            assert_eq!(stray.may_dump(), is_dismissed);
+        }
     }
 
     #[test]
-    fn source_without_locks_is_not_guarded() {
-        let error = Reply::Error {
-            code: 1235,
-            message: String::new(),
-        };
-        for reply in [error, row(&[""]), row(&[])] {
-            assert_eq!(
-                lease(Standing::New, None).receive(&reply),
-                (Verdict::Unsupported, None)
-            );
+    fn source_without_locks_is_not_asked_again() {
+        let mut lease = lease(Standing::New, None);
+        let step = lease.receive(&error(1235));
+        assert!(matches!(step.report, Some(LeaseReport::Missing(_))));
+        assert!(step.pause_ms.is_none() && lease.may_dump());
+    }
+
+    #[test]
+    fn other_failures_are_retried_and_reported_if_they_last() {
+        let mut lease = lease(Standing::New, None);
+        for reply in [error(1317), row(&[""])] {
+            let step = lease.receive(&reply);
+            assert!(step.report.is_none() && step.pause_ms.is_some() && !lease.may_dump());
         }
+        let step = lease.session_failed("too many connections");
+        let missing = LeaseReport::Missing("too many connections".to_owned());
+        assert_eq!(step.report, Some(missing));
+        assert!(step.pause_ms.is_some() && lease.may_dump());
+        assert!(lease.statement().starts_with("SET"));
+        lease.receive(&Reply::Done);
+        assert_eq!(lease.receive(&row(&["1"])).report, Some(LeaseReport::Held));
+    }
+
+    #[test]
+    fn failures_never_override_another_holder() {
+        let mut lease = lease(Standing::Established, None);
+        lease.receive(&row(&["0"]));
+        for _ in 0..2 * FAILURES_MAX {
+            lease.session_failed("too many connections");
+        }
+        assert!(!lease.may_dump());
     }
 }

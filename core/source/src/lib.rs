@@ -28,6 +28,7 @@ mod previous_gtids;
 mod release;
 mod reply;
 mod session;
+pub mod settings;
 mod setup;
 mod stored_binlog;
 

@@ -140,6 +140,11 @@ impl Session {
         }
     }
 
+    /// Whether the login has succeeded. Nothing else has been sent when this first becomes true.
+    pub fn is_logged_in(&self) -> bool {
+        !matches!(self.phase, Phase::Login(_) | Phase::Over)
+    }
+
     /// Whether the socket should be read. Changes only in `step`.
     pub fn wants_input(&self) -> bool {
         match &self.phase {

@@ -229,6 +229,7 @@ impl Server {
                 }
                 Some(vec![OK.to_vec()])
             }
+            ("SELECT", all) if all.contains("GET_LOCK") => Some(vec![error(1235, "No locks")]),
             ("SELECT", all) => {
                 let values: Option<Vec<_>> = all
                     .split(", ")

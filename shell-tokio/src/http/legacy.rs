@@ -26,7 +26,7 @@ use super::errors::implied_code;
 use super::source::{leaders_source, source_after};
 use super::{Port, cross_site};
 use crate::config::new_source::{NewSource, without_values};
-use crate::node::source_settings::SourceChange;
+use crate::node::source_settings;
 use crate::os::TcpListener;
 
 /// Shown where kingbus 0.8 showed a password.
@@ -223,10 +223,9 @@ async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
     let catalog = requests.catalog().await.map_err(internal_error)?;
     let change = source
         .with_defaults()
-        .and_then(|new| SourceChange::new(new, &catalog, &port.keys));
-    change
-        .map_err(bad)?
-        .store(&requests)
+        .and_then(|new| source_settings::plan(new, &catalog, &port.keys));
+    requests
+        .change_source(change.map_err(bad)?)
         .await
         .map_err(internal_error)?;
     let until = Instant::now() + STREAMING_MAX;

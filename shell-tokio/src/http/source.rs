@@ -8,6 +8,7 @@ use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::status::{SourceStatus, Status};
 use kingbus_core::log::state::catalog::Catalog;
 use kingbus_core::protocol::encryption::PublicKey;
+use kingbus_core::source::settings::SourceChange;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
@@ -15,7 +16,7 @@ use super::operations::Started;
 use super::signature::JsonBody;
 use super::{Done, Port, bad_request, error, node_refusal};
 use crate::config::new_source::NewSource;
-use crate::node::source_settings::SourceChange;
+use crate::node::source_settings;
 use crate::source::check;
 
 /// Returns the source status from a leader's report made after it applied `entry`.
@@ -73,7 +74,7 @@ impl Port {
         new: Result<NewSource, String>,
     ) -> Result<SourceChange, Response> {
         let new = new.map_err(bad_request)?;
-        SourceChange::new(new, &self.catalog().await?, &self.keys).map_err(bad_request)
+        source_settings::plan(new, &self.catalog().await?, &self.keys).map_err(bad_request)
     }
 
     async fn change_source(&self, new: Result<NewSource, String>) -> Result<Json<Done>, Response> {
@@ -82,7 +83,7 @@ impl Port {
             "request to configure the source {}",
             change.definition.server()
         );
-        self.done(|node| async move { change.store(&node).await })
+        self.done(|node| async move { node.change_source(change).await })
             .await
     }
 }

@@ -19,7 +19,7 @@ use super::Port;
 use super::local_dump::{Ended, Piece};
 use crate::config::new_source;
 use crate::node::handle::NodeHandle;
-use crate::node::source_settings::SourceChange;
+use crate::node::source_settings;
 
 const GONE: &str = "the node is not responding";
 /// `ER_UNKNOWN_TARGET_BINLOG`.
@@ -193,8 +193,8 @@ impl Port {
             get_public_key: new.get_public_key,
             ..new_source::NewSource::default()
         };
-        let change = SourceChange::new(named, &catalog, &self.keys).map_err(|text| (1210, text))?;
-        change.store(requests).await.map_err(refused)
+        let change = source_settings::plan(named, &catalog, &self.keys).map_err(|text| (1210, text))?;
+        requests.change_source(change).await.map_err(refused)
     }
 
     /// Runs SHOW BINLOG EVENTS by dumping the events and describing each one.

@@ -4,19 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_core::api::refusal::Refusal;
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
+use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::Event;
 use kingbus_core::protocol::compression::CompressionSettings;
-use kingbus_core::protocol::encryption::SslMode;
-use kingbus_core::source::configured::{self, Decision, Section, Store};
+use kingbus_core::source::configured::{self, Decision, Fingerprints, Setting, Store};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::config::Source;
-use crate::config::new_source::NewSource;
 use crate::disk::data_dir::StateFile;
 use crate::node::handle::NodeHandle;
-use crate::node::source_settings::SourceChange;
+use crate::node::source_settings;
 use crate::secret::{Keys, Secret};
 use crate::{os, tls};
 
@@ -32,18 +30,6 @@ pub struct ConfiguredSource {
     /// Holds the fingerprints of the section at the previous start.
     pub before: StateFile,
     pub requests: Arc<NodeHandle>,
-}
-
-/// A group of keys in `[source]` that is compared with the previous start as a whole.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Setting {
-    Server,
-    User,
-    Password,
-    Start,
-    SemiSync,
-    Compression,
-    Tls,
 }
 
 impl Source {
@@ -73,70 +59,14 @@ impl Source {
         ]
     }
 
-    /// Returns one fingerprint per setting, each on a line.
-    fn fingerprints(&self, keys: &Keys) -> String {
-        self.settings()
-            .map(|(_, values)| keys.fingerprints(&values).swap_remove(0))
-            .join("\n")
-    }
-
-    /// Returns the settings that differ from the fingerprints in `before`, under every secret.
-    fn changed_since(&self, before: Option<&str>, keys: &Keys) -> Vec<Setting> {
-        let lines: Vec<&str> = before.unwrap_or_default().lines().collect();
-        let matches = |line: Option<&&str>, values: &[String]| {
-            line.is_some_and(|line| keys.fingerprints(values).iter().any(|one| one == line))
-        };
+    fn fingerprints(&self, keys: &Keys) -> Fingerprints {
         let settings = self.settings();
-        // Version 0.2 kept one fingerprint of everything.
-        let all: Vec<String> = settings
-            .iter()
-            .flat_map(|(_, values)| values.clone())
-            .collect();
-        if matches(lines.first(), &all) {
-            return Vec::new();
+        let all: Vec<String> = settings.iter().flat_map(|(_, values)| values.clone()).collect();
+        Fingerprints {
+            each: settings.map(|(setting, values)| (setting, keys.fingerprints(&values))),
+            whole: keys.fingerprints(&all),
+            has_tls: self.tls != tls::Given::default(),
         }
-        let has_tls = lines.len() > 1 || self.tls != tls::Given::default();
-        let changed = settings
-            .into_iter()
-            .enumerate()
-            .filter(|(at, (setting, values))| {
-                !matches(lines.get(*at), values) && (*setting != Setting::Tls || has_tls)
-            });
-        changed.map(|(_, (setting, _))| setting).collect()
-    }
-
-    /// Returns a request that names only these settings.
-    fn edits(&self, changed: &[Setting]) -> NewSource {
-        let mut new = NewSource::default();
-        for setting in changed {
-            match setting {
-                Setting::Server => {}
-                Setting::User => new.user = Some(self.user.clone()),
-                Setting::Password => new.password = Some(self.password.reveal().to_owned()),
-                Setting::Start => {
-                    new.start = Some(match &self.start {
-                        Start::Earliest => "earliest".to_owned(),
-                        Start::Now => "now".to_owned(),
-                        Start::After(gtids) => gtids.to_string(),
-                    });
-                }
-                Setting::SemiSync => new.semi_sync = Some(self.semi_sync),
-                Setting::Compression => {
-                    new.compression_algorithms = Some(self.compression.algorithms.to_string());
-                    new.zstd_compression_level = Some(self.compression.zstd_level);
-                }
-                Setting::Tls => {
-                    let tls = self.tls.clone();
-                    let default = || tls.ca.is_none().then(|| SslMode::default().to_string());
-                    (new.ssl_mode, new.ssl_ca) = (tls.mode.or_else(default), tls.ca);
-                    new.ssl_cert = Some(tls.certificate.unwrap_or_default());
-                    new.ssl_key = tls.key.map(|key| key.reveal().to_owned());
-                    new.public_key = tls.public_key.or((!tls.get_public_key).then(String::new));
-                    new.get_public_key = Some(tls.get_public_key);
-                }
-            }
-        }
-        new
     }
 
     /// Converts the source to its stored form, with the password encrypted.
@@ -163,12 +93,7 @@ impl ConfiguredSource {
         // Treat an unreadable file as absent. A real problem with the directory would already have
         // failed startup.
         let before = self.before.read().ok().flatten();
-        let changed = self.source.changed_since(before.as_deref(), &self.keys);
-        let section = match before {
-            None => Section::New,
-            Some(_) if changed.is_empty() => Section::Unchanged,
-            Some(_) => Section::Changed,
-        };
+        let (section, changed) = self.source.fingerprints(&self.keys).compare(before.as_deref());
         let Source { host, port, .. } = &self.source;
         let changes = self
             .requests
@@ -223,15 +148,13 @@ impl ConfiguredSource {
         if catalog.source.as_ref().map(SourceDefinition::server) != Some(definition.server()) {
             return self.requests.set_source(Some(definition)).await;
         }
-        let change = SourceChange::new(self.source.edits(changed), &catalog, &self.keys);
-        change
-            .map_err(Refusal::rejected)?
-            .store(&self.requests)
-            .await
+        let edits = configured::edits(&definition, self.source.tls.mode.is_some(), changed);
+        let change = source_settings::plan_named(edits, &catalog, &self.keys);
+        self.requests.change_source(change.map_err(Refusal::rejected)?).await
     }
 
     async fn remember(self) {
-        let print = self.source.fingerprints(&self.keys);
+        let print = self.source.fingerprints(&self.keys).record();
         let kept = os::blocking(move || self.before.keep(&print)).await;
         if let Some(Err(text)) = kept {
             warn!("{text}");
@@ -245,6 +168,8 @@ fn log_ignored(why: &str) {
 
 #[cfg(test)]
 mod tests {
+    use kingbus_core::log::state::catalog::Start;
+
     use super::*;
 
     const SECRET: &str = "0123456789abcdef";
@@ -265,14 +190,15 @@ mod tests {
     #[test]
     fn only_edited_settings_count_as_changed_even_under_a_new_secret() {
         let old = Secret::new(SECRET);
-        let before = source().fingerprints(&Keys::new(&old));
+        let before = source().fingerprints(&Keys::new(&old)).record();
         let keys = Keys::new(&Secret::new("another secret here")).with_previous(Some(&old));
-        assert_eq!(source().changed_since(Some(&before), &keys), []);
+        assert_eq!(source().fingerprints(&keys).compare(Some(&before)).1, []);
         let edited = Source {
             semi_sync: false,
             ..source()
         };
-        let edits = edited.edits(&edited.changed_since(Some(&before), &keys));
+        let (_, changed) = edited.fingerprints(&keys).compare(Some(&before));
+        let edits = configured::edits(&edited.definition(&keys), false, &changed);
         assert_eq!(
             (edits.semi_sync, edits.password, edits.ssl_mode),
             (Some(false), None, None)
@@ -285,12 +211,12 @@ mod tests {
             Some("cfec6608fd13bca999bed919951247d299dd78d4eed3b1a060c96e840fd240b2"),
             Keys::new(&Secret::new(SECRET)),
         );
-        assert_eq!(source().changed_since(before, &keys), []);
+        assert_eq!(source().fingerprints(&keys).compare(before).1, []);
         let edited = Source {
             password: Secret::new("new"),
             ..source()
         };
-        let changed = edited.changed_since(before, &keys);
+        let (_, changed) = edited.fingerprints(&keys).compare(before);
         assert!(changed.contains(&Setting::Password) && !changed.contains(&Setting::Tls));
     }
 }

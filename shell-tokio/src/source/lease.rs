@@ -6,19 +6,15 @@ use bytes::BytesMut;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::SourceInput;
-use kingbus_core::source::lease::{Claim, Lease, RENEWAL_MS, Verdict};
+use kingbus_core::source::lease::{Claim, Lease, Step};
 use kingbus_core::source::{Client, ClientOutput};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
-use tracing::{info, warn};
+use tokio::time::timeout;
 
 use super::{CONNECT_TIMEOUT, CloseReason, Identity, SourceStream, connect, lost, settings};
 use crate::node::inbox::Inbox;
 use crate::tls::Stream;
-
-/// The pause before another session, after one has failed.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 struct Holder {
     lease: Lease,
@@ -37,9 +33,10 @@ pub(super) fn hold(
     definition: SourceDefinition,
     inbox: Inbox,
 ) -> watch::Receiver<bool> {
-    let (may_dump, receiver) = watch::channel(claim.succeeds_holder);
+    let lease = Lease::new(claim);
+    let (may_dump, receiver) = watch::channel(lease.may_dump());
     let holder = Holder {
-        lease: Lease::new(claim),
+        lease,
         epoch,
         identity,
         definition,
@@ -52,20 +49,11 @@ pub(super) fn hold(
 
 impl Holder {
     async fn run(mut self) {
-        let mut has_warned = false;
         while let Err(reason) = self.session().await {
-            // A source without a second free connection must not stop replication.
-            if !self.lease.is_contested() && !self.may_dump.send_replace(true) && !has_warned {
-                let (server, text) = (self.definition.server(), reason.failure().text);
-                warn!(
-                    "{server}: replicating without the lease that keeps out copies of this cluster: {text}"
-                );
-                has_warned = true;
-            }
-            if timeout(RETRY_DELAY, self.may_dump.closed()).await.is_ok() {
+            let step = self.lease.session_failed(&reason.failure().text);
+            if !self.take(step).await {
                 return;
             }
-            self.lease.reconnect();
         }
     }
 
@@ -80,61 +68,43 @@ impl Holder {
         };
         let (mut input, mut is_over) = (BytesMut::new(), false);
         loop {
-            let verdict = match client.poll() {
-                Some(ClientOutput::Send(bytes)) => {
-                    wire.send(&bytes).await.map_err(lost)?;
-                    continue;
-                }
-                Some(ClientOutput::Encrypt) => {
-                    wire.encrypt().await?;
-                    continue;
+            match client.poll() {
+                Some(ClientOutput::Send(bytes)) => wire.send(&bytes).await.map_err(lost)?,
+                Some(ClientOutput::Encrypt) => wire.encrypt().await?,
+                Some(ClientOutput::LoggedIn) => client.query(&self.lease.statement()),
+                Some(ClientOutput::Reply(reply)) => {
+                    let step = self.lease.receive(&reply);
+                    is_over = !self.take(step).await;
+                    match is_over {
+                        true => client.quit(),
+                        false => client.query(&self.lease.statement()),
+                    }
                 }
                 None if is_over => return Ok(()),
-                None => {
-                    let read = timeout(CONNECT_TIMEOUT, wire.stream.read_buf(&mut input)).await;
-                    if read
-                        .map_err(|_| lost("no response in time"))?
-                        .map_err(lost)?
-                        == 0
-                    {
-                        return Err(lost("the server closed the connection"));
-                    }
-                    client.receive(&mut input).map_err(lost)?;
-                    continue;
-                }
-                Some(ClientOutput::LoggedIn) => Verdict::Pending,
-                Some(ClientOutput::Reply(reply)) => {
-                    let was_contested = self.lease.is_contested();
-                    let (verdict, rival) = self.lease.receive(&reply);
-                    if self.lease.is_contested() && !was_contested && !*self.may_dump.borrow() {
-                        info!("waiting for another session's lease on the source to expire");
-                    }
-                    if let Some(rival) = rival {
-                        // The node handles this before it hears that the dump may start.
-                        let epoch = self.epoch;
-                        is_over = self
-                            .inbox
-                            .source(SourceInput::Rival { epoch, rival })
-                            .await
-                            .is_err();
-                    }
-                    verdict
-                }
-            };
-            if verdict != Verdict::Pending {
-                self.may_dump.send_replace(true);
+                None => match timeout(CONNECT_TIMEOUT, wire.stream.read_buf(&mut input)).await {
+                    Ok(Ok(0)) => return Err(lost("the server closed the connection")),
+                    Ok(Ok(_)) => client.receive(&mut input).map_err(lost)?,
+                    Ok(Err(error)) => return Err(lost(error)),
+                    Err(_) => return Err(lost("no response in time")),
+                },
             }
-            if verdict == Verdict::Held {
-                tokio::select! {
-                    () = sleep(Duration::from_millis(RENEWAL_MS)) => {}
-                    () = self.may_dump.closed() => {}
-                }
-            }
-            is_over |= verdict == Verdict::Unsupported || self.may_dump.is_closed();
-            match is_over {
-                true => client.quit(),
-                false => client.query(&self.lease.statement()),
-            }
+        }
+    }
+
+    /// Carries out a step, and returns whether to continue.
+    async fn take(&self, step: Step) -> bool {
+        if let Some(report) = step.report {
+            let epoch = self.epoch;
+            // If the node has stopped, the connection ends too.
+            let _ = self.inbox.source(SourceInput::Lease { epoch, report }).await;
+        }
+        self.may_dump.send_replace(self.lease.may_dump());
+        match step.pause_ms {
+            Some(0) => !self.may_dump.is_closed(),
+            Some(ms) => timeout(Duration::from_millis(ms), self.may_dump.closed())
+                .await
+                .is_err(),
+            None => false,
         }
     }
 }

@@ -316,7 +316,7 @@ impl Connection {
         wire: &mut SourceStream<'_>,
         identity: &Identity,
     ) -> Result<std::convert::Infallible, CloseReason> {
-        let began = Instant::now();
+        let mut began = Instant::now();
         let mut ticks = interval(TICK);
         loop {
             let reads = session.wants_input();
@@ -340,16 +340,19 @@ impl Connection {
                 self.committed(*seq);
             }
             session.step(input);
+            if self.lease.is_none() && session.is_logged_in() {
+                let asked = Instant::now();
+                self.await_lease(identity, wire.definition).await?;
+                // The source was not asked anything meanwhile, so this is not a timeout.
+                began += asked.elapsed();
+            }
             while let Some(output) = session.poll() {
-                if matches!(output, Output::Established(_)) {
-                    self.await_lease(identity, wire.definition).await?;
-                }
                 self.carry_out(output, wire).await?;
             }
         }
     }
 
-    /// Waits until a dump would displace no other cluster, or until the node gives up.
+    /// Waits until registering and dumping would displace no other cluster, or until the node gives up.
     async fn await_lease(
         &mut self,
         identity: &Identity,
@@ -385,9 +388,7 @@ impl Connection {
         let epoch = self.epoch;
         match output {
             Output::Send(bytes) => {
-                let sent = timeout(WRITE_TIMEOUT, wire.send(&bytes)).await;
-                let sent = sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-                sent.map_err(|error| {
+                wire.send(&bytes).await.map_err(|error| {
                     CloseReason::Lost(format!("lost the connection: {error}").into())
                 })
             }
@@ -462,8 +463,12 @@ struct SourceStream<'a> {
 
 impl SourceStream<'_> {
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes).await?;
-        self.stream.flush().await
+        let write = async {
+            self.stream.write_all(bytes).await?;
+            self.stream.flush().await
+        };
+        let written = timeout(WRITE_TIMEOUT, write).await;
+        written.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
     async fn encrypt(&mut self) -> Result<(), CloseReason> {

@@ -50,14 +50,11 @@ impl Given {
                 let text = "conflicts with public_key; set only one of them";
                 return Err(("get_public_key", text.to_owned()));
             }
-            (Some(text), false) => {
-                rsa::check_public_key(text).map_err(|text| ("public_key", text))?;
-                PublicKey::Given(text.clone())
-            }
+            (Some(text), false) => PublicKey::Given(text.clone()),
             (None, true) => PublicKey::Fetched,
             (None, false) => PublicKey::None,
         };
-        config(&encryption, self.key.as_ref())?;
+        check_source(&encryption, keys)?;
         Ok(encryption)
     }
 
@@ -65,6 +62,16 @@ impl Given {
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         self.encryption(&Keys::new(&Secret::new(""))).map(|_| ())
     }
+}
+
+/// Checks that the certificates and keys can be used. The error holds the setting and the problem.
+pub fn check_source(encryption: &Encryption, keys: &Keys) -> Result<(), (&'static str, String)> {
+    if let PublicKey::Given(text) = &encryption.public_key {
+        rsa::check_public_key(text).map_err(|text| ("public_key", text))?;
+    }
+    let key = encryption.key.as_ref().map(|key| keys.open(key)).transpose();
+    let key = key.map_err(|wrong| ("ssl_key", wrong.to_string()))?;
+    config(encryption, key.as_ref()).map(drop)
 }
 
 /// Upgrades a connection to the source at `host` to TLS.

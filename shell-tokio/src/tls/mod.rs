@@ -17,7 +17,7 @@ use rustls::{CertificateError, RootCertStore};
 
 pub use self::authority::Authority;
 pub use self::certificate::{Validity, subject};
-pub use self::client::{Given, encrypt};
+pub use self::client::{Given, check_source, encrypt};
 pub use self::peer_certificates::PeerCertificates;
 pub use self::server::{acceptor, acceptor_of, check_authorities};
 pub use self::stream::Stream;

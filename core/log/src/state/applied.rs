@@ -304,11 +304,13 @@ impl Applied {
             Command::SetSource { definition, .. } => {
                 let before = std::mem::replace(&mut self.catalog.source, definition.clone());
                 let named = definition.as_ref().map(|source| source.server());
+                if named != before.as_ref().map(|source| source.server()) {
+                    self.catalog.stood_down = None;
+                }
                 self.catalog
                     .failover_state
                     .source_changed(before.as_ref(), named);
                 self.catalog.paused = false;
-                self.catalog.stood_down = None;
                 // The operator has overridden the refusal, so the source is treated as a new one.
                 if self.catalog.refusal.take().is_some() {
                     self.file_source = None;
@@ -320,6 +322,7 @@ impl Applied {
                     self.catalog.begun = true;
                     self.purged = purged.clone();
                     self.executed = purged.clone();
+                    self.exclude_implausible_start();
                 }
             }
             Command::Identify(identity) => self.catalog.identity = Some(identity.clone()),
@@ -327,12 +330,10 @@ impl Applied {
             Command::SetClusterVersion(version) => {
                 self.cluster_version = self.cluster_version.max(*version)
             }
-            Command::Follow { follow, .. } => {
-                self.catalog.paused = !follow;
-                self.catalog.stood_down.take_if(|_| *follow);
-            }
+            Command::Follow { follow, .. } => self.catalog.paused = !follow,
             Command::StandDown(reason) => {
-                (self.catalog.paused, self.catalog.stood_down) = (true, Some(*reason));
+                self.catalog.paused |= reason.is_some();
+                self.catalog.stood_down = *reason;
             }
             Command::UpdateSource { update, .. } => self.catalog.update_source(update),
             Command::Account { by, number, change } => {

@@ -209,8 +209,9 @@ pub enum Command {
     },
     /// Replace the failover reconciler's intents.
     SetIntents(Box<Intents>),
-    /// Pause replication, failover and serving until an operator resumes.
-    StandDown(StandDown),
+    /// Pause replication until an operator resumes it, and stop failover and serving. `None` lets
+    /// those two continue.
+    StandDown(Option<StandDown>),
     /// Change connection settings.
     UpdateSource {
         /// ID of the requesting node.
@@ -234,7 +235,7 @@ pub struct Catalog {
     pub refusal: Option<Refusal>,
     /// Whether replication is paused.
     pub paused: bool,
-    /// Why it is paused, unless an operator paused it.
+    /// Why the cluster neither serves nor fails over. It outlasts the pause until the source has been tried.
     pub stood_down: Option<StandDown>,
     /// Accounts in addition to those in the configuration file.
     pub accounts: Accounts,

@@ -10,7 +10,21 @@ use super::applied::Applied;
 /// which were never used gets that far.
 const TRANSACTIONS_MAX: u64 = 1 << 62;
 
+/// No source has committed this many transactions. It is half of what an SCN can count.
+const START_TRANSACTIONS_MAX: u64 = 1 << 47;
+
 impl Applied {
+    /// Treats the GTIDs before the first stored transaction as skipped, if counting them would exhaust
+    /// the SCN. An operator can add any numbers to a source's `gtid_purged`.
+    pub(super) fn exclude_implausible_start(&mut self) {
+        if self.cluster_version >= Version::THIRD {
+            self.skipped = match self.purged.count() < START_TRANSACTIONS_MAX {
+                true => GtidSet::new(),
+                false => self.purged.clone(),
+            };
+        }
+    }
+
     /// Returns the number of transactions received. Skipped GTIDs are in the executed set, but were
     /// never received.
     pub fn transactions(&self) -> u64 {
@@ -73,7 +87,8 @@ mod tests {
         let tsid = Tsid::untagged(Uuid([4; 16]));
         applied.executed.add_range(tsid, 1, 5);
         assert_eq!(applied.first_scn(), Scn::new(0, u64::MAX));
-        applied.skipped = applied.purged.clone();
+        applied.cluster_version = Version::THIRD;
+        applied.exclude_implausible_start();
         assert_eq!((applied.first_scn(), applied.scn()), (Scn(1), Scn(5)));
     }
 }

@@ -51,6 +51,9 @@ impl IngestHandler<'_> {
             && self.node.applied.catalog.source.is_some()
             && !self.node.applied.catalog.paused
             && !self.node.applied.catalog.failover_state.is_detached();
+        if wanted && matches!(self.ingest.state, State::Streaming(_) | State::Refused) {
+            self.end_stand_down();
+        }
         match &self.ingest.state {
             State::None if !wanted => {
                 self.source_reached();
@@ -153,6 +156,7 @@ impl IngestHandler<'_> {
         self.ingest.caught_up_since = None;
         self.ingest.not_waiting_since = None;
         self.ingest.encrypted = false;
+        self.ingest.lease_error = None;
         self.ingest.source_gtids = None;
         self.ingest.purged = None;
         self.ingest.is_sending = false;
@@ -182,6 +186,9 @@ impl IngestHandler<'_> {
     }
 
     pub(super) fn source_failed(&mut self, failure: Failure) {
+        if failure.retry != Retry::Late {
+            self.end_stand_down();
+        }
         let failure = self.excuse_first_displacement(failure);
         if failure.answered || !matches!(self.ingest.state, State::Connecting) {
             self.ingest.answered_at = Some(self.node.now);
@@ -354,6 +361,7 @@ impl IngestHandler<'_> {
                 self.disconnect(State::None);
             }
             Command::UpdateSource { update, .. } if update.definition.is_none() => {}
+            Command::StandDown(None) => {}
             Command::Follow { .. } | Command::StandDown(_) | Command::UpdateSource { .. } => {
                 self.ingest.error = None;
                 self.ingest.retry_ms = RETRY_MS_MIN;

@@ -4,7 +4,7 @@ use kingbus_api::states::SourceState;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::{Command, StandDown};
-use kingbus_source::lease::{Claim, Rival, Standing};
+use kingbus_source::lease::{Claim, LeaseReport, Rival, Standing};
 
 use super::{IngestHandler, State};
 use crate::config::RETRY_DUPLICATE_UUID_MS;
@@ -33,12 +33,29 @@ impl IngestHandler<'_> {
                 None => Standing::New,
             },
             succeeds_holder: predecessor.is_some_and(|(at, source)| {
+                applied.catalog.stood_down.is_none() &&
                 source.state == SourceState::Streaming && node.ms_since(at) <= PREDECESSOR_MS_MAX
             }),
         }
     }
 
-    pub(super) fn rival_found(&mut self, rival: Rival) {
+    pub(super) fn lease_reported(&mut self, report: LeaseReport) {
+        match report {
+            LeaseReport::Held => self.ingest.lease_error = None,
+            LeaseReport::Missing(error) => self.ingest.lease_error = Some(error),
+            LeaseReport::Rival(rival) => self.rival_found(rival),
+        }
+    }
+
+    /// Called when a connection attempt has met no rival. A cluster that stood down and was resumed
+    /// serves and fails over only from then on.
+    pub(super) fn end_stand_down(&mut self) {
+        if self.node.applied.catalog.stood_down.is_some() && self.consensus.is_all_applied(self.node) {
+            self.consensus.propose_command(self.node, &Command::StandDown(None));
+        }
+    }
+
+    fn rival_found(&mut self, rival: Rival) {
         let reason = match rival {
             Rival::Established => StandDown::SourceTaken,
             // The member is still here, so the rival was recovered from a copy of it.
@@ -53,7 +70,7 @@ impl IngestHandler<'_> {
         ));
         if self.node.applied.cluster_version >= Version::THIRD {
             self.consensus
-                .propose_command(self.node, &Command::StandDown(reason));
+                .propose_command(self.node, &Command::StandDown(Some(reason)));
         }
     }
 }

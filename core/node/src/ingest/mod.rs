@@ -101,6 +101,8 @@ pub(crate) struct Ingest {
     answered_at: Option<Tick>,
     /// Whether the most recent source supported semi-sync.
     was_semi_sync: Option<bool>,
+    /// Why the current connection has no lease on the source.
+    lease_error: Option<String>,
     reachability: SourceReachability,
     watch: SemiSyncWatch,
 }
@@ -227,7 +229,7 @@ impl Ingest {
             | SourceInput::Chunk { epoch, .. }
             | SourceInput::Waits { epoch, .. }
             | SourceInput::Begun { epoch }
-            | SourceInput::Rival { epoch, .. }
+            | SourceInput::Lease { epoch, .. }
             | SourceInput::Failed { epoch, .. } => !self.is_current(*epoch),
             SourceInput::AwaitsPermit { .. } | SourceInput::TaskFinished { .. } => false,
         }
@@ -266,8 +268,8 @@ impl IngestHandler<'_> {
                 self.ingest.watch.probed(&facts);
                 self.probe_answered();
             }
-            SourceInput::Rival { epoch, rival } if self.ingest.is_current(epoch) => {
-                self.rival_found(rival);
+            SourceInput::Lease { epoch, report } if self.ingest.is_current(epoch) => {
+                self.lease_reported(report);
             }
             SourceInput::Failed {
                 epoch: PROBE,
@@ -292,7 +294,7 @@ impl IngestHandler<'_> {
             SourceInput::Established { .. }
             | SourceInput::Probed { .. }
             | SourceInput::Begun { .. }
-            | SourceInput::Rival { .. }
+            | SourceInput::Lease { .. }
             | SourceInput::Waits { .. }
             | SourceInput::Chunk { .. }
             | SourceInput::Failed { .. } => {}

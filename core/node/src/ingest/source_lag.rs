@@ -86,6 +86,10 @@ impl Ingest {
             );
             all.push((Kind::SourceDoesNotWait, text));
         }
+        if let Some(error) = &self.lease_error {
+            let text = format!("Replicating from {address} without a lease: {error}");
+            all.push((Kind::NoLease, text));
+        }
         all
     }
 }

@@ -55,6 +55,10 @@ impl Ingest {
             .or_else(|| stood_down.map(|reason| node.with_source_address(&reason.to_string())))
             .or_else(|| self.error.clone().filter(|_| leads))
             .or_else(|| self.slow_start_text(node))
+            .or_else(|| {
+                let error = self.lease_error.as_ref().filter(|_| !self.is_dumping())?;
+                Some(node.with_source_address(&format!("waiting for the lease: {error}")))
+            })
     }
 
     /// Explains the delay if the source has been asked for its binlog but has not started sending.

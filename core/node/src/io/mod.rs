@@ -20,7 +20,7 @@ use kingbus_log::state::catalog::SourceDefinition;
 pub use kingbus_log::state::index::ListedFile;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, Row};
 use kingbus_protocol::accounts::AllAccounts;
-use kingbus_source::lease::{Claim, Rival};
+use kingbus_source::lease::{Claim, LeaseReport};
 pub use kingbus_source::{Failure, StoredFile};
 use serde::{Deserialize, Serialize};
 
@@ -98,8 +98,8 @@ pub enum SourceInput {
     Waits { epoch: Epoch, waits: bool },
     /// The source has started sending the binlog requested by [`SourceEffect::Dump`].
     Begun { epoch: Epoch },
-    /// Another cluster with the same server UUID claims the source.
-    Rival { epoch: Epoch, rival: Rival },
+    /// The state of this cluster's lease on the source has changed.
+    Lease { epoch: Epoch, report: LeaseReport },
     /// The connection ended or could not be established. The node reconnects after a delay.
     Failed { epoch: Epoch, failure: Failure },
     /// A task is about to change something, and waits for [`SourceEffect::Permit`].
@@ -111,7 +111,7 @@ pub enum SourceInput {
 /// An effect on the source connection.
 #[derive(Clone, Debug, Serialize)]
 pub enum SourceEffect {
-    /// Open a connection, closing any other. Log in, query the facts, obtain the lease, and reply
+    /// Open a connection, closing any other. Log in, obtain the lease, query the facts, and reply
     /// with `Established`.
     Connect {
         /// Identifies the connection in all of its inputs.

@@ -133,7 +133,7 @@ impl Reporter<'_> {
         let error = own.unwrap_or(error);
         let kind = match status.state {
             SourceState::Streaming => return self.ingest.stream_alerts(self.node, &address),
-            SourceState::Paused if self.node.applied.catalog.stood_down.is_some() => {
+            _ if self.node.applied.catalog.stood_down.is_some() => {
                 let text =
                     format!("This cluster has stood down from the source {address}: {error}");
                 return vec![(Kind::StoodDown, text)];

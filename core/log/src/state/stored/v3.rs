@@ -45,7 +45,7 @@ pub enum Command {
         policy: Policy,
     },
     SetIntents(Box<Intents>),
-    StandDown(StandDown),
+    StandDown(Option<StandDown>),
     UpdateSource {
         by: u64,
         number: u64,
