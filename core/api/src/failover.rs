@@ -128,6 +128,7 @@ string_enum! {
         Events = "events",
         NotStreaming = "not_streaming",
         DataLoss = "data_loss",
+        CatchUp = "catch_up",
     }
 }
 

@@ -128,6 +128,7 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
     if !topology.is_in_source_group(seen) {
         checker.role();
         checker.channels();
+        checker.catch_up();
         checker.semi_sync();
         checker.privileges();
     }
@@ -357,6 +358,34 @@ impl Checker<'_> {
         {
             let text = "Is not replicating, so it has to catch up before a promotion.";
             checks.warn(CheckCode::NotReplicating, text.to_owned());
+        }
+    }
+
+    /// Checks that kingbus can point the candidate at a node. That blocks it only once it is missing
+    /// transactions that its own channel cannot deliver.
+    fn catch_up(&mut self) {
+        let (topology, seen) = (self.topology, self.seen);
+        let channel = topology.own_channel(self.server, seen);
+        let has_one_channel_only = ["source_info_repository", "relay_log_info_repository"]
+            .into_iter()
+            .any(|name| seen.variable(name) == "FILE");
+        let obstacle = if topology.view.has_long_password {
+            "replicas.password is longer than the 32 bytes that MySQL accepts. Shorten it on every node."
+        } else if has_one_channel_only && channel.is_none() && !Topology::new_channel(seen).is_empty() {
+            "its default channel is in use, and FILE repositories allow no other. Set \
+             master_info_repository and relay_log_info_repository to TABLE."
+        } else {
+            return;
+        };
+        let text = format!("Cannot be connected to kingbus to catch up: {obstacle}");
+        let is_source_down = topology.source_watch().is_some_and(|one| one.is_silent());
+        let missing = topology.missing(seen);
+        let is_stuck = channel.map_or(!missing.is_empty(), |channel| {
+            is_source_down && topology.is_direct(channel) && !channel.retrieved.contains_set(&missing)
+        });
+        match is_stuck {
+            true => self.checks.block(CheckCode::CatchUp, text),
+            false => self.checks.warn(CheckCode::CatchUp, text),
         }
     }
 

@@ -34,6 +34,8 @@ pub struct View<'a> {
     /// The server UUID that the cluster presents to its replicas.
     pub store_uuid: Uuid,
     pub hooks: HookOptions,
+    /// Whether this node's replication password is too long for a MySQL replica.
+    pub has_long_password: bool,
 }
 
 /// The state of replication from the source.

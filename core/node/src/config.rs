@@ -75,6 +75,8 @@ pub struct NodeOptions {
     pub rejoin_step: u64,
     /// The failover steps that hooks take over.
     pub hooks: HookOptions,
+    /// Whether `replicas.password` is longer than [`REPLICA_PASSWORD_BYTES_MAX`].
+    pub has_long_password: bool,
     /// The configuration keys that are ignored because their values are ambiguous.
     pub ambiguous: AmbiguousKeys,
 }
@@ -114,6 +116,7 @@ impl Default for NodeOptions {
             rejoins: false,
             rejoin_step: REJOIN_STEP,
             hooks: HookOptions::default(),
+            has_long_password: false,
             ambiguous: AmbiguousKeys::default(),
         }
     }
@@ -122,6 +125,9 @@ impl Default for NodeOptions {
 /// Default rate limit, in bytes per second, for learners that are far behind. A disk or network
 /// sized for binlog has this much headroom.
 pub const LEARNER_BYTES_S_DEFAULT: u64 = 100 << 20;
+
+/// The longest `SOURCE_PASSWORD` that a MySQL replica accepts.
+pub const REPLICA_PASSWORD_BYTES_MAX: usize = 32;
 
 /// Default scrub period in seconds.
 pub const SCRUB_S_DEFAULT: u64 = 14 * 86_400;

@@ -78,3 +78,8 @@ pub(super) fn checksums_not_understood() -> SqlError {
                 to log; set @source_binlog_checksum or @master_binlog_checksum before the dump";
     SqlError::new(1236, "HY000", text)
 }
+
+/// `ER_QUERY_INTERRUPTED`.
+pub(super) fn interrupted() -> SqlError {
+    SqlError::new(1317, "70100", "Query execution was interrupted")
+}

@@ -6,6 +6,7 @@ use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_protocol::accounts::{AccountChange, AllAccounts};
+use kingbus_protocol::encryption::Encryption;
 
 use super::sql::Events;
 
@@ -14,6 +15,8 @@ use super::sql::Events;
 pub enum NodeRequest {
     /// Get the node's status: [`NodeReply::Status`].
     Status,
+    /// Get the status and the source's TLS settings: [`NodeReply::Source`].
+    Source,
     /// Get the status once these GTIDs are stored, or after a timeout in milliseconds.
     Wait(GtidSet, u64),
     /// List the clients connected to this node: [`NodeReply::Clients`].
@@ -30,20 +33,22 @@ pub enum NodeRequest {
     PurgeTo(String),
     /// Purge all files closed by this time, in seconds since 1970: [`NodeReply::Done`].
     PurgeBefore(u64),
-    /// Resume or pause replication from the source: [`NodeReply::Done`].
+    /// Resume or pause replication from the source: [`NodeReply::Status`], from before the change.
     Follow(bool),
-    /// Set or remove the source: [`NodeReply::Done`].
+    /// Set or remove the source: [`NodeReply::Status`], from before the change.
     SetSource(Option<NewSource>),
     /// Change an account: [`NodeReply::Done`].
     ChangeAccount(AccountChange),
     /// List the accounts in the Raft log: [`NodeReply::Accounts`].
     Accounts,
-    /// Close a connection: [`NodeReply::Done`].
+    /// Close a connection, or interrupt its statement: [`NodeReply::Done`].
     Kill {
         /// The connection ID.
         id: u32,
         /// Whether it may belong to another user.
         any_user: bool,
+        /// Whether the connection stays open, unless it is a dump.
+        query_only: bool,
     },
 }
 
@@ -80,6 +85,8 @@ impl std::fmt::Debug for Secret {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeReply {
     Status(Box<Status>),
+    /// The status, and the TLS settings of the source if there is one.
+    Source(Box<Status>, Option<Encryption>),
     /// The node's clients.
     Clients(Clients),
     /// The binlog files, in order.
@@ -92,6 +99,8 @@ pub enum NodeReply {
     Accounts(AllAccounts),
     /// The request succeeded.
     Done,
+    /// KILL QUERY ended the wait.
+    Interrupted,
     /// The request failed: MySQL's error code, or 0, and the message.
     Refused(u16, String),
 }

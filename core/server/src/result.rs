@@ -99,7 +99,11 @@ impl Writer<'_> {
 
     /// Writes OK with no affected rows.
     pub(super) fn ok(&mut self) {
-        self.end(0x00, self.status);
+        self.ok_with_warnings(0);
+    }
+
+    pub(super) fn ok_with_warnings(&mut self, warnings: u8) {
+        self.end(0x00, self.status, warnings);
     }
 
     /// Writes an error with its SQL state.
@@ -183,17 +187,16 @@ impl Writer<'_> {
             self.payload(&payload);
         }
         if self.deprecate_eof {
-            self.end(0xfe, status);
+            self.end(0xfe, status, 0);
         } else {
             self.eof(status);
         }
     }
 
-    /// Writes OK or, with a different first byte, the end of rows: no affected rows, insert ID or
-    /// warnings.
-    fn end(&mut self, head: u8, status: u16) {
+    /// Writes OK or, with a different first byte, the end of rows: no affected rows or insert ID.
+    fn end(&mut self, head: u8, status: u16, warnings: u8) {
         let [low, high] = status.to_le_bytes();
-        self.payload(&[head, 0, 0, low, high, 0, 0]);
+        self.payload(&[head, 0, 0, low, high, warnings, 0]);
     }
 }
 

@@ -451,3 +451,33 @@ fn password_of_more_than_256_bytes_is_refused_before_it_is_hashed() {
         assert!(said.contains("Access denied"), "{said}");
     }
 }
+
+#[test]
+fn replace_checks_the_current_password() {
+    let stored = Arc::default();
+    operate(&stored, &["CREATE USER dba IDENTIFIED BY 'first'"]);
+    let (mut client, _) = log_in(&stored, true, "dba", "first");
+    let long = format!("SET PASSWORD = 'second' REPLACE '{}'", "x".repeat(100_000));
+    for (sql, reply) in [
+        ("ALTER USER USER() IDENTIFIED BY 'second' REPLACE 'wrong'", "ERR 3891"),
+        (&long, "ERR 3891"),
+        ("ALTER USER USER() IDENTIFIED BY 'second' REPLACE 'first'", "OK"),
+        ("SET PASSWORD = 'third' REPLACE 'second'", "OK"),
+    ] {
+        assert!(ask(&mut client, sql).starts_with(reply), "{sql:.70}");
+    }
+}
+
+#[test]
+fn all_privileges_are_revoked_together_with_grant_option() {
+    let stored = Arc::default();
+    operate(&stored, &["CREATE USER dba IDENTIFIED BY 'first'"]);
+    for revoke in [
+        "REVOKE ALL PRIVILEGES, GRANT OPTION FROM 'dba'@'%'",
+        "REVOKE ALL, GRANT OPTION FROM dba",
+        "REVOKE ALL, GRANT OPTION ON *.* FROM dba",
+    ] {
+        let replies = operate(&stored, &["GRANT ALL ON *.* TO dba", revoke, "SHOW GRANTS FOR dba"]);
+        assert!(replies[2].contains("GRANT USAGE"), "{replies:?}");
+    }
+}

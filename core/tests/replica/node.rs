@@ -1,7 +1,7 @@
 //! Provides the node's replies to a session, modeled on the source in `operator-queries-9.7.txt`,
 //! with one replica.
 
-use kingbus_core::api::states::{DiskState, NodeRole, SourceState};
+use kingbus_core::api::states::{Commits, DiskState, NodeRole, SourceState};
 use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
 use kingbus_core::base::types::Coordinate;
 use kingbus_core::binlog::gtid::GtidSet;
@@ -14,6 +14,12 @@ const UUID: &str = "8bc176b8-e510-11f1-b9c4-02fc00000001";
 pub(crate) fn tells(question: &NodeRequest) -> NodeReply {
     match question {
         NodeRequest::Status | NodeRequest::Wait(..) => NodeReply::Status(Box::new(status())),
+        NodeRequest::Source => NodeReply::Source(Box::new(status()), None),
+        NodeRequest::Follow(_) | NodeRequest::SetSource(_) => {
+            let mut before = Box::new(status());
+            before.source.commits = Commits::Quorum;
+            NodeReply::Status(before)
+        }
         NodeRequest::Clients => NodeReply::Clients(clients()),
         NodeRequest::Files => {
             let size = |(n, bytes): (usize, u64)| FileSize {
@@ -33,6 +39,7 @@ pub(crate) fn tells(question: &NodeRequest) -> NodeReply {
         NodeRequest::Kill {
             id: 13,
             any_user: false,
+            ..
         } => NodeReply::Refused(1095, "You are not owner of thread 13".to_owned()),
         NodeRequest::Find(_) | NodeRequest::Locate(_) => {
             NodeReply::Refused(1220, "it is not in the store".to_owned())
@@ -41,9 +48,7 @@ pub(crate) fn tells(question: &NodeRequest) -> NodeReply {
         NodeRequest::Kill { .. }
         | NodeRequest::ChangeAccount(_)
         | NodeRequest::PurgeTo(_)
-        | NodeRequest::PurgeBefore(_)
-        | NodeRequest::Follow(_)
-        | NodeRequest::SetSource(_) => NodeReply::Done,
+        | NodeRequest::PurgeBefore(_) => NodeReply::Done,
     }
 }
 

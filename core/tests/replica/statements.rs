@@ -252,6 +252,39 @@ fn operators_change_something_and_replicas_do_not() {
 }
 
 #[test]
+fn risky_operations_succeed_with_a_warning() {
+    let mut operator = Client::logged_in_as("admin", PYMYSQL, greeting());
+    for (sql, warning) in [
+        ("STOP REPLICA", Some("commits are blocked")),
+        ("START REPLICA", None),
+        ("RESET REPLICA ALL", Some("commits are blocked")),
+        ("PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY", Some("future")),
+        ("PURGE BINARY LOGS BEFORE NOW()", None),
+    ] {
+        let (_, ok) = operator.query(sql).remove(0);
+        assert_eq!((ok[0], ok[5]), (0, warning.is_some().into()), "{sql}");
+        assert!(!answers(&operator.query("SHOW ERRORS")).contains("row '"));
+        let shown = answers(&operator.query("SHOW WARNINGS"));
+        assert_eq!(shown.contains("row 'Warning'"), warning.is_some(), "{shown}");
+        assert!(shown.contains(warning.unwrap_or_default()), "{shown}");
+    }
+}
+
+#[test]
+fn client_can_kill_its_own_connection_or_statement() {
+    let mut client = Client::logged_in(PYMYSQL, greeting());
+    assert!(answers(&client.query("KILL QUERY CONNECTION_ID()")).contains("ERR 1317"));
+    client.query("KILL CONNECTION_ID()");
+    client.query("KILL QUERY 8");
+    let kill = |id, query_only| NodeRequest::Kill {
+        id,
+        any_user: false,
+        query_only,
+    };
+    assert_eq!(client.asked, [kill(greeting().connection_id, false), kill(8, true)]);
+}
+
+#[test]
 fn source_is_shown_as_monitoring_reads_it() {
     let mut client = Client::logged_in(PYMYSQL, greeting());
     let told = answers(&client.query("SHOW SLAVE STATUS FOR CHANNEL ''"));

@@ -10,7 +10,7 @@ use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
 use serde_json::json;
 
-use super::client::{Client, Method};
+use super::client::{Client, Method, note};
 use super::confirm::ConfirmArgs;
 use super::find::{locate, parse_position};
 use super::node_args::NodeArgs;
@@ -77,6 +77,10 @@ impl PurgeArgs {
             // It is only in the archive, so everything before it is purged already.
             (Ok(place), _) => Ok(status.first_file.unwrap_or(place.file)),
             (Err(refusal), Position::Time(_)) if refusal.code == ErrorCode::NotReceived => {
+                note(&format!(
+                    "warning: `{text}` is after the last transaction, so it covers every binlog file \
+                     except the current one"
+                ));
                 Ok(status.binlog.file)
             }
             (Err(refusal), _) => Err(format!("--before: {refusal}")),

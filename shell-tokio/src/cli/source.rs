@@ -14,7 +14,7 @@ use super::option_files::{secret, text_of};
 use super::output::{detail, is_json, message, pretty, say};
 use super::{listings, status, status_text};
 use crate::config::parse_start;
-use crate::http::source::leaders_source;
+use crate::http::source::{SourceSettings, leaders_source};
 
 /// The fields that identify an account on a server.
 const ACCOUNT: [&str; 3] = ["host", "port", "user"];
@@ -195,7 +195,8 @@ impl SourceCommand {
                     return say(&pretty(&client.ask(Method::Get, "/source")?));
                 }
                 let answer = status::fetch_status(&client)?;
-                say(&(status_text::source(&answer.status) + "\n"))
+                let settings = client.get(SETTINGS).map(|all| describe(&all));
+                say(&(status_text::source(&answer.status) + "\n" + &settings.unwrap_or_default()))
             }
         }
     }
@@ -210,6 +211,25 @@ fn warn_of_semi_sync(client: &Client) {
              acknowledges again or semi-sync is disabled on the source",
         );
     }
+}
+
+/// Lists the stored settings under their names in `[source]`.
+fn describe(settings: &SourceSettings) -> String {
+    let is_set = |pem: &Option<String>| pem.as_ref().map(|_| "(PEM)".to_owned());
+    let algorithms = &settings.compression_algorithms;
+    let level = algorithms.contains("zstd").then_some(settings.zstd_compression_level);
+    let all = [
+        ("semi_sync", Some(settings.semi_sync.to_string())),
+        ("ssl_mode", Some(settings.ssl_mode.clone())),
+        ("ssl_ca", is_set(&settings.ssl_ca)),
+        ("ssl_cert", is_set(&settings.ssl_cert)),
+        ("public_key", is_set(&settings.public_key)),
+        ("get_public_key", settings.get_public_key.then(|| "true".to_owned())),
+        ("compression_algorithms", Some(algorithms.clone())),
+        ("zstd_compression_level", level.map(|level| level.to_string())),
+    ];
+    let line = |(name, value): (_, Option<String>)| Some(format!("  {name}: {}\n", value?));
+    all.into_iter().filter_map(line).collect()
 }
 
 /// Lists the settings that have changed, and the TLS mode if it was kept.

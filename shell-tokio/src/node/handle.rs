@@ -193,6 +193,11 @@ impl NodeHandle {
                 "This node lags behind the leader. Use another node.",
             ));
         }
+        self.applied_catalog().await
+    }
+
+    /// Returns the catalog as far as this node has applied the log.
+    pub async fn applied_catalog(&self) -> Result<Catalog, Refusal> {
         match self.ask(|token| AdminInput::Catalog { token }).await {
             Some(Answer::Catalog(catalog)) => Ok(*catalog),
             Some(_) | None => Err(Refusal::unavailable(NODE_UNRESPONSIVE)),

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kingbus_core::server::{Client, ClientDump, Clients as Known, Registration};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tracing::info;
@@ -27,6 +28,7 @@ struct Entry {
     client: Client,
     since: Instant,
     has_all: Arc<AtomicBool>,
+    interrupt: Arc<Notify>,
     connection: AbortHandle,
 }
 
@@ -37,6 +39,8 @@ pub(super) struct ClientEntry {
     all: Clients,
     /// Whether the client has been sent everything.
     pub(super) has_all: Arc<AtomicBool>,
+    /// Wakes a waiting statement on KILL QUERY.
+    pub(super) interrupt: Arc<Notify>,
 }
 
 impl Drop for ClientEntry {
@@ -63,6 +67,7 @@ impl Clients {
         task: AbortHandle,
     ) -> ClientEntry {
         let has_all = Arc::<AtomicBool>::default();
+        let interrupt = Arc::<Notify>::default();
         let client = Client {
             id: number,
             address: address.to_string(),
@@ -72,6 +77,7 @@ impl Clients {
             client,
             since: Instant::now(),
             has_all: has_all.clone(),
+            interrupt: interrupt.clone(),
             connection: task,
         };
         let mut all = self.lock();
@@ -81,6 +87,7 @@ impl Clients {
             number,
             all: self.clone(),
             has_all,
+            interrupt,
         }
     }
 
@@ -109,12 +116,18 @@ impl Clients {
         number: u32,
         user: &str,
         any_user: bool,
+        query_only: bool,
     ) -> Result<(), (u16, String)> {
         let all = self.lock();
         match all.connected.get(&number) {
             None => Err((1094, format!("Unknown thread id: {number}"))),
             Some(entry) if entry.client.user != user && !any_user => {
                 Err((1095, format!("You are not owner of thread {number}")))
+            }
+            // As in MySQL, a dump ends with its connection.
+            Some(entry) if query_only && entry.client.dump.is_none() => {
+                entry.interrupt.notify_waiters();
+                Ok(())
             }
             Some(entry) => {
                 let Client {

@@ -57,6 +57,12 @@ impl Port {
                 }
                 None => Err((0, GONE.to_owned())),
             },
+            NodeRequest::Source => match (requests.status().await, requests.applied_catalog().await) {
+                (Some(status), Ok(catalog)) => {
+                    Ok(NodeReply::Source(status, catalog.source.map(|source| source.encryption)))
+                }
+                _ => Err((0, GONE.to_owned())),
+            },
             NodeRequest::Wait(gtids, ms) => {
                 let until = Instant::now() + Duration::from_millis(ms);
                 let status = requests
@@ -79,7 +85,7 @@ impl Port {
                 }
             }
             NodeRequest::Events(events) => self.events(events, share).await,
-            NodeRequest::Kill { id, any_user } => done(self.clients.kill(id, user, any_user)),
+            NodeRequest::Kill { id, any_user, query_only } => done(self.clients.kill(id, user, any_user, query_only)),
             NodeRequest::PurgeTo(file) => {
                 info!("request by {user} to purge the binlog before {file}");
                 done(self.purge(&requests, file).await)
@@ -94,12 +100,9 @@ impl Port {
                     "request by {user} to {} replication",
                     if follow { "resume" } else { "pause" }
                 );
-                done(
-                    requests
-                        .follow(follow)
-                        .await
-                        .map_err(|refusal| (0, refusal.text)),
-                )
+                let before = status_or_done(&requests).await;
+                let changed = requests.follow(follow).await;
+                changed.map(|()| before).map_err(|refusal| (0, refusal.text))
             }
             NodeRequest::Accounts => Ok(NodeReply::Accounts(
                 self.access.borrow().account.stored().all(),
@@ -112,7 +115,8 @@ impl Port {
             }
             NodeRequest::SetSource(new) => {
                 info!("request by {user} to change or remove the source");
-                done(self.set_source(&requests, new).await)
+                let before = status_or_done(&requests).await;
+                self.set_source(&requests, new).await.map(|()| before)
             }
         };
         answered.unwrap_or_else(|(code, text)| NodeReply::Refused(code, text))
@@ -236,6 +240,10 @@ impl Port {
             .map(NodeReply::Events)
             .map_err(|text| (NOT_EXECUTED, text))
     }
+}
+
+async fn status_or_done(requests: &NodeHandle) -> NodeReply {
+    requests.status().await.map_or(NodeReply::Done, NodeReply::Status)
 }
 
 /// Lists all stored binlog files.

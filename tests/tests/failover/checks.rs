@@ -1,6 +1,8 @@
 //! Tests the blockers and warnings of candidates, and the alerts about the servers' roles.
 
-use kingbus_tests::check::wait_same_executed;
+use std::fs;
+
+use kingbus_tests::check::{follow, wait_same_executed};
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
 use kingbus_tests::replica_set::{Layout, ReplicaSet, TIMEOUT};
@@ -24,6 +26,37 @@ fn grant_for_a_newer_candidate_works_on_a_5_7_source() {
     grant_as_told(&set);
     set.source(&["switch"]);
     write(&set.servers[1]);
+}
+
+#[test]
+fn candidate_that_cannot_be_connected_to_kingbus_is_blocked() {
+    let mut set = start(Versions::all(V5_7));
+    grant_as_told(&set);
+    let config = fs::read_to_string(set.cluster.nodes[0].config()).expect("it was written");
+    let set_password = |set: &mut ReplicaSet, password: &str| {
+        let config = config.replace("password = \"repl\"", &format!("password = \"{password}\""));
+        fs::write(set.cluster.nodes[0].config(), config).expect("it can be written");
+        set.reconfigure("", "");
+    };
+    set_password(&mut set, &"x".repeat(33));
+    wait_checks(&set, &[], &["catch_up"]);
+    set.servers[1].run_translated(&["STOP REPLICA", "RESET REPLICA ALL"]);
+    write(&set.servers[0]);
+    wait_checks(&set, &["catch_up"], &["not_replicating"]);
+    set_password(&mut set, "repl");
+    wait_checks(&set, &[], &["not_replicating"]);
+
+    let candidate = &set.servers[1];
+    if candidate.version() == V5_7 {
+        let other = Versions::all(V5_7).start_replica(&set.scratch, "other", &[]);
+        candidate.run(&[
+            "SET GLOBAL master_info_repository = 'FILE'",
+            "SET GLOBAL relay_log_info_repository = 'FILE'",
+        ]);
+        follow(candidate, &[other.port()]);
+        let status = wait_checks(&set, &["catch_up"], &["not_replicating", "other_channel"]);
+        assert_contains(&status.to_string(), &["master_info_repository"]);
+    }
 }
 
 fn start(versions: Versions) -> ReplicaSet {

@@ -43,13 +43,18 @@ pub fn parse_limit(text: &str) -> Result<u64, InputError> {
     }
 }
 
-/// Parses a percentage such as `10%` into its share of `total`. Returns `None` for any other form.
+/// Parses a percentage such as `10%` into its share of `total`, rounded down to three digits. Returns
+/// `None` for any other form.
 pub fn parse_share(text: &str, total: Option<u64>) -> Option<Result<u64, InputError>> {
     let text = trim(text);
     let share = quantity(text).filter(|share| share.unit == "%")?;
     let hundredths = share.times(100).filter(|part| (1..10_000).contains(part));
     Some(match (hundredths, total) {
-        (Some(part), Some(total)) => Ok(total / 10_000 * part),
+        (Some(part), Some(total)) => {
+            let bytes = total / 10_000 * part;
+            let step = 10_u64.pow(bytes.checked_ilog10().unwrap_or(0).saturating_sub(2));
+            Ok(bytes - bytes % step)
+        }
         (None, _) => Err(InputError::invalid(text, "must be above 0% and below 100%")),
         (_, None) => Err(InputError::invalid(
             text,
@@ -65,8 +70,13 @@ pub fn exact(bytes: u64) -> String {
         [binary, format!("{prefix}B")]
     });
     let mut units = units.filter_map(|unit| Some((factor(&unit)?, unit)));
-    match units.find(|(factor, _)| bytes > 0 && bytes.is_multiple_of(*factor)) {
-        Some((factor, unit)) => format!("{} {unit}", bytes / factor),
+    let hundredths = u128::from(bytes) * 100;
+    match units.find(|(factor, _)| bytes >= *factor && hundredths.is_multiple_of((*factor).into())) {
+        Some((factor, unit)) => {
+            let decimals = format!(".{:02}", hundredths / u128::from(factor) % 100);
+            let decimals = decimals.trim_end_matches('0').trim_end_matches('.');
+            format!("{}{decimals} {unit}", bytes / factor)
+        }
         None => format!("{bytes} B"),
     }
 }

@@ -33,7 +33,7 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_sem
     IN ('read_only', 'super_read_only', 'offline_mode', 'server_id', 'gtid_mode', 'log_bin', \
     'log_replica_updates', 'log_slave_updates', 'binlog_format', 'binlog_row_image', 'binlog_row_metadata', \
     'replica_skip_errors', 'slave_skip_errors', 'tls_version', 'persisted_globals_load', \
-    'group_replication_group_name')";
+    'group_replication_group_name', 'master_info_repository', 'relay_log_info_repository')";
 
 const STATUS: &str =
     "SHOW GLOBAL STATUS WHERE Variable_name LIKE 'Rpl_semi_sync_%' OR Variable_name IN ('Uptime')";

@@ -1,6 +1,7 @@
 //! Derives sequence change numbers from the applied state.
 
 use kingbus_base::injected::{Bug, injected};
+use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 

@@ -106,6 +106,7 @@ fn view<'a>(node: &'a NodeState, ingest: &Ingest, intents: &'a Intents) -> View<
         voters_cannot_reach: ingest.is_unreachable_from_all(node),
         store_uuid: node.config.cluster,
         hooks: node.config.options.hooks,
+        has_long_password: node.config.options.has_long_password,
     }
 }
 

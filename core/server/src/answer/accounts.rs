@@ -64,6 +64,7 @@ impl SessionState {
             } => AccountOperation::Alter {
                 password: match password {
                     Some((password, retain)) => {
+                        self.check_current_password(name, password)?;
                         // Without WITH, the account keeps its plugin, as in MySQL.
                         let current = self
                             .stored
@@ -85,6 +86,19 @@ impl SessionState {
         };
         let name = name.clone();
         Ok(NodeRequest::ChangeAccount(AccountChange { name, what }))
+    }
+
+    /// Checks the REPLACE clause, if there is one.
+    fn check_current_password(&self, name: &str, new: &Identified) -> Result<(), SqlError> {
+        let (Some(given), Some(account)) = (&new.current, self.stored.named(name.as_bytes())) else {
+            return Ok(());
+        };
+        let given = given.0.as_bytes();
+        if check_length(given).is_ok() && account.password.is(&Password::new(given)) {
+            return Ok(());
+        }
+        let text = "Incorrect current password. Specify the correct password which has to be replaced.";
+        Err(SqlError::new(3891, "HY000", text))
     }
 
     fn refuse_configured(&self, name: &String) -> Result<(), SqlError> {

@@ -75,6 +75,8 @@ pub(super) struct SessionState {
     charset: Charset,
     /// True between BEGIN and COMMIT; only affects a status flag.
     in_transaction: bool,
+    /// The warning of the latest statement, other than SHOW WARNINGS.
+    pub(super) warning: Option<&'static str>,
 }
 
 impl SessionState {
@@ -101,6 +103,7 @@ impl SessionState {
             charset_at_login: charset,
             charset,
             in_transaction: false,
+            warning: None,
         }
     }
 
@@ -205,9 +208,8 @@ impl SessionState {
                 ShowKind::Events(_) | ShowKind::Replicas { .. } if !self.rights.replicate => {
                     return Err(errors::missing_privilege("REPLICATION SLAVE"));
                 }
-                ShowKind::Variables { .. } | ShowKind::End | ShowKind::Source { .. } => {
-                    Some(NodeRequest::Status)
-                }
+                ShowKind::Variables { .. } | ShowKind::End => Some(NodeRequest::Status),
+                ShowKind::Source { .. } => Some(NodeRequest::Source),
                 ShowKind::Status { .. } | ShowKind::Processes | ShowKind::Replicas { .. } => {
                     Some(NodeRequest::Clients)
                 }
@@ -218,7 +220,7 @@ impl SessionState {
                     self.may_see(name.as_ref())?;
                     Some(NodeRequest::Accounts)
                 }
-                ShowKind::Warnings
+                ShowKind::Warnings { .. }
                 | ShowKind::Databases
                 | ShowKind::Engines
                 | ShowKind::NoStatistics(_)
@@ -237,6 +239,13 @@ impl SessionState {
         statement: &Statement,
         known: StatementContext<'_>,
     ) -> Result<Answer, SqlError> {
+        let shows_warnings = |show: &Show| matches!(show.what, ShowKind::Warnings { .. });
+        if !matches!(statement, Statement::Show(show) if shows_warnings(show)) {
+            self.warning = None;
+        }
+        if known.told == Some(&NodeReply::Interrupted) {
+            return Err(errors::interrupted());
+        }
         if let Some(NodeReply::Refused(code, text)) = known.told {
             let code = if *code == 0 { ER_UNKNOWN_ERROR } else { *code };
             return Err(SqlError::new(code, "HY000", text.as_str()));
@@ -251,7 +260,8 @@ impl SessionState {
             Statement::Show(show) => return self.show(show, known).map(Answer::Rows),
             Statement::Use(name) => self.database = Some(name.clone()),
             Statement::Transaction(begins) => self.in_transaction = *begins,
-            Statement::Operate(_) | Statement::Account(..) => {}
+            Statement::Operate(operation) => self.warning = self.warning_of(operation, known),
+            Statement::Account(..) => {}
         }
         Ok(Answer::Ok)
     }

@@ -1,6 +1,9 @@
 //! Translates administrative statements into requests for the shell.
 
+use kingbus_api::states::Commits;
+
 use super::{SessionState, StatementContext};
+use crate::errors;
 use crate::node_request::{NewSource, NodeRequest, Secret};
 use crate::result::SqlError;
 use crate::sql::{Expression, Operation};
@@ -19,9 +22,17 @@ impl SessionState {
         unix_time: u64,
     ) -> Result<NodeRequest, SqlError> {
         let (question, privilege, instead) = match operation {
-            Operation::Kill(id) => {
-                let (id, any_user) = (*id, self.rights.admin);
-                return Ok(NodeRequest::Kill { id, any_user });
+            Operation::Kill { id, query_only } => {
+                let id = id.unwrap_or(self.connection_id);
+                if *query_only && id == self.connection_id {
+                    // As in MySQL, the statement interrupts itself.
+                    return Err(errors::interrupted());
+                }
+                return Ok(NodeRequest::Kill {
+                    id,
+                    any_user: self.rights.admin,
+                    query_only: *query_only,
+                });
             }
             Operation::PurgeTo(file) => {
                 let question = NodeRequest::PurgeTo(file.clone());
@@ -64,6 +75,21 @@ impl SessionState {
              operation; use `{instead}`, or an account that has it"
         );
         Err(SqlError::new(1227, "42000", text))
+    }
+
+    /// Returns the warning for an operation that has succeeded.
+    pub(super) fn warning_of(&self, operation: &Operation, known: StatementContext<'_>) -> Option<&'static str> {
+        match operation {
+            Operation::Follow(false) | Operation::Forget => {
+                (known.status()?.source.commits == Commits::Quorum).then_some(
+                    "The source uses semi-sync. Its commits are blocked until kingbus replicates from it \
+                     again, or semi-sync is disabled there.",
+                )
+            }
+            Operation::PurgeBefore(time) => (self.instant(time, known).ok()? > known.unix_time)
+                .then_some("The time is in the future, so it covers every binlog file except the current one."),
+            Operation::Follow(true) | Operation::PurgeTo(_) | Operation::Change(_) | Operation::Kill { .. } => None,
+        }
     }
 
     fn new_source(

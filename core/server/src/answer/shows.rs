@@ -54,13 +54,15 @@ impl SessionState {
                 let rows = self.counters(known.clients());
                 self.of_schema(table, rows)
             }
-            ShowKind::Warnings => self.table(
+            ShowKind::Warnings { errors_only } => self.table(
                 &[
                     ("Level", text(7)),
                     ("Code", short(5)),
                     ("Message", text(512)),
                 ],
-                Vec::new(),
+                (self.warning.iter().filter(|_| !errors_only))
+                    .map(|text| row!["Warning", super::ER_UNKNOWN_ERROR, text])
+                    .collect(),
             ),
             // What MySQL shows to an account without table privileges.
             ShowKind::Databases => {

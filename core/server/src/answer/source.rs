@@ -3,16 +3,21 @@
 
 use kingbus_api::states::SourceState;
 use kingbus_api::status::Status;
+use kingbus_protocol::encryption::{Encryption, PublicKey, SslMode};
 
 use super::columns::{Row, Shape, long, short, text};
 use super::evaluate::lines;
 use super::{SessionState, StatementContext};
+use crate::node_request::NodeReply;
 use crate::result::ResultSet;
 
 /// After this long without new events the lag is reported as 0: an idle source has sent everything.
 const NEW_MS: u64 = 1_000;
 /// MySQL's error code for an I/O thread that cannot connect.
 const IO_ERROR: u32 = 2003;
+
+/// Shown in place of a path, since certificates and keys are kept in the Raft log.
+const STORED: &str = "(stored)";
 
 /// The columns of MySQL 9.7, and where their values come from.
 const COLUMNS: [(&str, Shape, Value); 60] = {
@@ -44,14 +49,14 @@ const COLUMNS: [(&str, Shape, Value); 60] = {
         ("Until_Condition", text(6), Is("None")),
         ("Until_Log_File", text(512), Is("")),
         ("Until_Log_Pos", long(11), Is("0")),
-        ("Source_SSL_Allowed", text(7), Is("No")),
-        ("Source_SSL_CA_File", text(512), Is("")),
+        ("Source_SSL_Allowed", text(7), UsesTls),
+        ("Source_SSL_CA_File", text(512), Pem(|tls| tls.ca.is_some())),
         ("Source_SSL_CA_Path", text(512), Is("")),
-        ("Source_SSL_Cert", text(512), Is("")),
+        ("Source_SSL_Cert", text(512), Pem(|tls| tls.certificate.is_some())),
         ("Source_SSL_Cipher", text(512), Is("")),
-        ("Source_SSL_Key", text(512), Is("")),
+        ("Source_SSL_Key", text(512), Pem(|tls| tls.key.is_some())),
         ("Seconds_Behind_Source", long(11), Behind),
-        ("Source_SSL_Verify_Server_Cert", text(3), Is("No")),
+        ("Source_SSL_Verify_Server_Cert", text(3), VerifiesIdentity),
         ("Last_IO_Errno", short(5), ErrorNumber),
         ("Last_IO_Error", text(20), ErrorText),
         ("Last_SQL_Errno", short(5), Is("0")),
@@ -75,8 +80,8 @@ const COLUMNS: [(&str, Shape, Value); 60] = {
         ("Replicate_Rewrite_DB", text(24), Is("")),
         ("Channel_Name", text(192), Is("")),
         ("Source_TLS_Version", text(512), Is("")),
-        ("Source_public_key_path", text(512), Is("")),
-        ("Get_Source_public_key", short(9), Is("1")),
+        ("Source_public_key_path", text(512), Pem(|tls| matches!(tls.public_key, PublicKey::Given(_)))),
+        ("Get_Source_public_key", short(9), FetchesKey),
         ("Network_Namespace", text(193), Is("")),
     ]
 };
@@ -99,6 +104,11 @@ enum Value {
     Behind,
     Executed,
     OfSource(&'static str),
+    UsesTls,
+    VerifiesIdentity,
+    FetchesKey,
+    /// The path of a certificate or key, if the settings have it.
+    Pem(fn(&Encryption) -> bool),
 }
 
 impl SessionState {
@@ -114,12 +124,14 @@ impl SessionState {
         });
         let columns = columns.each_ref().map(|(name, shape)| (&**name, *shape));
         // Without a source, MySQL shows nothing.
-        let status = known.status().filter(|s| s.source.host.is_some());
-        let rows = status.map(|status| self.source_row(status, known.unix_time));
-        self.table(&columns, rows.into_iter().collect())
+        let rows = match known.told {
+            Some(NodeReply::Source(status, Some(tls))) => vec![self.source_row(status, tls, known.unix_time)],
+            Some(_) | None => Vec::new(),
+        };
+        self.table(&columns, rows)
     }
 
-    fn source_row(&self, status: &Status, unix_time: u64) -> Row {
+    fn source_row(&self, status: &Status, tls: &Encryption, unix_time: u64) -> Row {
         let source = &status.source;
         let (state, receives) = match source.state {
             SourceState::Streaming => ("Waiting for source to send event", "Yes"),
@@ -143,6 +155,10 @@ impl SessionState {
                 status.leader.is_some()
             }
         };
+        // Only the leader knows whether a `preferred` connection is encrypted.
+        let reports = status.nodes.iter().filter_map(|node| node.report.as_ref()?.source.as_ref());
+        let uses_tls = tls.mode >= SslMode::Required || reports.chain([source]).any(|one| one.encrypted);
+        let yes_no = |is: bool| Some(if is { "Yes" } else { "No" }.to_owned());
         let position = status.binlog.position;
         let value = |value: &Value| match value {
             Value::Is(text) => Some((*text).to_owned()),
@@ -154,7 +170,11 @@ impl SessionState {
             Value::File => Some(status.binlog.file.clone()),
             Value::Position => Some(position.to_string()),
             Value::Receives => Some(receives.to_owned()),
-            Value::Stores => Some(if stores { "Yes" } else { "No" }.to_owned()),
+            Value::Stores => yes_no(stores),
+            Value::UsesTls => yes_no(uses_tls),
+            Value::VerifiesIdentity => yes_no(tls.mode == SslMode::VerifyIdentity),
+            Value::FetchesKey => Some(u8::from(tls.public_key == PublicKey::Fetched).to_string()),
+            Value::Pem(is_set) => Some(if is_set(tls) { STORED } else { "" }.to_owned()),
             Value::StoresState if stores => {
                 Some("Replica has read all relay log; waiting for more updates".to_owned())
             }

@@ -62,7 +62,11 @@ impl Session {
             }
             Ok(Command::Statistics) => self.ask(AwaitingReply::Statistics, NodeRequest::Clients),
             Ok(Command::Kill(id)) => {
-                self.execute_command(Statement::Operate(Operation::Kill(id)), false, unix_time);
+                let kill = Operation::Kill {
+                    id: Some(id),
+                    query_only: false,
+                };
+                self.execute_command(Statement::Operate(kill), false, unix_time);
             }
             Ok(Command::Query(sql)) => {
                 self.questions += 1;
@@ -154,7 +158,7 @@ impl Session {
     fn answer(&mut self, statement: &Statement, known: StatementContext<'_>, binary: bool) {
         let answer = self.conversation.answer(statement, known);
         let encoded = self.encode(|writer| match &answer {
-            Ok(Answer::Ok) => writer.ok(),
+            Ok(Answer::Ok) => writer.ok_with_warnings(self.conversation.warning.is_some().into()),
             Ok(Answer::Rows(set)) => writer.result_set(set, binary),
             Err(error) => writer.error(error),
         });

@@ -13,7 +13,7 @@ use crate::result::SqlError;
 /// tables.
 const IGNORED_PRIVILEGES: &str = "USAGE, SELECT, RELOAD, SHOW DATABASES, LOCK TABLES, EVENT, \
     TRIGGER, SHOW VIEW, \
-    BACKUP_ADMIN, REPLICATION_APPLIER";
+    BACKUP_ADMIN, REPLICATION_APPLIER, GRANT OPTION";
 
 impl Parser<'_> {
     /// Parses an account management statement.
@@ -22,6 +22,10 @@ impl Parser<'_> {
             return self.grant("to");
         }
         if self.words(&["revoke"]) {
+            if self.revokes_everything() {
+                let revoke = AccountStatement::Revoke(Privileges::ALL);
+                return Ok(self.user().map(|name| Statement::Account(name, revoke)));
+            }
             return self.grant("from");
         }
         if self.words(&["flush", "privileges"]) {
@@ -29,6 +33,17 @@ impl Parser<'_> {
             return Ok(Some(Statement::Set(Vec::new())));
         }
         Ok(self.user_statement())
+    }
+
+    /// Consumes `ALL [PRIVILEGES], GRANT OPTION FROM` if it is next.
+    fn revokes_everything(&mut self) -> bool {
+        let at = self.at;
+        let is_all = self.words(&["all", "privileges"]) || self.word("all");
+        let is = is_all && self.symbol(',') && self.words(&["grant", "option", "from"]);
+        if !is {
+            self.at = at;
+        }
+        is
     }
 
     fn user_statement(&mut self) -> Option<Statement> {
@@ -69,6 +84,7 @@ impl Parser<'_> {
                 plugin: None,
                 text: Secret(self.text()?),
                 copied: false,
+                current: self.current_password()?,
             };
             let retain = self.retains();
             return Some(Statement::Account(
@@ -86,14 +102,11 @@ impl Parser<'_> {
     fn alter(&mut self, name: Option<String>) -> Option<Statement> {
         let discard_old = self.words(&["discard", "old", "password"]);
         let is_given = |word: &str| word.eq_ignore_ascii_case("identified");
-        let password = match matches!(self.peek(), Some(Kind::ControlMessage(word)) if is_given(word))
+        let password = match matches!(self.peek(), Some(Kind::Word(word)) if is_given(word))
         {
             true => {
-                let password = self.identified()?;
-                if self.word("replace") {
-                    // The current password is not checked: the client has already logged in.
-                    self.text()?;
-                }
+                let mut password = self.identified()?;
+                password.current = self.current_password()?;
                 Some((password, self.retains()))
             }
             false => None,
@@ -108,6 +121,14 @@ impl Parser<'_> {
                 requires,
             },
         ))
+    }
+
+    /// Parses an optional REPLACE clause.
+    fn current_password(&mut self) -> Option<Option<Secret>> {
+        match self.word("replace") {
+            true => self.text().map(|text| Some(Secret(text))),
+            false => Some(None),
+        }
     }
 
     fn retains(&mut self) -> bool {
@@ -154,13 +175,14 @@ impl Parser<'_> {
             plugin,
             text: Secret(text),
             copied,
+            current: None,
         })
     }
 
     /// Parses `0x...`, as SHOW CREATE USER prints it with `print_identified_with_as_hex`.
     fn hexadecimal(&mut self) -> Option<String> {
         self.at += 1;
-        let Kind::ControlMessage(word) = self.next()? else {
+        let Kind::Word(word) = self.next()? else {
             return None;
         };
         let digits = word.strip_prefix(['x', 'X'])?;
@@ -207,7 +229,7 @@ impl Parser<'_> {
         let mut rights = Privileges::default();
         loop {
             let mut named = Vec::new();
-            while let Some(Kind::ControlMessage(word)) = self.peek()
+            while let Some(Kind::Word(word)) = self.peek()
                 && !word.eq_ignore_ascii_case("on")
                 && !word.eq_ignore_ascii_case(of)
             {
@@ -224,7 +246,7 @@ impl Parser<'_> {
                 | "CONNECTION_ADMIN"
                 | "REPLICATION_SLAVE_ADMIN" => rights.admin = true,
                 "ALL" | "ALL PRIVILEGES" => rights = Privileges::ALL,
-                // A role, or `GRANT OPTION`.
+                // A role.
                 _ if named.is_empty() || self.word(of) => return Ok(None),
                 other if IGNORED_PRIVILEGES.split(", ").any(|known| known == other) => {}
                 other => {

@@ -109,7 +109,7 @@ impl<'a> Parser<'a> {
     /// Whether the statement starts like a MySQL statement.
     fn is_known(&self) -> bool {
         match &self.tokens[0].kind {
-            Kind::ControlMessage(word) => KNOWN
+            Kind::Word(word) => KNOWN
                 .split(' ')
                 .any(|known| word.eq_ignore_ascii_case(known)),
             Kind::Symbol('(') => true,
@@ -123,7 +123,7 @@ impl<'a> Parser<'a> {
             .tokens
             .iter()
             .map_while(|token| match &token.kind {
-                Kind::ControlMessage(word) => Some(word.to_uppercase()),
+                Kind::Word(word) => Some(word.to_uppercase()),
                 _ => None,
             })
             .take(3)
@@ -153,7 +153,7 @@ impl<'a> Parser<'a> {
     /// Consumes this keyword if it is next.
     fn word(&mut self, keyword: &str) -> bool {
         let is =
-            matches!(self.peek(), Some(Kind::ControlMessage(w)) if w.eq_ignore_ascii_case(keyword));
+            matches!(self.peek(), Some(Kind::Word(w)) if w.eq_ignore_ascii_case(keyword));
         self.at += usize::from(is);
         is
     }
@@ -178,7 +178,7 @@ impl<'a> Parser<'a> {
     /// Consumes an identifier or a string.
     fn name(&mut self) -> Option<&'a str> {
         match self.next()? {
-            Kind::ControlMessage(name) | Kind::Quoted(name) | Kind::Text(name) => Some(name),
+            Kind::Word(name) | Kind::Quoted(name) | Kind::Text(name) => Some(name),
             Kind::Number(_) | Kind::UserVariable(_) | Kind::SystemVariable(_) | Kind::Symbol(_) => {
                 None
             }

@@ -21,8 +21,12 @@ impl Parser<'_> {
             };
         }
         if self.word("kill") {
-            let _ = self.word("connection") || self.word("query");
-            return Some(Operation::Kill(self.number()?.try_into().ok()?));
+            let query_only = !self.word("connection") && self.word("query");
+            let id = match self.word("connection_id") {
+                true => (self.symbol('(') && self.symbol(')')).then_some(None)?,
+                false => Some(self.number()?.try_into().ok()?),
+            };
+            return Some(Operation::Kill { id, query_only });
         }
         let starts = self.word("start");
         if starts || self.word("stop") {
@@ -63,12 +67,12 @@ impl Parser<'_> {
     fn change(&mut self) -> Option<Operation> {
         let mut options = Vec::new();
         loop {
-            let Kind::ControlMessage(name) = self.next()? else {
+            let Kind::Word(name) = self.next()? else {
                 return None;
             };
             self.assign()?;
             let value = match self.peek()? {
-                Kind::ControlMessage(word) if !word.eq_ignore_ascii_case("null") => {
+                Kind::Word(word) if !word.eq_ignore_ascii_case("null") => {
                     self.at += 1;
                     Expression::Text(word.clone())
                 }

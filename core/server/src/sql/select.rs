@@ -111,8 +111,8 @@ impl Parser<'_> {
             }
             Kind::UserVariable(name) => Expression::User(name.to_lowercase()),
             Kind::SystemVariable(name) => Expression::System(scope_and_name(name).1.to_owned()),
-            Kind::ControlMessage(word) if word.eq_ignore_ascii_case("null") => Expression::Null,
-            Kind::ControlMessage(word) => self.function(word)?,
+            Kind::Word(word) if word.eq_ignore_ascii_case("null") => Expression::Null,
+            Kind::Word(word) => self.function(word)?,
             Kind::Quoted(_) | Kind::Symbol(_) => return None,
         };
         (!negative).then_some(expression)
@@ -170,7 +170,7 @@ fn function(name: &str) -> Option<(Function, std::ops::RangeInclusive<usize>)> {
 /// Whether a token after an expression is its alias.
 fn is_alias(kind: &Kind) -> bool {
     match kind {
-        Kind::ControlMessage(word) => !["limit", "from"]
+        Kind::Word(word) => !["limit", "from"]
             .iter()
             .any(|w| word.eq_ignore_ascii_case(w)),
         Kind::Quoted(_) | Kind::Text(_) => true,

@@ -28,7 +28,7 @@ impl Parser<'_> {
     /// Whether the next assignment has global scope.
     fn sets_globally(&self) -> bool {
         match self.peek() {
-            Some(Kind::ControlMessage(word)) => ["global", "persist", "persist_only"]
+            Some(Kind::Word(word)) => ["global", "persist", "persist_only"]
                 .iter()
                 .any(|w| word.eq_ignore_ascii_case(w)),
             Some(Kind::SystemVariable(name)) => {
@@ -60,7 +60,7 @@ impl Parser<'_> {
             return Some(Assignment::Ignored);
         }
         let name = match self.next()? {
-            Kind::ControlMessage(name) | Kind::Quoted(name) => name.as_str(),
+            Kind::Word(name) | Kind::Quoted(name) => name.as_str(),
             Kind::SystemVariable(name) => scope_and_name(name).1,
             Kind::Text(_) | Kind::Number(_) | Kind::UserVariable(_) | Kind::Symbol(_) => {
                 return None;
@@ -86,11 +86,11 @@ impl Parser<'_> {
         let next = self.tokens.get(self.at + 1);
         let calls = next.is_some_and(|next| next.kind == Kind::Symbol('('));
         match self.peek()? {
-            Kind::ControlMessage(word) if word.eq_ignore_ascii_case("default") => {
+            Kind::Word(word) if word.eq_ignore_ascii_case("default") => {
                 self.at += 1;
                 Some(None)
             }
-            Kind::ControlMessage(word) if !calls => {
+            Kind::Word(word) if !calls => {
                 self.at += 1;
                 Some(Some(Expression::Text(word.clone())))
             }

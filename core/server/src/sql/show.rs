@@ -54,9 +54,10 @@ impl Parser<'_> {
         if self.words(&["binlog", "events"]) {
             return self.events().map(ShowKind::Events);
         }
-        if self.word("warnings") || self.word("errors") {
+        let errors_only = self.word("errors");
+        if errors_only || self.word("warnings") {
             self.limit()?;
-            return Some(ShowKind::Warnings);
+            return Some(ShowKind::Warnings { errors_only });
         }
         if self.word("databases") || self.word("schemas") {
             return Some(ShowKind::Databases);
@@ -161,7 +162,7 @@ impl Parser<'_> {
             return self.symbol(')').then_some(inner);
         }
         let column = match self.next()? {
-            Kind::ControlMessage(column) | Kind::Quoted(column) => Some(column.clone()),
+            Kind::Word(column) | Kind::Quoted(column) => Some(column.clone()),
             _ => return None,
         };
         let negated = self.word("not");

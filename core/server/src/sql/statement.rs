@@ -65,6 +65,8 @@ pub(crate) struct Identified {
     pub(crate) text: Secret,
     /// True for AS: the text is a password hash from another server.
     pub(crate) copied: bool,
+    /// REPLACE: the current password.
+    pub(crate) current: Option<Secret>,
 }
 
 /// One part of a SET.
@@ -161,8 +163,11 @@ pub(crate) enum ShowKind {
         /// SHOW GLOBAL STATUS.
         global: bool,
     },
-    /// WARNINGS and ERRORS: there are none.
-    Warnings,
+    /// WARNINGS, or ERRORS, which are not kept.
+    Warnings {
+        /// SHOW ERRORS.
+        errors_only: bool,
+    },
     /// DATABASES: there are none.
     Databases,
     /// ENGINES: there are none.
@@ -241,5 +246,10 @@ pub(crate) enum Operation {
     /// CHANGE REPLICATION SOURCE TO, with option names normalized to upper-case `SOURCE_...`.
     Change(Vec<(String, Expression)>),
     /// KILL.
-    Kill(u32),
+    Kill {
+        /// `None` for `CONNECTION_ID()`.
+        id: Option<u32>,
+        /// KILL QUERY.
+        query_only: bool,
+    },
 }

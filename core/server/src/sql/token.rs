@@ -17,7 +17,7 @@ pub(in crate::sql) struct Token {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::sql) enum Kind {
     /// A keyword or name.
-    ControlMessage(String),
+    Word(String),
     /// A name in back-quotes.
     Quoted(String),
     /// A string in single or double quotes.
@@ -103,7 +103,7 @@ impl<'a> Lexer<'a> {
                     _ => Kind::UserVariable(self.run(is_variable)),
                 }
             }
-            c if is_word(c) => Kind::ControlMessage(self.run(is_word)),
+            c if is_word(c) => Kind::Word(self.run(is_word)),
             c => {
                 self.at += c.len_utf8();
                 Kind::Symbol(c)
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn comments_and_white_space_are_skipped() {
-        let word = |text: &str| Kind::ControlMessage(text.to_owned());
+        let word = |text: &str| Kind::Word(text.to_owned());
         let expected = vec![word("SELECT"), Kind::Number("1".to_owned())];
         for sql in [
             "SELECT 1",

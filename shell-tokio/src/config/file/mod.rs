@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::failover::HookOptions;
-use kingbus_core::node::config::{AmbiguousKeys, NodeOptions, SEGMENT_BYTES_DEFAULT};
+use kingbus_core::node::config::{AmbiguousKeys, NodeOptions, REPLICA_PASSWORD_BYTES_MAX, SEGMENT_BYTES_DEFAULT};
 use kingbus_core::node::members::rejoin::REJOIN_STEP;
 use kingbus_core::protocol::compression::{Algorithms, CompressionSettings};
 
@@ -64,12 +64,22 @@ pub(super) fn parse(
         .transpose()?;
     let identity = at.identity(file.identity)?;
     let hooks = hooks::read(file.hooks).map_err(|(key, text)| at.error(key, text))?;
+    let serves_alone = file.replicas.serve_without_leader;
+    let replicas = at.replicas(file.replicas)?;
+    let has_long_password = replicas.password.reveal().len() > REPLICA_PASSWORD_BYTES_MAX;
+    if has_long_password {
+        tracing::warn!(
+            "replicas.password is longer than {REPLICA_PASSWORD_BYTES_MAX} bytes, so MySQL replicas and \
+             failover candidates cannot use it (error 3056)"
+        );
+    }
     let options = NodeOptions {
+        has_long_password,
         hooks: HookOptions {
             promotes: hooks.promote,
             fences: hooks.fence,
         },
-        serves_alone: file.replicas.serve_without_leader,
+        serves_alone,
         learner_bytes_s: quantities.learner_bytes_s,
         scrub_s: quantities.scrub_s,
         ambiguous: AmbiguousKeys::matching(|key| {
@@ -94,7 +104,7 @@ pub(super) fn parse(
         limits: quantities.limits,
         ambiguous: quantities.ambiguous,
         options,
-        replicas: at.replicas(file.replicas)?,
+        replicas,
         admin: at.admin(file.admin)?,
         identity,
         source: file.source.map(|section| at.source(section)).transpose()?,

@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 
-use kingbus_core::server::{Input, NodeRequest};
+use kingbus_core::server::{Input, NodeReply, NodeRequest};
 use tokio::io::AsyncReadExt;
 use tracing::{Instrument as _, info_span};
 
@@ -15,7 +15,7 @@ const READ_BYTES: usize = 256;
 
 impl Connection<'_> {
     /// Executes a request and gives the reply to the session. A request that only waits is abandoned
-    /// if the client disconnects; all others run to completion.
+    /// if the client disconnects or on KILL QUERY; all others run to completion.
     pub(super) async fn ask(
         &mut self,
         line: &mut ClientWriter,
@@ -23,7 +23,13 @@ impl Connection<'_> {
     ) -> Result<(), CloseReason> {
         let only_waits = matches!(request, NodeRequest::Wait(..));
         let (user, share) = (line.session.user().to_owned(), line.session.share().clone());
-        let reply = self.port.answer(request, &user, &share);
+        let reply = async {
+            tokio::select! {
+                biased;
+                () = self.place.interrupt.notified(), if only_waits => NodeReply::Interrupted,
+                reply = self.port.answer(request, &user, &share) => reply,
+            }
+        };
         // Include the client address in log lines about the query.
         let mut reply = pin!(reply.instrument(info_span!("client", at = %self.address)));
         let mut input = [0; READ_BYTES];
