@@ -325,5 +325,8 @@ fn share_of_a_disk_is_printed_with_a_few_digits() {
     let share = size::parse_share("10%", Some(269_490_393_088));
     let bytes = share.expect("a percentage").expect("valid");
     assert_eq!(size::exact(bytes), "26.9 GB");
-    assert_eq!([1_536 << 20, 100 << 30].map(size::exact), ["1.5 GiB", "100 GiB"]);
+    assert_eq!(
+        [1_536 << 20, 100 << 30].map(size::exact),
+        ["1.5 GiB", "100 GiB"]
+    );
 }

@@ -313,8 +313,11 @@ impl Cluster {
     pub fn enable_clustering(&mut self) {
         let node = &mut self.nodes[0];
         node.stop();
-        let secret = fs::read_to_string(node.data().join("secret"));
-        self.secret = secret.expect("a node alone has its own");
+        let secret = fs::read_to_string(node.config().with_extension("secret"));
+        self.secret = secret
+            .expect("a standalone node has its own")
+            .trim_end()
+            .to_owned();
         node.add_cluster_section(&self.secret, &format!("127.0.0.1:{}", ports::free()), "");
         node.start();
         wait::until("it answers again", READY, || node.status());

@@ -25,7 +25,7 @@ fn metric(node: &Node, name: &str) -> f64 {
 }
 
 /// Opens change streams that are never read.
-fn stalled_readers(node: &Node, after: &str) -> Vec<TcpStream> {
+fn stalled_readers(node: &Node, count: usize, after: &str) -> Vec<TcpStream> {
     let open = |_| {
         let mut stream = TcpStream::connect(("127.0.0.1", node.admin())).expect("a connection");
         let request = format!("GET /v1/changes?after={after} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n");
@@ -33,18 +33,24 @@ fn stalled_readers(node: &Node, after: &str) -> Vec<TcpStream> {
         stream.peek(&mut [0]).expect("a response");
         stream
     };
-    (0..READERS).map(open).collect()
+    (0..count).map(open).collect()
 }
 
 /// Logs in clients that send these bytes and read nothing.
-fn stalled_clients(node: &Node, bytes: &[u8]) -> Vec<Dump> {
+fn stalled_clients(node: &Node, count: usize, bytes: &[u8]) -> Vec<Dump> {
     let open = |_| {
         let mut client = Dump::idle(node.port());
         // The node may refuse the rest.
         let _ = client.send_raw(bytes);
         client
     };
-    (0..CLIENTS).map(open).collect()
+    (0..count).map(open).collect()
+}
+
+/// Starts dumps over TLS that are never read.
+fn stalled_dumps(node: &Node, count: usize) -> Vec<Dump> {
+    let start = |nth| Dump::start_encrypted(node.port(), 100 + nth as u32, "");
+    (0..count).map(start).collect()
 }
 
 fn query(sql: &str) -> Vec<u8> {
@@ -54,7 +60,7 @@ fn query(sql: &str) -> Vec<u8> {
 }
 
 /// Checks the node under a load, then ends the load and checks that all of it is released.
-fn survives<T>(node: &mut Node, what: &str, load: Vec<T>) {
+fn survives<T>(node: &mut Node, what: &str, load: T) {
     wait::throughout("probes are answered", seconds(3), || {
         let probe = http::request(node.admin(), "GET", "/readyz", "");
         probe.is_ok_and(|response| response.code == 200)
@@ -93,30 +99,39 @@ fn abuse_of_every_connection_slot_stays_below_1_gib() {
     cluster.wait_executed(&source.executed(), seconds(60));
     let node = &mut cluster.nodes[0];
 
-    let load = stalled_readers(node, &before_small_rows);
+    let load = stalled_readers(node, READERS, &before_small_rows);
     survives(node, "stalled readers, rows of 20 kB", load);
 
-    let load = stalled_readers(node, &before_large_row);
+    let load = stalled_readers(node, READERS, &before_large_row);
     wait::until("memory is denied", seconds(60), || {
         (metric(node, "client_memory_denials_total") > 0.0).then_some(())
     });
     survives(node, "stalled readers, a row of 30 MB", load);
 
-    let load = stalled_clients(node, &query("SHOW BINLOG EVENTS"));
+    let load = stalled_clients(node, CLIENTS, &query("SHOW BINLOG EVENTS"));
     survives(node, "unread SHOW BINLOG EVENTS", load);
 
     let unfinished = [&[0, 0, 0xf4, 0, 0x1e][..], &vec![0; 0xf3_0000]].concat();
-    let load = stalled_clients(node, &unfinished);
+    let load = stalled_clients(node, CLIENTS, &unfinished);
     survives(node, "unfinished dump requests of 16 MB", load);
 
     let never = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1";
     let wait = query(&format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{never}')"));
-    let load = stalled_clients(node, &wait);
+    let load = stalled_clients(node, CLIENTS, &wait);
     survives(node, "WAIT_FOR_EXECUTED_GTID_SET", load);
 
-    let start = |nth| Dump::start_encrypted(node.port(), 100 + nth as u32, "");
-    let load = (0..CLIENTS).map(start).collect();
+    let load = stalled_dumps(node, CLIENTS);
     survives(node, "stalled dumps over TLS", load);
+
+    let load = (
+        stalled_dumps(node, CLIENTS / 4),
+        stalled_readers(node, READERS / 2, &before_small_rows),
+        stalled_readers(node, READERS / 2, &before_large_row),
+        stalled_clients(node, CLIENTS / 4, &query("SHOW BINLOG EVENTS")),
+        stalled_clients(node, CLIENTS / 4, &unfinished),
+        stalled_clients(node, CLIENTS / 4, &wait),
+    );
+    survives(node, "all of these at once", load);
 
     let mut upload = TcpStream::connect(("127.0.0.1", node.admin())).expect("a connection");
     let head = "PUT /source HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 5000000\r\n\r\n";

@@ -24,6 +24,7 @@ mod init;
 mod invalid_input;
 mod layers;
 mod leader_transfer;
+mod lease;
 mod links;
 mod members;
 mod mysql_tools;

@@ -195,3 +195,29 @@ fn reset_under_a_connection_is_noticed_soon() {
             .then_some(())
     });
 }
+
+/// The source writes the same GTIDs again and gets past the stored position before the node reads on,
+/// so neither a GTID set nor a position reveals the reset.
+#[test]
+fn reset_and_rotation_under_a_connection_do_not_merge_histories() {
+    let mut stage = Topology::start("reset-rotate", 1, Versions::all(V5_7), &[]);
+    prepare(&stage.source);
+    insert(&stage.source, &[1]);
+    let stored = stage.source.executed();
+    stage.cluster.wait_executed(&stored, seconds(30));
+    let node = &mut stage.cluster.nodes[0];
+    node.process().freeze();
+    stage
+        .source
+        .run_translated(&["RESET BINARY LOGS AND GTIDS"]);
+    insert(&stage.source, &[2, 3, 4]);
+    assert_eq!(stage.source.executed(), stored);
+    stage.source.run(&["FLUSH BINARY LOGS"]);
+    insert(&stage.source, &[5]);
+    node.process().thaw();
+    wait::until("the source is refused", seconds(60), || {
+        let status = node.status()?;
+        assert_eq!(status["executed"], stored);
+        (status["source"]["refused"] == true).then_some(())
+    });
+}

@@ -371,7 +371,10 @@ impl Checker<'_> {
             .any(|name| seen.variable(name) == "FILE");
         let obstacle = if topology.view.has_long_password {
             "replicas.password is longer than the 32 bytes that MySQL accepts. Shorten it on every node."
-        } else if has_one_channel_only && channel.is_none() && !Topology::new_channel(seen).is_empty() {
+        } else if has_one_channel_only
+            && channel.is_none()
+            && !Topology::new_channel(seen).is_empty()
+        {
             "its default channel is in use, and FILE repositories allow no other. Set \
              master_info_repository and relay_log_info_repository to TABLE."
         } else {
@@ -381,7 +384,9 @@ impl Checker<'_> {
         let is_source_down = topology.source_watch().is_some_and(|one| one.is_silent());
         let missing = topology.missing(seen);
         let is_stuck = channel.map_or(!missing.is_empty(), |channel| {
-            is_source_down && topology.is_direct(channel) && !channel.retrieved.contains_set(&missing)
+            is_source_down
+                && topology.is_direct(channel)
+                && !channel.retrieved.contains_set(&missing)
         });
         match is_stuck {
             true => self.checks.block(CheckCode::CatchUp, text),

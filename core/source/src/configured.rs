@@ -46,12 +46,19 @@ impl Fingerprints {
     /// Compares the section with an earlier [`record`](Self::record), and returns the edited settings.
     pub fn compare(&self, record: Option<&str>) -> (Section, Vec<Setting>) {
         let lines: Vec<&str> = record.unwrap_or_default().lines().collect();
-        let matches = |at: usize, prints: &[String]| prints.iter().any(|one| lines.get(at) == Some(&&**one));
+        let matches =
+            |at: usize, prints: &[String]| prints.iter().any(|one| lines.get(at) == Some(&&**one));
         // Without a line of its own, nothing shows that TLS keys were removed.
         let may_edit_tls = lines.len() > 1 || self.has_tls;
-        let edited = self.each.iter().enumerate().filter(|(at, (setting, prints))| {
-            !matches(0, &self.whole) && !matches(*at, prints) && (*setting != Setting::Tls || may_edit_tls)
-        });
+        let edited = self
+            .each
+            .iter()
+            .enumerate()
+            .filter(|(at, (setting, prints))| {
+                !matches(0, &self.whole)
+                    && !matches(*at, prints)
+                    && (*setting != Setting::Tls || may_edit_tls)
+            });
         let edited: Vec<Setting> = edited.map(|(_, (setting, _))| *setting).collect();
         let section = match record {
             None => Section::New,

@@ -34,8 +34,16 @@ pub type SettingError = (&'static str, String);
 
 impl NamedSettings {
     /// Takes the settings that are not named from `stored`.
-    pub fn merge(self, stored: Option<&SourceDefinition>) -> Result<SourceDefinition, SettingError> {
-        let missing = |name| (name, "missing, and there is no stored value to keep".to_owned());
+    pub fn merge(
+        self,
+        stored: Option<&SourceDefinition>,
+    ) -> Result<SourceDefinition, SettingError> {
+        let missing = |name| {
+            (
+                name,
+                "missing, and there is no stored value to keep".to_owned(),
+            )
+        };
         let server = self.server.clone().or(stored.map(SourceDefinition::server));
         let server = server.ok_or_else(|| missing("host"))?;
         let same = stored.filter(|one| one.server() == server);
@@ -57,7 +65,9 @@ impl NamedSettings {
                 ("password", text.to_owned())
             })?,
             start: (self.start.or(kept.map(|one| one.start.clone()))).unwrap_or(Start::Earliest),
-            semi_sync: self.semi_sync.unwrap_or(kept.is_none_or(|one| one.semi_sync)),
+            semi_sync: self
+                .semi_sync
+                .unwrap_or(kept.is_none_or(|one| one.semi_sync)),
             compression: CompressionSettings::of_settings(Some(&algorithms), level)?,
             encryption,
         })
@@ -82,12 +92,23 @@ impl NamedSettings {
             (Some(""), None) => (None, None),
             (_, key) => (self.ssl_cert.clone(), key.clone()),
         };
-        let public_key = match (self.public_key.as_deref(), self.get_public_key, stored.public_key) {
-            (None, None, kept) | (None, Some(false), kept @ PublicKey::Given(_)) if is_same_server => kept,
+        let public_key = match (
+            self.public_key.as_deref(),
+            self.get_public_key,
+            stored.public_key,
+        ) {
+            (None, None, kept) | (None, Some(false), kept @ PublicKey::Given(_))
+                if is_same_server =>
+            {
+                kept
+            }
             (None | Some(""), Some(true), _) => PublicKey::Fetched,
             (None | Some(""), _, _) => PublicKey::None,
             (Some(_), Some(true), _) => {
-                return Err(("get_public_key", "cannot be combined with public_key".to_owned()));
+                return Err((
+                    "get_public_key",
+                    "cannot be combined with public_key".to_owned(),
+                ));
             }
             (Some(key), _, _) => PublicKey::Given(key.to_owned()),
         };
@@ -125,7 +146,9 @@ impl SourceChange {
                 && !is_same(&before.password, &definition.password)
         });
         let sharing = catalog.definitions().skip(1).filter(|one| {
-            before.is_some_and(|before| one.user == before.user && is_same(&one.password, &before.password))
+            before.is_some_and(|before| {
+                one.user == before.user && is_same(&one.password, &before.password)
+            })
         });
         let resealed: Vec<_> = sharing
             .map(|one| (one.password.clone(), definition.password.clone()))
@@ -191,7 +214,10 @@ mod tests {
             password: sealed("new"),
             ..verified()
         };
-        assert_eq!(changed(|named| named.password = Some(sealed("new"))), Ok(expected));
+        assert_eq!(
+            changed(|named| named.password = Some(sealed("new"))),
+            Ok(expected)
+        );
     }
 
     #[test]
@@ -221,7 +247,10 @@ mod tests {
         let Encryption { mode, ca, key, .. } = weaker.expect("valid").encryption;
         assert_eq!((mode, ca, key), (SslMode::Required, None, None));
         let other_ca = changed(|named| named.ssl_ca = Some("other".to_owned()));
-        assert_eq!(other_ca.expect("valid").encryption.mode, SslMode::VerifyIdentity);
+        assert_eq!(
+            other_ca.expect("valid").encryption.mode,
+            SslMode::VerifyIdentity
+        );
         let moved = changed(|named| named.server = account("db2", "", "").server);
         assert_eq!(moved.expect_err("refused").0, "password");
     }
@@ -232,7 +261,11 @@ mod tests {
             source: Some(verified()),
             ..Catalog::default()
         };
-        for (host, user, password) in [("db2", "repl", "old"), ("db3", "repl", "own"), ("db4", "other", "old")] {
+        for (host, user, password) in [
+            ("db2", "repl", "old"),
+            ("db3", "repl", "own"),
+            ("db4", "other", "old"),
+        ] {
             catalog.failover_state.candidates.push(Candidate {
                 definition: account(host, user, password).merge(None).expect("valid"),
                 priority: 1,
@@ -251,7 +284,10 @@ mod tests {
                 definition: Some(change.definition),
                 resealed: vec![(sealed("old"), sealed("new"))],
             };
-            assert_eq!((change.update, change.names_server), (Some(update), names_server));
+            assert_eq!(
+                (change.update, change.names_server),
+                (Some(update), names_server)
+            );
         }
         assert_eq!(plan(account("db9", "repl", "new")).update, None);
     }

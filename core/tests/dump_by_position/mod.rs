@@ -215,6 +215,21 @@ fn replica_with_more_of_the_source_than_the_store_waits() {
     assert_eq!(files.0.len(), 1);
 }
 
+#[test]
+fn client_may_have_the_transactions_at_its_position() {
+    let (files, store) = stored(&[Shape::Small(40)], 0, false);
+    let mut executed = GtidSet::new();
+    executed.add_range(Tsid::untagged(binlog::UUID), 1, 30);
+    // The header has two events, and each transaction four.
+    let after = |transactions: usize| files.boundaries(0)[2 + 4 * transactions];
+    let place = Coordinate {
+        file: "binlog.000001".to_owned(),
+        position: after(1),
+    };
+    let dump = store.dump(Asked::LackingFrom(executed, place));
+    assert!(dump.events == files.from(0, after(30)));
+}
+
 /// mysqlbinlog prints a file's header even if it excludes all of its transactions.
 #[test]
 fn head_of_a_named_file_comes_whatever_the_client_has() {

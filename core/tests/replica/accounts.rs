@@ -459,9 +459,15 @@ fn replace_checks_the_current_password() {
     let (mut client, _) = log_in(&stored, true, "dba", "first");
     let long = format!("SET PASSWORD = 'second' REPLACE '{}'", "x".repeat(100_000));
     for (sql, reply) in [
-        ("ALTER USER USER() IDENTIFIED BY 'second' REPLACE 'wrong'", "ERR 3891"),
+        (
+            "ALTER USER USER() IDENTIFIED BY 'second' REPLACE 'wrong'",
+            "ERR 3891",
+        ),
         (&long, "ERR 3891"),
-        ("ALTER USER USER() IDENTIFIED BY 'second' REPLACE 'first'", "OK"),
+        (
+            "ALTER USER USER() IDENTIFIED BY 'second' REPLACE 'first'",
+            "OK",
+        ),
         ("SET PASSWORD = 'third' REPLACE 'second'", "OK"),
     ] {
         assert!(ask(&mut client, sql).starts_with(reply), "{sql:.70}");
@@ -477,7 +483,10 @@ fn all_privileges_are_revoked_together_with_grant_option() {
         "REVOKE ALL, GRANT OPTION FROM dba",
         "REVOKE ALL, GRANT OPTION ON *.* FROM dba",
     ] {
-        let replies = operate(&stored, &["GRANT ALL ON *.* TO dba", revoke, "SHOW GRANTS FOR dba"]);
+        let replies = operate(
+            &stored,
+            &["GRANT ALL ON *.* TO dba", revoke, "SHOW GRANTS FOR dba"],
+        );
         assert!(replies[2].contains("GRANT USAGE"), "{replies:?}");
     }
 }

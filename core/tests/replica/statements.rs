@@ -258,14 +258,21 @@ fn risky_operations_succeed_with_a_warning() {
         ("STOP REPLICA", Some("commits are blocked")),
         ("START REPLICA", None),
         ("RESET REPLICA ALL", Some("commits are blocked")),
-        ("PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY", Some("future")),
+        (
+            "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY",
+            Some("future"),
+        ),
         ("PURGE BINARY LOGS BEFORE NOW()", None),
     ] {
         let (_, ok) = operator.query(sql).remove(0);
         assert_eq!((ok[0], ok[5]), (0, warning.is_some().into()), "{sql}");
         assert!(!answers(&operator.query("SHOW ERRORS")).contains("row '"));
         let shown = answers(&operator.query("SHOW WARNINGS"));
-        assert_eq!(shown.contains("row 'Warning'"), warning.is_some(), "{shown}");
+        assert_eq!(
+            shown.contains("row 'Warning'"),
+            warning.is_some(),
+            "{shown}"
+        );
         assert!(shown.contains(warning.unwrap_or_default()), "{shown}");
     }
 }
@@ -281,7 +288,10 @@ fn client_can_kill_its_own_connection_or_statement() {
         any_user: false,
         query_only,
     };
-    assert_eq!(client.asked, [kill(greeting().connection_id, false), kill(8, true)]);
+    assert_eq!(
+        client.asked,
+        [kill(greeting().connection_id, false), kill(8, true)]
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests the source connection against handcrafted bytes and real binlog files.
 
+mod any_events;
 mod assembler;
 mod continuity;
 mod corpus;

@@ -217,16 +217,24 @@ fn warn_of_semi_sync(client: &Client) {
 fn describe(settings: &SourceSettings) -> String {
     let is_set = |pem: &Option<String>| pem.as_ref().map(|_| "(PEM)".to_owned());
     let algorithms = &settings.compression_algorithms;
-    let level = algorithms.contains("zstd").then_some(settings.zstd_compression_level);
+    let level = algorithms
+        .contains("zstd")
+        .then_some(settings.zstd_compression_level);
     let all = [
         ("semi_sync", Some(settings.semi_sync.to_string())),
         ("ssl_mode", Some(settings.ssl_mode.clone())),
         ("ssl_ca", is_set(&settings.ssl_ca)),
         ("ssl_cert", is_set(&settings.ssl_cert)),
         ("public_key", is_set(&settings.public_key)),
-        ("get_public_key", settings.get_public_key.then(|| "true".to_owned())),
+        (
+            "get_public_key",
+            settings.get_public_key.then(|| "true".to_owned()),
+        ),
         ("compression_algorithms", Some(algorithms.clone())),
-        ("zstd_compression_level", level.map(|level| level.to_string())),
+        (
+            "zstd_compression_level",
+            level.map(|level| level.to_string()),
+        ),
     ];
     let line = |(name, value): (_, Option<String>)| Some(format!("  {name}: {}\n", value?));
     all.into_iter().filter_map(line).collect()

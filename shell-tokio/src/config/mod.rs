@@ -10,7 +10,7 @@ mod hooks;
 mod log;
 pub(crate) mod new_source;
 pub(crate) mod sections;
-mod token;
+pub(crate) mod token;
 pub(crate) mod units;
 pub(crate) mod user_input;
 
@@ -155,8 +155,10 @@ pub struct ChangeReader {
 
 /// The configured part of the identity that the cluster presents to replicas and the source. The
 /// rest is in `node::identity`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
+    /// A standalone node's secret.
+    pub secret: Option<Secret>,
     /// `@@server_id`.
     pub server_id: Option<u32>,
     /// `@@server_uuid`.

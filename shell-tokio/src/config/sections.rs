@@ -270,6 +270,14 @@ pub(super) struct IdentitySection {
     /// `@@server_uuid`. A data directory keeps the value that it was initialized with.
     /// Default: derived like `server_id`
     pub(super) server_uuid: Option<String>,
+    /// The secret of a node without `[cluster]`, at least 16 bytes. It encrypts the source's password.
+    /// Also `KINGBUS_IDENTITY_SECRET`.
+    /// Default: generated next to the configuration file if that directory is writable and on the
+    /// file system of `data`, and otherwise in `data`
+    pub(super) secret: Option<String>,
+    /// File containing the secret.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
+    pub(super) secret_file: Option<PathBuf>,
 }
 
 /// The initial source, used only while the store is empty and has no source. Change it later with

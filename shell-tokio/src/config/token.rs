@@ -17,7 +17,7 @@ impl Config {
         let Some(file) = self.admin.token_file_missing.take() else {
             return Ok(self);
         };
-        let token = make(&file).and_then(|()| user_input::read(&file));
+        let token = generate(&file).and_then(|()| user_input::read(&file));
         let token = token.map_err(|error| {
             let file = file.display();
             format!(
@@ -31,9 +31,8 @@ impl Config {
     }
 }
 
-/// Creates the token file atomically and durably. A file that another node has just created is
-/// kept.
-fn make(file: &Path) -> io::Result<()> {
+/// Creates a file with a random secret, atomically and durably. An existing file is kept.
+pub(crate) fn generate(file: &Path) -> io::Result<()> {
     let file = std::path::absolute(file)?;
     let directory = file.parent().ok_or(ErrorKind::IsADirectory)?;
     let bytes: [u8; 32] = os::random();

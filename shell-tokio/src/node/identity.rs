@@ -1,15 +1,19 @@
 //! Determines the identity that a node presents to replicas, the source and its peers. Unconfigured
-//! values are derived from the cluster secret or, on a standalone node, kept in the data directory.
+//! values are derived from the cluster secret or, on a standalone node, generated at the first start.
 //! Two clusters therefore never appear as one server, even if their configuration was copied.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use kingbus_core::binlog::gtid::Uuid;
 use serde::{Deserialize, Serialize};
-use tracing::warn;
+use tracing::{info, warn};
 
-use crate::config::{Cluster, Config};
-use crate::disk::data_dir::Directory;
+use crate::config::{Cluster, Config, token};
+use crate::disk::data_dir::{Directory, StateFile};
 use crate::os;
-use crate::secret::{Secret, mac};
+use crate::secret::{Secret, hex, mac};
 
 /// The `server_id` of a standalone node whose data was initialized by version 0.1.
 const SERVER_ID_V0_1: u32 = 33_070;
@@ -35,17 +39,29 @@ struct Owner {
     /// The default `server_id`. Absent in directories created by version 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     server_id: Option<u32>,
+    /// Whether a standalone node's secret is kept outside of the directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_external_secret: bool,
+}
+
+impl Owner {
+    fn store(&self, directory: &Directory) -> Result<(), String> {
+        let text = toml::to_string(self).expect("an owner can be written");
+        directory.note("node.toml").keep(&text)
+    }
 }
 
 impl Identity {
     /// Determines the identity and stores it in the directory on first start. Rejects a directory
     /// that belongs to another node or cluster.
     pub fn find(config: &Config, directory: &Directory) -> Result<Identity, String> {
-        let owner = owner(config, directory)?;
-        let secret = match &config.cluster {
-            None => own_secret(directory)?,
-            Some(cluster) if owner.server_id.is_some() => cluster.secret.clone(),
-            Some(cluster) => literal_secret(cluster),
+        let mut owner = owner(config, directory)?;
+        let (secret, secret_before) = match &config.cluster {
+            None => standalone_secrets(config, directory, &mut owner)?,
+            Some(cluster) if owner.server_id.is_some() => {
+                (cluster.secret.clone(), cluster.secret_before.clone())
+            }
+            Some(cluster) => (literal_secret(cluster), cluster.secret_before.clone()),
         };
         let unless_configured = match (owner.server_id, &config.cluster) {
             (Some(server_id), _) => server_id,
@@ -56,10 +72,7 @@ impl Identity {
             server_id: config.identity.server_id.unwrap_or(unless_configured),
             server_uuid: owner.server_uuid,
             secret,
-            secret_before: config
-                .cluster
-                .as_ref()
-                .and_then(|cluster| cluster.secret_before.clone()),
+            secret_before,
         })
     }
 }
@@ -76,8 +89,9 @@ fn owner(config: &Config, directory: &Directory) -> Result<Owner, String> {
             node,
             server_uuid,
             server_id: Some(server_id(server_uuid)),
+            has_external_secret: false,
         };
-        note.keep(&toml::to_string(&owner).expect("an owner can be written"))?;
+        owner.store(directory)?;
         return Ok(owner);
     };
     let owner: Owner = toml::from_str(&text)
@@ -97,16 +111,74 @@ fn owner(config: &Config, directory: &Directory) -> Result<Owner, String> {
     Ok(owner)
 }
 
-/// Returns a standalone node's secret, generating it on first start.
-fn own_secret(directory: &Directory) -> Result<Secret, String> {
-    let note = directory.note("secret");
-    if let Some(text) = note.read()? {
-        return Ok(Secret::new(text.trim_end()));
+/// Returns a standalone node's secret, and the one that it replaces. The secret encrypts the source's
+/// password, so a new one is kept out of the data directory wherever that is safe.
+fn standalone_secrets(
+    config: &Config,
+    directory: &Directory,
+    owner: &mut Owner,
+) -> Result<(Secret, Option<Secret>), String> {
+    let read = |file: &StateFile| {
+        file.read()
+            .map(|text| text.map(|text| Secret::new(text.trim_end())))
+    };
+    let (inside, beside) = (
+        directory.note("secret"),
+        StateFile(config.file.with_extension("secret")),
+    );
+    let (secret, before) = match (config.identity.secret.clone(), read(&inside)?) {
+        (None, Some(secret)) => return Ok((secret, None)),
+        (Some(secret), before) => (secret.clone(), before.filter(|before| *before != secret)),
+        (None, None) if owner.has_external_secret => {
+            let secret = read(&beside)?.ok_or_else(|| {
+                format!(
+                    "The secret of this data directory is missing: there is no {} and no identity.secret. \
+                     Restore it. If it is lost, set identity.secret to a new one, and give the source's \
+                     password again with `kingbus source set`.",
+                    beside.path().display()
+                )
+            })?;
+            (secret, None)
+        }
+        (None, None)
+            if is_as_durable(&config.file, directory) && token::generate(beside.path()).is_ok() =>
+        {
+            info!(
+                "this node's secret is in {}. Keep it with the configuration",
+                beside.path().display()
+            );
+            let secret = read(&beside)?;
+            (
+                secret
+                    .ok_or_else(|| format!("{} is empty. Delete it.", beside.path().display()))?,
+                None,
+            )
+        }
+        (None, None) => {
+            let secret = hex(&os::random::<[u8; 32]>());
+            inside.keep(&secret)?;
+            warn!(
+                "a copy of the data directory can decrypt the source's password. Move {} elsewhere, and \
+                 set identity.secret_file to it",
+                inside.path().display()
+            );
+            return Ok((Secret::new(secret), None));
+        }
+    };
+    if !std::mem::replace(&mut owner.has_external_secret, true) {
+        owner.store(directory)?;
     }
-    let bytes: [u8; 32] = os::random();
-    let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    note.keep(&text)?;
-    Ok(Secret::new(text))
+    Ok((secret, before))
+}
+
+/// Whether a file next to the configuration lasts as long as the data. On another file system, such as
+/// that of a container, it may be gone at the next start.
+fn is_as_durable(config: &Path, directory: &Directory) -> bool {
+    let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+    let parent = std::path::absolute(config)
+        .ok()
+        .and_then(|path| device(path.parent()?));
+    parent.is_some() && [config, directory.path()].map(device) == [parent; 2]
 }
 
 /// Returns the secret as a cluster initialized by version 0.1 uses it.
@@ -142,8 +214,6 @@ fn server_id(uuid: Uuid) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     fn config(more: &str) -> Config {
@@ -179,6 +249,34 @@ mod tests {
         assert_ne!(other.server_uuid, first.server_uuid);
         assert_ne!(other.server_id, first.server_id);
         assert!(first.server_id >> 30 == 1);
+    }
+
+    #[test]
+    fn new_secret_is_kept_beside_the_configuration_and_is_then_required() {
+        let root = tempfile::tempdir().expect("a directory");
+        let (data, mut config) = (root.path().join("data"), config(""));
+        config.file = root.path().join("kingbus.toml");
+        fs::write(&config.file, "").expect("written");
+        let first = find(&data, &config).expect("generated");
+        assert!(!data.join("secret").exists());
+        assert_eq!(find(&data, &config), Ok(first.clone()));
+        fs::remove_file(root.path().join("kingbus.secret")).expect("it exists");
+        assert!(find(&data, &config).is_err_and(|text| text.contains("kingbus.secret")));
+        config.identity.secret = Some(first.secret.clone());
+        assert_eq!(find(&data, &config), Ok(first));
+    }
+
+    #[test]
+    fn configured_secret_replaces_the_one_in_the_data_directory() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let old = find(directory.path(), &config("")).expect("generated");
+        assert!(directory.path().join("secret").exists());
+        let configured = config("[identity]\nsecret = '0123456789abcdef'");
+        let new = find(directory.path(), &configured).expect("found");
+        assert_eq!(
+            (new.secret.reveal(), new.secret_before),
+            ("0123456789abcdef", Some(old.secret))
+        );
     }
 
     #[test]

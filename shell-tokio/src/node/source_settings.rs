@@ -16,7 +16,11 @@ pub fn plan(new: NewSource, catalog: &Catalog, keys: &Keys) -> Result<SourceChan
 }
 
 /// Like [`plan`], for settings that are already parsed.
-pub fn plan_named(named: NamedSettings, catalog: &Catalog, keys: &Keys) -> Result<SourceChange, String> {
+pub fn plan_named(
+    named: NamedSettings,
+    catalog: &Catalog,
+    keys: &Keys,
+) -> Result<SourceChange, String> {
     let change = SourceChange::plan(named, catalog, |a, b| keys.open(a) == keys.open(b));
     let change = change.map_err(describe)?;
     tls::check_source(&change.definition.encryption, keys).map_err(describe)?;
@@ -33,7 +37,9 @@ impl NodeHandle {
                 // Before cluster version 3, the source can only be configured anew.
                 Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
                     if has_candidates {
-                        warn!("the candidates keep the old password. Change it with `kingbus candidates add`");
+                        warn!(
+                            "the candidates keep the old password. Change it with `kingbus candidates add`"
+                        );
                     }
                 }
                 result => return result,

@@ -57,12 +57,15 @@ impl Port {
                 }
                 None => Err((0, GONE.to_owned())),
             },
-            NodeRequest::Source => match (requests.status().await, requests.applied_catalog().await) {
-                (Some(status), Ok(catalog)) => {
-                    Ok(NodeReply::Source(status, catalog.source.map(|source| source.encryption)))
+            NodeRequest::Source => {
+                match (requests.status().await, requests.applied_catalog().await) {
+                    (Some(status), Ok(catalog)) => Ok(NodeReply::Source(
+                        status,
+                        catalog.source.map(|source| source.encryption),
+                    )),
+                    _ => Err((0, GONE.to_owned())),
                 }
-                _ => Err((0, GONE.to_owned())),
-            },
+            }
             NodeRequest::Wait(gtids, ms) => {
                 let until = Instant::now() + Duration::from_millis(ms);
                 let status = requests
@@ -85,7 +88,11 @@ impl Port {
                 }
             }
             NodeRequest::Events(events) => self.events(events, share).await,
-            NodeRequest::Kill { id, any_user, query_only } => done(self.clients.kill(id, user, any_user, query_only)),
+            NodeRequest::Kill {
+                id,
+                any_user,
+                query_only,
+            } => done(self.clients.kill(id, user, any_user, query_only)),
             NodeRequest::PurgeTo(file) => {
                 info!("request by {user} to purge the binlog before {file}");
                 done(self.purge(&requests, file).await)
@@ -102,7 +109,9 @@ impl Port {
                 );
                 let before = status_or_done(&requests).await;
                 let changed = requests.follow(follow).await;
-                changed.map(|()| before).map_err(|refusal| (0, refusal.text))
+                changed
+                    .map(|()| before)
+                    .map_err(|refusal| (0, refusal.text))
             }
             NodeRequest::Accounts => Ok(NodeReply::Accounts(
                 self.access.borrow().account.stored().all(),
@@ -197,7 +206,8 @@ impl Port {
             get_public_key: new.get_public_key,
             ..new_source::NewSource::default()
         };
-        let change = source_settings::plan(named, &catalog, &self.keys).map_err(|text| (1210, text))?;
+        let change =
+            source_settings::plan(named, &catalog, &self.keys).map_err(|text| (1210, text))?;
         requests.change_source(change).await.map_err(refused)
     }
 
@@ -243,7 +253,10 @@ impl Port {
 }
 
 async fn status_or_done(requests: &NodeHandle) -> NodeReply {
-    requests.status().await.map_or(NodeReply::Done, NodeReply::Status)
+    requests
+        .status()
+        .await
+        .map_or(NodeReply::Done, NodeReply::Status)
 }
 
 /// Lists all stored binlog files.

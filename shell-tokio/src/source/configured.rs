@@ -61,7 +61,10 @@ impl Source {
 
     fn fingerprints(&self, keys: &Keys) -> Fingerprints {
         let settings = self.settings();
-        let all: Vec<String> = settings.iter().flat_map(|(_, values)| values.clone()).collect();
+        let all: Vec<String> = settings
+            .iter()
+            .flat_map(|(_, values)| values.clone())
+            .collect();
         Fingerprints {
             each: settings.map(|(setting, values)| (setting, keys.fingerprints(&values))),
             whole: keys.fingerprints(&all),
@@ -93,7 +96,10 @@ impl ConfiguredSource {
         // Treat an unreadable file as absent. A real problem with the directory would already have
         // failed startup.
         let before = self.before.read().ok().flatten();
-        let (section, changed) = self.source.fingerprints(&self.keys).compare(before.as_deref());
+        let (section, changed) = self
+            .source
+            .fingerprints(&self.keys)
+            .compare(before.as_deref());
         let Source { host, port, .. } = &self.source;
         let changes = self
             .requests
@@ -150,7 +156,9 @@ impl ConfiguredSource {
         }
         let edits = configured::edits(&definition, self.source.tls.mode.is_some(), changed);
         let change = source_settings::plan_named(edits, &catalog, &self.keys);
-        self.requests.change_source(change.map_err(Refusal::rejected)?).await
+        self.requests
+            .change_source(change.map_err(Refusal::rejected)?)
+            .await
     }
 
     async fn remember(self) {

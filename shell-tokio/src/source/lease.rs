@@ -96,7 +96,10 @@ impl Holder {
         if let Some(report) = step.report {
             let epoch = self.epoch;
             // If the node has stopped, the connection ends too.
-            let _ = self.inbox.source(SourceInput::Lease { epoch, report }).await;
+            let _ = self
+                .inbox
+                .source(SourceInput::Lease { epoch, report })
+                .await;
         }
         self.may_dump.send_replace(self.lease.may_dump());
         match step.pause_ms {

@@ -69,7 +69,11 @@ pub fn check_source(encryption: &Encryption, keys: &Keys) -> Result<(), (&'stati
     if let PublicKey::Given(text) = &encryption.public_key {
         rsa::check_public_key(text).map_err(|text| ("public_key", text))?;
     }
-    let key = encryption.key.as_ref().map(|key| keys.open(key)).transpose();
+    let key = encryption
+        .key
+        .as_ref()
+        .map(|key| keys.open(key))
+        .transpose();
     let key = key.map_err(|wrong| ("ssl_key", wrong.to_string()))?;
     config(encryption, key.as_ref()).map(drop)
 }

@@ -71,7 +71,8 @@ pub fn exact(bytes: u64) -> String {
     });
     let mut units = units.filter_map(|unit| Some((factor(&unit)?, unit)));
     let hundredths = u128::from(bytes) * 100;
-    match units.find(|(factor, _)| bytes >= *factor && hundredths.is_multiple_of((*factor).into())) {
+    match units.find(|(factor, _)| bytes >= *factor && hundredths.is_multiple_of((*factor).into()))
+    {
         Some((factor, unit)) => {
             let decimals = format!(".{:02}", hundredths / u128::from(factor) % 100);
             let decimals = decimals.trim_end_matches('0').trim_end_matches('.');

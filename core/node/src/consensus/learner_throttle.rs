@@ -87,8 +87,8 @@ impl ReplicationHandler<'_> {
             };
         }
         let rate = self.node.config.options.learner_bytes_s;
-        let most = i64::try_from(rate * BURST_MS / 1_000).unwrap_or(i64::MAX);
-        let more = i64::try_from(rate * TICK_MS / 1_000).unwrap_or(i64::MAX);
+        let most = i64::try_from(rate.saturating_mul(BURST_MS) / 1_000).unwrap_or(i64::MAX);
+        let more = i64::try_from(rate.saturating_mul(TICK_MS) / 1_000).unwrap_or(i64::MAX);
         self.replication.throttle.credit = self
             .replication
             .throttle

@@ -33,8 +33,9 @@ impl IngestHandler<'_> {
                 None => Standing::New,
             },
             succeeds_holder: predecessor.is_some_and(|(at, source)| {
-                applied.catalog.stood_down.is_none() &&
-                source.state == SourceState::Streaming && node.ms_since(at) <= PREDECESSOR_MS_MAX
+                applied.catalog.stood_down.is_none()
+                    && source.state == SourceState::Streaming
+                    && node.ms_since(at) <= PREDECESSOR_MS_MAX
             }),
         }
     }
@@ -50,8 +51,11 @@ impl IngestHandler<'_> {
     /// Called when a connection attempt has met no rival. A cluster that stood down and was resumed
     /// serves and fails over only from then on.
     pub(super) fn end_stand_down(&mut self) {
-        if self.node.applied.catalog.stood_down.is_some() && self.consensus.is_all_applied(self.node) {
-            self.consensus.propose_command(self.node, &Command::StandDown(None));
+        if self.node.applied.catalog.stood_down.is_some()
+            && self.consensus.is_all_applied(self.node)
+        {
+            self.consensus
+                .propose_command(self.node, &Command::StandDown(None));
         }
     }
 

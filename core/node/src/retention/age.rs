@@ -45,8 +45,9 @@ impl RetentionHandler<'_> {
     /// Returns a safe lower bound for the current time in Unix seconds, if there is one.
     fn safe_unix_s(&self) -> Option<u64> {
         let others = self.health.reports_of_others(self.node);
-        let others =
-            others.filter_map(|(at, report)| Some(report.unix_s? + self.node.seconds_since(at)));
+        let others = others.filter_map(|(at, report)| {
+            Some(report.unix_s?.saturating_add(self.node.seconds_since(at)))
+        });
         let mut clocks: Vec<u64> = others.chain(self.node.unix_s()).collect();
         clocks.sort_unstable();
         let most = clocks.get(clocks.len().saturating_sub(1) / 2).copied()?;

@@ -90,14 +90,16 @@ impl SessionState {
 
     /// Checks the REPLACE clause, if there is one.
     fn check_current_password(&self, name: &str, new: &Identified) -> Result<(), SqlError> {
-        let (Some(given), Some(account)) = (&new.current, self.stored.named(name.as_bytes())) else {
+        let (Some(given), Some(account)) = (&new.current, self.stored.named(name.as_bytes()))
+        else {
             return Ok(());
         };
         let given = given.0.as_bytes();
         if check_length(given).is_ok() && account.password.is(&Password::new(given)) {
             return Ok(());
         }
-        let text = "Incorrect current password. Specify the correct password which has to be replaced.";
+        let text =
+            "Incorrect current password. Specify the correct password which has to be replaced.";
         Err(SqlError::new(3891, "HY000", text))
     }
 

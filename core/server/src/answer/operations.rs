@@ -78,7 +78,11 @@ impl SessionState {
     }
 
     /// Returns the warning for an operation that has succeeded.
-    pub(super) fn warning_of(&self, operation: &Operation, known: StatementContext<'_>) -> Option<&'static str> {
+    pub(super) fn warning_of(
+        &self,
+        operation: &Operation,
+        known: StatementContext<'_>,
+    ) -> Option<&'static str> {
         match operation {
             Operation::Follow(false) | Operation::Forget => {
                 (known.status()?.source.commits == Commits::Quorum).then_some(

@@ -52,7 +52,11 @@ const COLUMNS: [(&str, Shape, Value); 60] = {
         ("Source_SSL_Allowed", text(7), UsesTls),
         ("Source_SSL_CA_File", text(512), Pem(|tls| tls.ca.is_some())),
         ("Source_SSL_CA_Path", text(512), Is("")),
-        ("Source_SSL_Cert", text(512), Pem(|tls| tls.certificate.is_some())),
+        (
+            "Source_SSL_Cert",
+            text(512),
+            Pem(|tls| tls.certificate.is_some()),
+        ),
         ("Source_SSL_Cipher", text(512), Is("")),
         ("Source_SSL_Key", text(512), Pem(|tls| tls.key.is_some())),
         ("Seconds_Behind_Source", long(11), Behind),
@@ -80,7 +84,11 @@ const COLUMNS: [(&str, Shape, Value); 60] = {
         ("Replicate_Rewrite_DB", text(24), Is("")),
         ("Channel_Name", text(192), Is("")),
         ("Source_TLS_Version", text(512), Is("")),
-        ("Source_public_key_path", text(512), Pem(|tls| matches!(tls.public_key, PublicKey::Given(_)))),
+        (
+            "Source_public_key_path",
+            text(512),
+            Pem(|tls| matches!(tls.public_key, PublicKey::Given(_))),
+        ),
         ("Get_Source_public_key", short(9), FetchesKey),
         ("Network_Namespace", text(193), Is("")),
     ]
@@ -125,7 +133,9 @@ impl SessionState {
         let columns = columns.each_ref().map(|(name, shape)| (&**name, *shape));
         // Without a source, MySQL shows nothing.
         let rows = match known.told {
-            Some(NodeReply::Source(status, Some(tls))) => vec![self.source_row(status, tls, known.unix_time)],
+            Some(NodeReply::Source(status, Some(tls))) => {
+                vec![self.source_row(status, tls, known.unix_time)]
+            }
             Some(_) | None => Vec::new(),
         };
         self.table(&columns, rows)
@@ -156,8 +166,12 @@ impl SessionState {
             }
         };
         // Only the leader knows whether a `preferred` connection is encrypted.
-        let reports = status.nodes.iter().filter_map(|node| node.report.as_ref()?.source.as_ref());
-        let uses_tls = tls.mode >= SslMode::Required || reports.chain([source]).any(|one| one.encrypted);
+        let reports = status
+            .nodes
+            .iter()
+            .filter_map(|node| node.report.as_ref()?.source.as_ref());
+        let uses_tls =
+            tls.mode >= SslMode::Required || reports.chain([source]).any(|one| one.encrypted);
         let yes_no = |is: bool| Some(if is { "Yes" } else { "No" }.to_owned());
         let position = status.binlog.position;
         let value = |value: &Value| match value {

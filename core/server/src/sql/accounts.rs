@@ -102,8 +102,7 @@ impl Parser<'_> {
     fn alter(&mut self, name: Option<String>) -> Option<Statement> {
         let discard_old = self.words(&["discard", "old", "password"]);
         let is_given = |word: &str| word.eq_ignore_ascii_case("identified");
-        let password = match matches!(self.peek(), Some(Kind::Word(word)) if is_given(word))
-        {
+        let password = match matches!(self.peek(), Some(Kind::Word(word)) if is_given(word)) {
             true => {
                 let mut password = self.identified()?;
                 password.current = self.current_password()?;

@@ -152,8 +152,7 @@ impl<'a> Parser<'a> {
 
     /// Consumes this keyword if it is next.
     fn word(&mut self, keyword: &str) -> bool {
-        let is =
-            matches!(self.peek(), Some(Kind::Word(w)) if w.eq_ignore_ascii_case(keyword));
+        let is = matches!(self.peek(), Some(Kind::Word(w)) if w.eq_ignore_ascii_case(keyword));
         self.at += usize::from(is);
         is
     }

@@ -382,6 +382,9 @@ impl Assembler {
             .boundary
             .event(head, event, checksum)
             .map_err(|error| self.wrong(&error.to_string()))?;
+        if head.kind == kind::PREVIOUS_GTIDS && !self.head.previous.is_empty() {
+            return Err(self.wrong("the file has a second PREVIOUS_GTIDS event"));
+        }
         if let Step::Begin { gtid, .. } = step {
             self.history.goes_on(gtid);
         }

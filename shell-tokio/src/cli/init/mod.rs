@@ -107,6 +107,7 @@ impl InitArgs {
                 admin_listen: self.ports.admin_listen.trim().to_owned(),
                 admin_token: new_secret::<32>(),
                 monitor_token: new_secret::<32>(),
+                secret: new_secret::<32>(),
                 source: Some(source),
                 cluster: (!nodes.is_empty()).then(|| Cluster {
                     nodes,

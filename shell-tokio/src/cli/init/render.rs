@@ -25,6 +25,8 @@ pub struct Answers {
     pub admin_token: Secret,
     /// The read-only monitoring token, which all nodes share.
     pub monitor_token: Secret,
+    /// The secret of a standalone node.
+    pub secret: Secret,
     /// `None` if the source will be configured later.
     pub source: Option<Source>,
     /// `None` for a standalone node.
@@ -80,6 +82,10 @@ impl Answers {
             &mut out,
             &tokens.map(|(key, token)| (key, quoted(token.reveal()))),
         );
+        if own.cluster.is_none() {
+            out.push_str("\n# Encrypts the source's password in the data directory.\n[identity]\n");
+            keys(&mut out, &[("secret", quoted(own.secret.reveal()))]);
+        }
         if let Some(source) = &own.source {
             out.push_str(
                 "\n# The initial source. Change it later with `kingbus source set`.\n[source]\n",
@@ -151,6 +157,7 @@ mod tests {
             admin_listen: ADMIN_DEFAULT.to_owned(),
             admin_token: Secret::new("admin"),
             monitor_token: Secret::new("monitor"),
+            secret: Secret::new("0123456789abcdef"),
             source: Some(Source {
                 host: "[::1]".to_owned(),
                 port: 3316,
@@ -176,6 +183,7 @@ mod tests {
             let source = config.source.expect("one");
             prop_assert_eq!(source.password.reveal(), &password);
             prop_assert_eq!(config.data, written.data);
+            prop_assert_eq!(config.identity.secret, Some(written.secret));
         }
     }
 

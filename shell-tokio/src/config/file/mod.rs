@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::failover::HookOptions;
-use kingbus_core::node::config::{AmbiguousKeys, NodeOptions, REPLICA_PASSWORD_BYTES_MAX, SEGMENT_BYTES_DEFAULT};
+use kingbus_core::node::config::{
+    AmbiguousKeys, NodeOptions, REPLICA_PASSWORD_BYTES_MAX, SEGMENT_BYTES_DEFAULT,
+};
 use kingbus_core::node::members::rejoin::REJOIN_STEP;
 use kingbus_core::protocol::compression::{Algorithms, CompressionSettings};
 
@@ -23,7 +25,7 @@ use super::{
     ADMIN_DEFAULT, Admin, CONNECTIONS_MAX_DEFAULT, Config, ConfigError, Identity, Replicas, Source,
     archive, hooks, log, parse_start, user_input,
 };
-use crate::secret::Secret;
+use crate::secret::{SECRET_BYTES_MIN, Secret};
 use crate::tls;
 
 const SEGMENT_MIB_RANGE: std::ops::RangeInclusive<u64> = 8..=4096;
@@ -62,7 +64,7 @@ pub(super) fn parse(
         .cluster
         .map(|section| at.cluster(section))
         .transpose()?;
-    let identity = at.identity(file.identity)?;
+    let identity = at.identity(file.identity, cluster.is_some())?;
     let hooks = hooks::read(file.hooks).map_err(|(key, text)| at.error(key, text))?;
     let serves_alone = file.replicas.serve_without_leader;
     let replicas = at.replicas(file.replicas)?;
@@ -446,7 +448,11 @@ impl ConfigReader<'_> {
         }
     }
 
-    fn identity(&self, section: IdentitySection) -> Result<Identity, ConfigError> {
+    fn identity(
+        &self,
+        section: IdentitySection,
+        is_clustered: bool,
+    ) -> Result<Identity, ConfigError> {
         if section.server_id == Some(0) {
             return Err(self.error("identity.server_id", "must be 1 to 4294967295"));
         }
@@ -457,7 +463,29 @@ impl ConfigReader<'_> {
                 self.error("identity.server_uuid", text)
             })
         });
+        let key = "identity.secret";
+        let secret = self.secret(
+            key,
+            section.secret,
+            section.secret_file,
+            "KINGBUS_IDENTITY_SECRET",
+        )?;
+        match &secret {
+            Some(_) if is_clustered => {
+                return Err(self.error(
+                    key,
+                    "only for a node without [cluster]. Move it to cluster.secret",
+                ));
+            }
+            Some(secret) if secret.meant.reveal().len() < SECRET_BYTES_MIN => {
+                let text =
+                    format!("shorter than {SECRET_BYTES_MIN} bytes. Use `openssl rand -hex 32`");
+                return Err(self.error(key, text));
+            }
+            Some(_) | None => {}
+        }
         Ok(Identity {
+            secret: secret.map(|secret| secret.meant),
             server_id: section.server_id,
             server_uuid: server_uuid.transpose()?,
         })

@@ -59,7 +59,10 @@ impl Cursor {
         let Some(announcement) = self.announce(chunk.file_ordinal, start, view, effects) else {
             return Step::Wait;
         };
-        let before = inside.map_or(0, |(_, position)| position - start) as u32;
+        // The chunk with the requested position may have been skipped.
+        let before = inside.map_or(0, |(_, position)| {
+            position.clamp(start, chunk.end_position) - start
+        }) as u32;
         let mut head = announcement.head;
         // Nothing has been skipped in a file that starts here.
         self.skipped &= !chunk.begins_file;

@@ -1,0 +1,39 @@
+//! Tests the lease on a real source whose second connection is refused or interrupted.
+
+use kingbus_tests::kingbus::{Cluster, SERVER_UUID};
+use kingbus_tests::mysqld::{REPL, Server};
+use kingbus_tests::scratch::Scratch;
+use kingbus_tests::wait::{self, seconds};
+
+#[test]
+fn missing_lease_is_reported_and_taken_as_soon_as_possible() {
+    let scratch = Scratch::new("lease");
+    let (cluster, source) = (
+        Cluster::start(&scratch, 1),
+        Server::start(&scratch, "source", &[]),
+    );
+    let limit = |count: u32| {
+        source.run(&[&format!(
+            "ALTER USER {REPL}@'%' WITH MAX_USER_CONNECTIONS {count}"
+        )])
+    };
+    let wait_alert = |is_raised: bool| {
+        wait::until("the alert no-lease changes", seconds(60), || {
+            let alerts = cluster.nodes[0].alerts()?;
+            (alerts.iter().any(|(name, _)| name == "no-lease") == is_raised).then_some(())
+        })
+    };
+    let holder =
+        || source.row::<Option<u64>>(&format!("SELECT IS_USED_LOCK('kingbus:{SERVER_UUID}')"))?;
+    limit(1);
+    cluster.follow(source.port(), "earliest");
+    wait_alert(true);
+    cluster.wait_executed(&source.executed(), seconds(60));
+    limit(0);
+    wait_alert(false);
+    let first = holder().expect("the lease is held");
+    source.run(&[&format!("KILL {first}")]);
+    wait::until("the lease is taken again", seconds(60), || {
+        holder().filter(|id| *id != first)
+    });
+}
