@@ -36,6 +36,8 @@ pub struct Node {
     process: Option<Process>,
     /// The binary that it runs.
     pub program: PathBuf,
+    /// The admin token that requests and commands send.
+    pub token: Option<String>,
     /// A wrapper command for the binary, for example to limit its disk space; see [`Node::wrap`].
     wrap: Vec<String>,
     /// The file in which its inputs are recorded.
@@ -121,6 +123,16 @@ impl Node {
         self.process.take().expect("running").terminate(seconds(20));
     }
 
+    /// Makes it reload its configuration, and waits until it has.
+    pub fn reload(&mut self) {
+        let reloads = |node: &Node| node.log().matches("was read again").count();
+        let before = reloads(self);
+        self.process().hang_up();
+        wait::until("the node reloads its configuration", READY, || {
+            (reloads(self) > before).then_some(())
+        });
+    }
+
     /// Returns its process.
     pub fn process(&mut self) -> &mut Process {
         self.process.as_mut().expect("running")
@@ -163,9 +175,18 @@ impl Node {
         self.directory.join("log")
     }
 
+    fn request(&self, method: &str, path: &str, body: &str) -> Option<Response> {
+        let header = self
+            .token
+            .as_ref()
+            .map(|token| format!("Authorization: Bearer {token}"));
+        let request = format!("{method} {path}");
+        http::request_with(self.admin, &request, header.as_deref().as_slice(), body).ok()
+    }
+
     /// Returns the result of `GET /status`, or `None` if the node does not respond.
     pub fn status(&self) -> Option<Value> {
-        let response = http::request(self.admin, "GET", "/status", "").ok()?;
+        let response = self.request("GET", "/status", "")?;
         let answers = response.code == 200;
         answers.then(|| serde_json::from_str(&response.body).ok())?
     }
@@ -222,6 +243,11 @@ impl Node {
             .args(arguments)
             .env("KINGBUS_ADMIN", format!("127.0.0.1:{}", self.admin));
         command.envs(s3::CREDENTIALS);
+        command.envs(
+            self.token
+                .iter()
+                .map(|token| ("KINGBUS_ADMIN_TOKEN", token)),
+        );
         if let Some(password) = password {
             command.env("KINGBUS_SOURCE_PASSWORD", password);
         }
@@ -402,8 +428,7 @@ impl Cluster {
 
     /// Sends a request to the leader. Returns `None` if there is no leader or it does not respond.
     pub fn admin(&self, method: &str, path: &str, body: &str) -> Option<Response> {
-        let leader = &self.nodes[self.leader_now()?];
-        http::request(leader.admin, method, path, body).ok()
+        self.nodes[self.leader_now()?].request(method, path, body)
     }
 
     /// Purges everything before this file as soon as it is no longer pinned, and waits until all
@@ -494,6 +519,7 @@ fn prepare_node(directory: &Path, id: usize, addresses: &[u16]) -> Node {
         admin,
         process: None,
         program: binaries::kingbus(),
+        token: None,
         wrap: Vec::new(),
         record: None,
     }

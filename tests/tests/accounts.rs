@@ -1,7 +1,7 @@
 //! Tests accounts stored in the Raft log, with real clients and a real replica.
 
-use std::fs;
 use std::process::Output;
+use std::{fs, thread};
 
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
@@ -11,6 +11,8 @@ use kingbus_tests::mysqld::Version::{V8_0, V8_4};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::side_by_side::command;
 use kingbus_tests::wait::{self, seconds};
+use mysql::prelude::Queryable;
+use mysql::{Conn, OptsBuilder, Row};
 
 const OPERATOR: &str = "\n[replicas.operator]\nuser = \"admin\"\npassword = \"an operator's\"\n";
 
@@ -135,6 +137,34 @@ fn account_created_on_one_node_works_on_all() {
     wait::until("a new dump", seconds(20), || {
         dump_id().filter(|id| *id != killed)
     });
+
+    // KILL QUERY ends a wait, and the connection runs its next statement.
+    let operator = || {
+        let options = OptsBuilder::new()
+            .ip_or_hostname(Some("127.0.0.1"))
+            .tcp_port(ports[1]);
+        let options = options.user(Some("admin")).pass(Some("an operator's"));
+        Conn::new(options.prefer_socket(false)).expect("a login")
+    };
+    let (mut waiter, mut killer) = (operator(), operator());
+    let kill = format!("KILL QUERY {}", waiter.connection_id());
+    let waiting = thread::spawn(move || {
+        let never = "SELECT WAIT_FOR_EXECUTED_GTID_SET('3e11fa47-71ca-11e1-9e33-c80aa9429562:1')";
+        let error = waiter.query_drop(never).expect_err("interrupted");
+        assert!(error.to_string().contains("1317"), "{error}");
+        waiter
+    });
+    wait::until("the wait is interrupted", seconds(20), || {
+        killer.query_drop(&kill).expect("KILL QUERY");
+        waiting.is_finished().then_some(())
+    });
+    let shown: Option<Row> = waiting
+        .join()
+        .expect("no panic")
+        .query_first("SHOW REPLICA STATUS")
+        .expect("still open");
+    let uses_tls = shown.and_then(|row| row.get::<String, _>("Source_SSL_Allowed"));
+    assert_eq!(uses_tls.as_deref(), Some("Yes"));
 
     // Accounts survive a cluster restart.
     for node in &mut cluster.nodes {

@@ -50,6 +50,12 @@ fn password_changed_in_the_file_takes_effect_and_an_unchanged_file_does_not() {
     cluster.wait_source("streaming", seconds(30));
     cluster.wait_executed(&source.executed(), seconds(30));
 
+    let follower = &cluster.nodes[(cluster.leader() + 1) % 3];
+    let (text, _) = follower.command(&["source", "set"], Some("wrong"));
+    assert!(text.contains("1045"), "{text}");
+    let (text, _) = follower.command(&["source", "show"], None);
+    assert!(text.contains("ssl_mode: preferred"), "{text}");
+
     // Set through the admin API, leaving the files unchanged.
     change_password(&source, "third");
     cluster.put_source(&json!({

@@ -41,6 +41,7 @@ fn one_node_alone_needs_a_directory_and_a_replica_account() {
     assert_eq!(
         config.identity,
         Identity {
+            secret: None,
             server_id: None,
             server_uuid: None
         }

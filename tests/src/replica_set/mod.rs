@@ -21,7 +21,7 @@ use crate::matrix::Versions;
 use crate::mysqld::{REPL, SEMI_SYNC, Server, Version};
 use crate::proxy::Proxy;
 use crate::scratch::Scratch;
-use crate::wait::{self, seconds};
+use crate::wait;
 
 /// Timeout for kingbus to notice or repair something.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -241,14 +241,10 @@ impl ReplicaSet {
     /// Adds top-level keys and further sections to the configuration of every node, and reloads it.
     pub fn reconfigure(&mut self, keys: &str, sections: &str) {
         for node in &mut self.cluster.nodes {
-            let reloads = |node: &Node| node.log().matches("reloaded the configuration").count();
-            let (before, text) = (reloads(node), fs::read_to_string(node.config()));
+            let text = fs::read_to_string(node.config());
             let text = format!("{keys}\n{}\n{sections}\n", text.expect("a configuration"));
             fs::write(node.config(), text).expect("a configuration");
-            node.process().hang_up();
-            wait::until("the node reloads its configuration", seconds(20), || {
-                (reloads(node) > before).then_some(())
-            });
+            node.reload();
         }
     }
 }
