@@ -227,7 +227,8 @@ fn client_may_have_the_transactions_at_its_position() {
         position: after(1),
     };
     let dump = store.dump(Asked::LackingFrom(executed, place));
-    assert!(dump.events == files.from(0, after(30)));
+    let format = &files.from(0, 4)[..files.boundaries(0)[1] as usize - 4];
+    assert!(dump.events == [format, &files.from(0, after(30))].concat());
 }
 
 /// mysqlbinlog prints a file's header even if it excludes all of its transactions.

@@ -35,7 +35,7 @@ fn step() -> impl Strategy<Value = Step> {
         kind::IGNORABLE,
     ];
     prop_oneof![
-        8 => select(vec![40, 40, 40, 40, 40, 1_100_000]).prop_map(Step::Transaction),
+        4 => prop_oneof![30 => Just(40), 1 => Just(1_100_000)].prop_map(Step::Transaction),
         1 => Just(Step::Begin),
         3 => (select(kinds), select(vec![0, 8, 20, 140_000])).prop_map(|(kind, len)| Step::Event(kind, len)),
         1 => Just(Step::PreviousGtids),

@@ -165,7 +165,8 @@ fn rotating_certificates_and_the_archive_key_changes_nothing_else() {
     production.run(&format!("source set --ssl-ca {}", bundle.display()), None);
     production.settings["ssl_ca"] = both.into();
     production.source().run(&[
-        &format!("SET GLOBAL ssl_ca = '{certificate}', GLOBAL ssl_cert = '{certificate}', GLOBAL ssl_key = '{key}'"),
+        &format!("SET GLOBAL ssl_ca = '{certificate}'"),
+        &format!("SET GLOBAL ssl_cert = '{certificate}', GLOBAL ssl_key = '{key}'"),
         "ALTER INSTANCE RELOAD TLS",
     ]);
     production.check("change the source's certificate");

@@ -91,7 +91,7 @@ impl SessionState {
                 )
             }
             Operation::PurgeBefore(time) => (self.instant(time, known).ok()? > known.unix_time)
-                .then_some("The time is in the future, so it covers every binlog file except the current one."),
+                .then_some("The time is in the future, so only the current binlog file is kept."),
             Operation::Follow(true) | Operation::PurgeTo(_) | Operation::Change(_) | Operation::Kill { .. } => None,
         }
     }

@@ -214,6 +214,14 @@ impl Assembler {
                 self.require_link(&rotate.file)?;
             }
         }
+        // If the stream returns to this file, it must not overwrite it.
+        if let Some(stored) = self
+            .stored
+            .as_mut()
+            .filter(|_| self.header != FileHeader::Before)
+        {
+            stored.position = stored.position.max(self.position);
+        }
         self.has_ended = false;
         self.header = self.begin_file(&rotate.file);
         self.file = Some(rotate.file);

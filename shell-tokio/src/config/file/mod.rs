@@ -22,8 +22,8 @@ use super::sections::{
     AdminSection, File, IdentitySection, OperatorSection, ReplicasSection, SourceSection,
 };
 use super::{
-    ADMIN_DEFAULT, Admin, CONNECTIONS_MAX_DEFAULT, Config, ConfigError, Identity, Replicas, Source,
-    archive, hooks, log, parse_start, user_input,
+    ADMIN_DEFAULT, Admin, CONNECTIONS_MAX_DEFAULT, Cluster, Config, ConfigError, Identity,
+    Replicas, Source, archive, hooks, log, parse_start, user_input,
 };
 use crate::secret::{SECRET_BYTES_MIN, Secret};
 use crate::tls;
@@ -64,7 +64,7 @@ pub(super) fn parse(
         .cluster
         .map(|section| at.cluster(section))
         .transpose()?;
-    let identity = at.identity(file.identity, cluster.is_some())?;
+    let identity = at.identity(file.identity, cluster.as_ref())?;
     let hooks = hooks::read(file.hooks).map_err(|(key, text)| at.error(key, text))?;
     let serves_alone = file.replicas.serve_without_leader;
     let replicas = at.replicas(file.replicas)?;
@@ -451,7 +451,7 @@ impl ConfigReader<'_> {
     fn identity(
         &self,
         section: IdentitySection,
-        is_clustered: bool,
+        cluster: Option<&Cluster>,
     ) -> Result<Identity, ConfigError> {
         if section.server_id == Some(0) {
             return Err(self.error("identity.server_id", "must be 1 to 4294967295"));
@@ -471,10 +471,10 @@ impl ConfigReader<'_> {
             "KINGBUS_IDENTITY_SECRET",
         )?;
         match &secret {
-            Some(_) if is_clustered => {
+            Some(secret) if cluster.is_some_and(|cluster| cluster.secret != secret.meant) => {
                 return Err(self.error(
                     key,
-                    "only for a node without [cluster]. Move it to cluster.secret",
+                    "differs from cluster.secret, which replaces it. Move it there",
                 ));
             }
             Some(secret) if secret.meant.reveal().len() < SECRET_BYTES_MIN => {
