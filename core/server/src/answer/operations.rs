@@ -13,6 +13,10 @@ use crate::sql::{Expression, Operation};
 const IGNORED_OPTIONS: &str =
     "SOURCE_AUTO_POSITION SOURCE_CONNECT_RETRY SOURCE_RETRY_COUNT SOURCE_HEARTBEAT_PERIOD";
 
+const COMMITS_BLOCKED: &str = "The source uses semi-sync. Its commits are blocked until kingbus replicates \
+    from it again, or semi-sync is disabled there.";
+const FUTURE_PURGE: &str = "The time is in the future, so only the current binlog file is kept.";
+
 impl SessionState {
     /// Builds the request for an administrative statement. Fails if privileges are missing or the
     /// statement is invalid.
@@ -85,14 +89,15 @@ impl SessionState {
     ) -> Option<&'static str> {
         match operation {
             Operation::Follow(false) | Operation::Forget => {
-                (known.status()?.source.commits == Commits::Quorum).then_some(
-                    "The source uses semi-sync. Its commits are blocked until kingbus replicates from it \
-                     again, or semi-sync is disabled there.",
-                )
+                (known.status()?.source.commits == Commits::Quorum).then_some(COMMITS_BLOCKED)
             }
-            Operation::PurgeBefore(time) => (self.instant(time, known).ok()? > known.unix_time)
-                .then_some("The time is in the future, so only the current binlog file is kept."),
-            Operation::Follow(true) | Operation::PurgeTo(_) | Operation::Change(_) | Operation::Kill { .. } => None,
+            Operation::PurgeBefore(time) => {
+                (self.instant(time, known).ok()? > known.unix_time).then_some(FUTURE_PURGE)
+            }
+            Operation::Follow(true)
+            | Operation::PurgeTo(_)
+            | Operation::Change(_)
+            | Operation::Kill { .. } => None,
         }
     }
 
