@@ -125,7 +125,7 @@ impl Node {
 
     /// Makes it reload its configuration, and waits until it has.
     pub fn reload(&mut self) {
-        let reloads = |node: &Node| node.log().matches("was read again").count();
+        let reloads = |node: &Node| node.log().matches("reloaded the configuration").count();
         let before = reloads(self);
         self.process().hang_up();
         wait::until("the node reloads its configuration", READY, || {

@@ -116,7 +116,14 @@ pub(super) fn wait_until_streaming(client: &Client) -> String {
                 return "Replicating from the source.\n".to_owned();
             }
             (Some(SourceState::Failed), Some(error)) => {
+                // The exit code is 0, so a script that discards the output would not notice.
+                note("warning: the settings are saved, but replication has stopped");
                 return format!("Cannot replicate from the source: {error}\n");
+            }
+            (Some(SourceState::Paused), _) => {
+                return "Replication is paused, so the settings were not tried. Check them with `kingbus \
+                        source test`.\n"
+                    .to_owned();
             }
             (state, _) if Instant::now() >= until => {
                 let state = state.map_or("not connected yet", SourceState::as_str);

@@ -387,9 +387,10 @@ impl Connection {
     ) -> Result<(), CloseReason> {
         let epoch = self.epoch;
         match output {
-            Output::Send(bytes) => wire.send(&bytes).await.map_err(|error| {
-                CloseReason::Lost(format!("lost the connection: {error}").into())
-            }),
+            Output::Send(bytes) => wire
+                .send(&bytes)
+                .await
+                .map_err(|error| CloseReason::Lost(format!("lost the connection: {error}").into())),
             Output::Encrypt => wire.encrypt().await,
             Output::Established(facts) => Ok(self
                 .inbox

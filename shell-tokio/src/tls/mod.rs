@@ -34,6 +34,8 @@ pub fn provider() -> Arc<CryptoProvider> {
 
 /// Parses the certificates in a PEM text. Fails if there are none.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    // The files that MySQL generates end with a NUL, which would hide the next certificate of a bundle.
+    let text = text.replace('\0', "");
     let found: Result<Vec<_>, pem::Error> =
         CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let found = found.map_err(|error| format!("contains an invalid certificate: {error}"))?;
@@ -157,6 +159,13 @@ mod tests {
     use rustls::OtherError;
 
     use super::*;
+
+    #[test]
+    fn bundle_of_files_that_mysql_generated_has_all_certificates() {
+        let made = rcgen::generate_simple_self_signed(["db1".to_owned()]).expect("a certificate");
+        let bundle = format!("{}\0", made.cert.pem()).repeat(2);
+        assert_eq!(certificates(&bundle).map(|all| all.len()), Ok(2));
+    }
 
     /// `openssl x509 -req` creates such certificates by default, and MySQL accepts them.
     #[test]

@@ -57,7 +57,7 @@ fn rotating_the_password_and_then_the_secret_changes_nothing_else() {
     production.restart_each(|config| {
         config.replace(
             "\nsecret = ",
-            "\nsecret = \"the secret of next year\"\nsecret_before = ",
+            "\nsecret = \"the secret of next year\"\nprevious_secret = ",
         )
     });
     until("the passwords are encrypted again", || {
@@ -67,7 +67,7 @@ fn rotating_the_password_and_then_the_secret_changes_nothing_else() {
     production.restart_each(|config| {
         let kept = config
             .lines()
-            .filter(|line| !line.starts_with("secret_before"));
+            .filter(|line| !line.starts_with("previous_secret"));
         kept.map(|line| format!("{line}\n")).collect()
     });
     production.check("rotate the cluster secret");
@@ -95,7 +95,9 @@ fn rotating_client_credentials_changes_nothing_else() {
             until("the new token works", || {
                 code(&format!("{new} monitoring token")) == 200
             });
-            assert_eq!(code(&format!("{old} admin token")), 401);
+            until("the old token fails", || {
+                code(&format!("{old} admin token")) == 401
+            });
         }
     }
     production.check("change the tokens");
@@ -110,18 +112,18 @@ fn rotating_client_credentials_changes_nothing_else() {
         fs::write(&file, password).expect("it can be written");
         production.run(&format!("{line} --password-file {}", file.display()), None);
     };
-    with_password("user add dc2", "first");
+    with_password("users add dc2", "first");
     reconnect(
         production.candidate(),
         "SOURCE_USER = 'dc2', SOURCE_PASSWORD = 'first'",
     );
-    with_password("user password dc2 --keep-old", "second");
+    with_password("users set-password dc2 --keep-old", "second");
     production
         .candidate()
         .run(&["STOP REPLICA", "START REPLICA"]);
     production.check("give an account a second password");
     reconnect(production.candidate(), "SOURCE_PASSWORD = 'second'");
-    production.run("user password dc2 --discard-old", None);
+    production.run("users set-password dc2 --discard-old", None);
     production.check("discard an account's old password");
     production.finish();
 }

@@ -29,7 +29,18 @@ fn rolling_upgrade_and_a_new_address_change_nothing_else() {
         .text("/members/0/address")
         .expect("a member");
     let new = format!("127.0.0.1:{}\"", ports::free());
-    production.restart_each(|config| config.replace(&format!("{old}\""), &new));
+    for at in [1, 0, 2] {
+        let node = &mut production.set.cluster.nodes[at];
+        node.stop();
+        edit_config(node, |config| config.replace(&format!("{old}\""), &new));
+        node.start();
+        until("it has started", || node.status().is_some());
+        let committed = production.load.committed();
+        until("commits continue", || {
+            production.load.committed() > committed + 2
+        });
+    }
+    production.set.cluster.wait_serving();
     // The remaining quorum includes the node that has moved.
     production.set.cluster.nodes[2].stop();
     production.check("change a node's address");
@@ -94,7 +105,10 @@ fn recovery_changes_nothing_else_and_the_lost_nodes_stand_down() {
     });
     survivor.stop();
     let config = survivor.config().display().to_string();
-    let (text, succeeded) = survivor.command(&["recover", "--config", &config, "--begin"], None);
+    let (text, succeeded) = survivor.command(
+        &["recover", "--config", &config, "--force-new-cluster"],
+        None,
+    );
     assert!(succeeded, "{text}");
     survivor.start();
     production.check("recover");

@@ -80,7 +80,11 @@ impl Production {
     }
 
     fn leader(&self) -> &Node {
-        &self.set.cluster.nodes[self.set.cluster.leader()]
+        // Not `Cluster::leader`, which counts nodes that have yet to be added.
+        wait::until("a node leads", TIMEOUT, || {
+            let mut nodes = self.set.cluster.nodes.iter();
+            nodes.find(|node| node.text("/role").is_some_and(|role| role == "leader"))
+        })
     }
 
     fn run(&self, line: &str, password: Option<&str>) -> String {
@@ -160,9 +164,7 @@ impl Production {
         });
         // The dry run logs in to the candidate again.
         until(&after("failover readiness"), || {
-            self.leader()
-                .command(&["source", "switch", "--dry-run"], None)
-                .1
+            self.leader().command(&["switchover", "--dry-run"], None).1
         });
         until(&after("the archive"), || {
             let listed = self
@@ -219,14 +221,14 @@ fn routine_commands_change_nothing_else() {
     production
         .source()
         .run(&["GRANT REFERENCES ON *.* TO repl@'%'"]);
-    let purge = format!("purge --to {}", production.source().newest_binlog());
+    let purge = format!("purge --before {}", production.source().newest_binlog());
     let candidate = production.set.address(1);
     let (remove, add) = (
-        format!("source remove {candidate}"),
-        format!("source add --host {candidate} --user repl"),
+        format!("candidates remove {candidate}"),
+        format!("candidates add {candidate} --user repl"),
     );
     for lines in [
-        &["hand-over"][..],
+        &["leader transfer"][..],
         &[
             "source set --zstd-compression-level 5",
             "source set --zstd-compression-level 3",
@@ -239,11 +241,8 @@ fn routine_commands_change_nothing_else() {
         ],
         &[&purge],
         &["consumers set reports latest", "consumers remove reports"],
-        &["schema read", "schema forget"],
-        &[
-            "source failover --after 30s --promote",
-            "source failover --off",
-        ],
+        &["schema snapshot", "schema remove"],
+        &["failover enable --after 30s --promote", "failover disable"],
     ] {
         for line in lines {
             production.run(line, Some("exported for something else"));

@@ -10,13 +10,13 @@ use super::Production;
 fn switchover_and_replacement_by_hand_change_nothing_else() {
     let mut production = Production::start("switchover", 3);
     production.check("configure an archive");
-    production.run("source switch --attach-old-source", None);
+    production.run("switchover --attach-old-source", None);
     production.swap_roles();
     production.check("switchover");
 
     let (old, new) = (production.source(), production.candidate());
     let (old_address, new_address) = (production.set.address(1), production.set.address(0));
-    production.run(&format!("source remove {new_address}"), None);
+    production.run(&format!("candidates remove {new_address}"), None);
     persist(old, "super_read_only = ON");
     wait_same_executed(old, new, TIMEOUT);
     new.run(&["STOP REPLICA", "RESET REPLICA ALL"]);
@@ -35,7 +35,7 @@ fn switchover_and_replacement_by_hand_change_nothing_else() {
     persist(old, "rpl_semi_sync_source_enabled = OFF");
     follow(old, &production.set.cluster.ports());
     production.run(
-        &format!("source add --host {old_address} {account}"),
+        &format!("candidates add {old_address} {account}"),
         Some(REPL),
     );
     production.swap_roles();
