@@ -106,6 +106,8 @@ pub enum Kind {
     StoodDown,
     /// The cluster replicates without the lease that keeps its copies away from the source.
     NoLease,
+    /// An archived object is lost or corrupt, or the archive has two histories.
+    ArchiveCorrupt,
 }
 
 impl Kind {
@@ -123,6 +125,7 @@ impl Kind {
             | Kind::FailoverBlocked
             | Kind::CandidateDiverged
             | Kind::NotArchived
+            | Kind::ArchiveCorrupt
             | Kind::ReplicaDisconnected
             | Kind::NoUsableCandidate
             | Kind::MultipleWritable
@@ -153,7 +156,7 @@ impl Kind {
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 37] = [
+    pub const ALL: [Kind; 38] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -191,6 +194,7 @@ impl Kind {
         Kind::CommitsBlocked,
         Kind::StoodDown,
         Kind::NoLease,
+        Kind::ArchiveCorrupt,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
@@ -487,6 +491,14 @@ impl Kind {
                 "MySQL disables replicated events, and they stay disabled after a promotion.",
                 "Run `ALTER EVENT ... ENABLE` on the source for each event that should run, and `ALTER \
                  EVENT ... DISABLE` for the others.",
+            ),
+            Kind::ArchiveCorrupt => (
+                "archive-corrupt",
+                Warning,
+                "A restore from the archive cannot get past this file. If the nodes still have it, the \
+                 leader uploads it again and the alert clears.",
+                "Run `kingbus verify` against the leader. If no node has the file, restore the object from \
+                 the bucket's versions, or take a new backup and delete the file's remaining objects.",
             ),
             Kind::NotArchived => (
                 "not-archived",

@@ -2,9 +2,10 @@
 //! alert or is logged.
 
 use kingbus_api::retention::Limits;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::index::ListedFile;
 
-use super::{Inventory, LogState};
+use super::{Contents, LogState};
 
 /// Throttling stops above this backlog, which is twice MySQL's maximum binlog file size.
 const THROTTLED_BYTES_MAX: u64 = 2 << 30;
@@ -14,6 +15,9 @@ const QUIET_MS: u64 = 1_000;
 
 /// A backlog that persists this long raises an alert, even if nothing fails.
 const BACKLOG_MS_MAX: u64 = 1_800_000;
+
+/// A transaction raises an alert if it is not archived this long after twice the upload interval.
+const LAG_GRACE_MS: u64 = 60_000;
 
 /// Minimum interval between warnings about a changed reason.
 const WARNING_INTERVAL_MS: u64 = 60_000;
@@ -33,11 +37,11 @@ pub struct Backlog {
 impl Backlog {
     /// Computes the backlog among the node's `files`. Until the storage has been listed, the
     /// position in the Raft log is used.
-    pub fn among(files: &[ListedFile], listing: Option<&Inventory>, log: &LogState) -> Backlog {
+    pub fn among(files: &[ListedFile], listing: Option<&Contents>, log: &LogState) -> Backlog {
         let mut backlog = Backlog::default();
         for (listed, _, number) in log.closed(files) {
             let is_archived = match listing {
-                Some(inventory) => inventory.get(&listed.file.name).is_some(),
+                Some(contents) => log.is_archived(contents, listed, number),
                 None => Some(number) <= log.archived,
             };
             if !is_archived {
@@ -53,11 +57,12 @@ impl Backlog {
     }
 
     /// Whether uploads must yield to commits. They stop yielding well before retention would purge
-    /// the backlog, when disk space runs low, and when no transaction has arrived for `quiet_ms`.
-    pub fn is_throttled(&self, limits: &Limits, quiet_ms: u64, has_space: bool) -> bool {
+    /// the backlog, and when no transaction has arrived for `quiet_ms`. `may_wait` is false if disk
+    /// space is low or the lag exceeds the upload interval.
+    pub fn is_throttled(&self, limits: &Limits, quiet_ms: u64, may_wait: bool) -> bool {
         let is_large = self.bytes > THROTTLED_BYTES_MAX.min(limits.held_bytes / 4);
         let is_idle = self.bytes > 0 && quiet_ms >= QUIET_MS;
-        has_space && !is_large && !is_idle
+        may_wait && !is_large && !is_idle
     }
 }
 
@@ -66,6 +71,8 @@ impl Backlog {
 pub struct BacklogMonitor {
     /// Since when there has been a backlog.
     since_ms: Option<u64>,
+    /// Transactions that are not archived yet, and since when they have been known.
+    lagging: Option<(GtidSet, u64)>,
     reported: Option<String>,
     warned_ms: u64,
 }
@@ -88,12 +95,29 @@ impl BacklogMonitor {
         self.since_ms.map_or(0, |since_ms| now_ms - since_ms)
     }
 
-    /// Whether the backlog has lasted long enough to be an error. Only the leader reports that.
-    pub fn is_overdue(&self, log: &LogState, now_ms: u64) -> bool {
-        log.is_leader
-            && self
-                .since_ms
-                .is_some_and(|since_ms| now_ms - since_ms >= BACKLOG_MS_MAX)
+    /// Records the transactions that are not archived, and returns how long the oldest has been
+    /// waiting at least.
+    pub fn lag_ms(&mut self, unarchived: GtidSet, now_ms: u64) -> u64 {
+        self.lagging
+            .take_if(|(watched, _)| !watched.intersects(&unarchived));
+        if unarchived.is_empty() {
+            return 0;
+        }
+        now_ms - self.lagging.get_or_insert((unarchived, now_ms)).1
+    }
+
+    /// Explains why the archive's lag is an error, if it is. Only the leader reports that.
+    pub fn overdue(&self, log: &LogState, interval_ms: u64, now_ms: u64) -> Option<&'static str> {
+        let lasts = |since_ms: Option<u64>, ms| since_ms.is_some_and(|since| now_ms - since >= ms);
+        let lagging_ms = self.lagging.as_ref().map(|(_, since_ms)| *since_ms);
+        if !log.is_leader {
+            None
+        } else if lasts(self.since_ms, BACKLOG_MS_MAX) {
+            Some("uploads have not caught up for 30 minutes")
+        } else {
+            lasts(lagging_ms, 2 * interval_ms + LAG_GRACE_MS)
+                .then_some("transactions have been waiting for longer than archive.upload_interval")
+        }
     }
 
     /// Records the current error. Returns `None` if it is unchanged.
@@ -117,7 +141,7 @@ impl BacklogMonitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::archiver::tests::{files, inventory, leader_from};
+    use crate::fixtures::{Storage, files, gtids, leader_from};
 
     fn follower() -> LogState {
         LogState {
@@ -140,7 +164,7 @@ mod tests {
         };
         assert_eq!(Backlog::among(&files(1..=4), None, &log), expected(1, 3));
         assert_eq!(
-            Backlog::among(&files(1..=4), Some(&inventory(&[1])), &log),
+            Backlog::among(&files(1..=4), Some(&Storage::of(&[1]).contents()), &log),
             expected(2, 2)
         );
     }
@@ -177,8 +201,21 @@ mod tests {
         monitor.age_ms(&Backlog::default(), 1);
         assert_eq!(monitor.age_ms(&backlog, start), 0);
         assert_eq!(monitor.age_ms(&backlog, end), BACKLOG_MS_MAX);
-        assert!(monitor.is_overdue(&leader, end) && !monitor.is_overdue(&leader, end - 1));
-        assert!(!monitor.is_overdue(&follower(), end));
+        let is_overdue = |log, now_ms| monitor.overdue(log, 1, now_ms).is_some();
+        assert!(is_overdue(&leader, end) && !is_overdue(&leader, end - 1));
+        assert_eq!(monitor.overdue(&follower(), 1, end), None);
+    }
+
+    #[test]
+    fn lag_is_the_age_of_the_oldest_unarchived_transaction() {
+        let (mut monitor, leader) = (BacklogMonitor::default(), leader_from(1));
+        assert_eq!(monitor.lag_ms(gtids(1, 2), 10), 0);
+        assert_eq!(monitor.lag_ms(gtids(2, 5), 30), 20);
+        assert_eq!(monitor.lag_ms(gtids(3, 9), 40), 0);
+        assert_eq!(monitor.overdue(&leader, 1_000, 62_039), None);
+        assert!(monitor.overdue(&leader, 1_000, 62_040).is_some());
+        assert_eq!(monitor.lag_ms(GtidSet::new(), 70_000), 0);
+        assert_eq!(monitor.overdue(&leader, 1_000, 70_000), None);
     }
 
     #[test]

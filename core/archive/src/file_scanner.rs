@@ -22,7 +22,7 @@ pub struct FileScanner {
 }
 
 impl FileScanner {
-    /// Creates a survey that also verifies event checksums.
+    /// Creates a scanner that also verifies event checksums.
     pub fn verifying() -> FileScanner {
         FileScanner {
             splitter: Splitter::verifying(),
@@ -52,20 +52,20 @@ impl FileScanner {
             match self.gtids.add(done.gtid) {
                 true => Ok(()),
                 false => Err(format!(
-                    "at position {}: {} comes a second time",
+                    "at position {}: duplicate transaction {}",
                     done.position, done.gtid
                 )),
             }
         })
     }
 
-    /// Ends the input. Fails unless the file is complete and has exactly the transactions `said`.
-    pub fn finish(&self, said: &GtidSet) -> Result<(), String> {
+    /// Ends the input. Fails unless the file is complete and has exactly the transactions `expected`.
+    pub fn finish(&self, expected: &GtidSet) -> Result<(), String> {
         self.splitter.finish()?;
-        match self.gtids == *said {
+        match self.gtids == *expected {
             true => Ok(()),
             false => Err(format!(
-                "it has the transactions '{}', and should have '{said}'",
+                "it contains the GTIDs '{}' instead of '{expected}'",
                 self.gtids
             )),
         }
@@ -80,11 +80,14 @@ impl FileScanner {
             .unwrap_or_default();
         match (missing.is_empty(), self.gtids.intersection(before)) {
             (true, again) if again.is_empty() => Ok(()),
-            (true, again) => Err(format!("these transactions come a second time: {again}")),
-            (false, _) => Err(format!(
-                "these transactions are missing before it: {missing}"
-            )),
+            (true, again) => Err(format!("it repeats the GTIDs {again}")),
+            (false, _) => Err(format!("the GTIDs {missing} are missing before it")),
         }
+    }
+
+    /// Returns the position after the last event.
+    pub fn position(&self) -> u64 {
+        self.splitter.position()
     }
 
     /// Whether the file has no holes.

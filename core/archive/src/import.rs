@@ -111,13 +111,13 @@ impl Import {
         let position = piece.position;
         if piece.follows_hole && !self.may_have_holes {
             return Err(format!(
-                "events are missing before position {position}: take the whole file"
+                "events are missing before position {position}; import the complete file"
             ));
         }
         if let Some(new) = piece.begins().filter(|new| !self.came.add(new.gtid)) {
             let gtid = new.gtid;
             return Err(format!(
-                "at position {position}: {gtid} comes again: take the files of one server"
+                "at position {position}: duplicate transaction {gtid}; import the files of one server only"
             ));
         }
         if piece.head.kind == kind::PREVIOUS_GTIDS {
@@ -126,7 +126,7 @@ impl Import {
             let missing = previous.minus(&self.had).minus(&self.came);
             if !missing.is_empty() {
                 return Err(format!(
-                    "a file is missing before it, with the transactions {missing}"
+                    "an earlier file with the GTIDs {missing} is missing"
                 ));
             }
         }

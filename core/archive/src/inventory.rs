@@ -13,7 +13,33 @@ use super::Manifest;
 
 /// The manifests, in the order of the log.
 #[derive(Clone, Debug, Default)]
-pub struct Inventory(Vec<Arc<Manifest>>);
+pub struct Inventory {
+    files: Vec<Arc<Manifest>>,
+    /// The index of each file that does not continue those before it.
+    forks: Vec<(usize, Fork)>,
+    /// The transactions in the files since the last fork.
+    transactions: GtidSet,
+}
+
+/// The start of a second history, which older versions did not always refuse.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fork {
+    /// Its first file.
+    pub file: String,
+    /// The transactions of the earlier files that do not precede it.
+    pub abandoned: GtidSet,
+}
+
+impl fmt::Display for Fork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "The archive has two histories: {} does not continue the earlier files, which contain {}. \
+             Do not apply both; move the files of one history elsewhere.",
+            self.file, self.abandoned
+        )
+    }
+}
 
 /// The start of the binlog that the nodes still have.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +77,7 @@ impl RetainedStart {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// The file before them.
-    pub behind: String,
+    pub after: String,
     /// The transactions.
     pub missing: GtidSet,
 }
@@ -60,8 +86,8 @@ impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the archive has a gap: behind {}, this is missing: {}",
-            self.behind, self.missing
+            "The archive has a gap after {}. Missing GTIDs: {}",
+            self.after, self.missing
         )
     }
 }
@@ -70,38 +96,56 @@ impl Inventory {
     /// Creates an inventory from manifests in any order.
     pub fn new(mut files: Vec<Arc<Manifest>>) -> Inventory {
         files.sort_by_cached_key(|file| (number(&file.name), file.name.clone()));
-        Inventory(files)
+        let (mut forks, mut transactions) = (Vec::new(), GtidSet::new());
+        for (at, file) in files.iter().enumerate() {
+            if !file.before.contains_set(&transactions) {
+                let abandoned = std::mem::take(&mut transactions).minus(&file.before);
+                let file = file.name.clone();
+                forks.push((at, Fork { file, abandoned }));
+            }
+            transactions.union(&file.gtids);
+        }
+        Inventory {
+            files,
+            forks,
+            transactions,
+        }
     }
 
     pub fn files(&self) -> &[Arc<Manifest>] {
-        &self.0
+        &self.files
     }
 
     /// Looks up a file by name.
     pub fn get(&self, name: &str) -> Option<&Arc<Manifest>> {
-        let order =
-            |file: &Arc<Manifest>| (number(&file.name), &*file.name).cmp(&(number(name), name));
-        self.0.binary_search_by(order).ok().map(|at| &self.0[at])
+        let order = (number(name), name);
+        let at = self.files.binary_search_by(|file| file.order().cmp(&order));
+        at.ok().map(|at| &self.files[at])
     }
 
-    /// Whether the archive belongs to a different history: it has transactions, but `executed`
-    /// shares none with its last non-empty file or anything before it.
-    pub fn is_of_other_history(&self, executed: &GtidSet) -> bool {
-        let last = self
-            .0
-            .iter()
-            .rfind(|file| !file.gtids.is_empty() && !executed.is_empty());
-        last.is_some_and(|last| {
-            !executed.intersects(&last.before) && !executed.intersects(&last.gtids)
-        })
+    pub fn forks(&self) -> impl Iterator<Item = &Fork> {
+        self.forks.iter().map(|(_, fork)| fork)
     }
 
-    /// Returns the files that the nodes have purged; none if the archive belongs to a different
-    /// history.
+    /// Returns the files of the newest history.
+    pub fn lineage(&self) -> &[Arc<Manifest>] {
+        self.lineage_before(self.files.len())
+    }
+
+    /// Returns the transactions in the files of the newest history.
+    pub fn transactions(&self) -> &GtidSet {
+        &self.transactions
+    }
+
+    fn lineage_before(&self, end: usize) -> &[Arc<Manifest>] {
+        let fork = self.forks.iter().rfind(|(at, _)| *at < end);
+        &self.files[fork.map_or(0, |(at, _)| *at)..end]
+    }
+
+    /// Returns the files that the nodes have purged, without those of a different history.
     pub fn before(&self, oldest: &RetainedStart) -> &[Arc<Manifest>] {
-        let files = &self.0[..self
-            .0
-            .partition_point(|file| oldest.starts_after(&file.name))];
+        let end = (self.files).partition_point(|file| oldest.starts_after(&file.name));
+        let files = self.lineage_before(end);
         let last = files.iter().rfind(|file| !file.gtids.is_empty());
         match last.is_none_or(|last| oldest.purged.contains_set(&last.gtids)) {
             true => files,
@@ -139,18 +183,18 @@ impl Inventory {
     /// Returns the gaps between files, and between the last file and the nodes' binlog.
     pub fn gaps(&self, oldest: Option<&RetainedStart>) -> Vec<Gap> {
         let between = self
-            .0
+            .files
             .windows(2)
             .map(|pair| (&pair[0], pair[0].missing_before(&pair[1])));
         let last = self
-            .0
+            .files
             .last()
             .zip(oldest)
             .filter(|(last, oldest)| oldest.starts_after(&last.name));
         let all = between.chain(last.map(|(last, oldest)| (last, oldest.missing_after(last))));
         let gaps = all.filter(|(_, missing)| !missing.is_empty());
         gaps.map(|(file, missing)| Gap {
-            behind: file.name.clone(),
+            after: file.name.clone(),
             missing,
         })
         .collect()
@@ -182,7 +226,10 @@ impl Inventory {
     /// node's, and the storage's as of the last upload. Files that the nodes still have are kept,
     /// since they would be archived again.
     pub fn expired(&self, oldest: &RetainedStart, now_s: u64, keep_s: u64) -> &[Arc<Manifest>] {
-        let now_s = self.0.last().map_or(0, |last| last.archived_s.min(now_s));
+        let now_s = self
+            .files
+            .last()
+            .map_or(0, |last| last.archived_s.min(now_s));
         let files = self.before(oldest);
         let old = files
             .iter()

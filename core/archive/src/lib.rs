@@ -2,11 +2,11 @@
 //! serves, extracts, searches and imports files.
 //!
 //! ```text
-//!                                 ┌─> Survey    summary of a file        archive, verify, find
-//! bytes of a file ──> Splitter ───┼─> Replay    events for a client      dumps from the archive
-//!                                 ├─> Excerpt   a range of the binlog    kingbus dump
-//!                                 ├─> Recut     the original chunks      repairs
-//!                                 └─> Import    chunks for the Raft log  kingbus import
+//!                                ┌─> FileScanner     summary of a file        archive, verify
+//! bytes of a file ──> Splitter ──┼─> Replay          events for a client      dumps from the archive
+//!                                ├─> Excerpt         a range of the binlog    kingbus dump
+//!                                ├─> ChunkRebuilder  the original chunks      repairs
+//!                                └─> Import          chunks for the Raft log  kingbus import
 //! ```
 //!
 //! A file may have holes where kingbus did not store transactions of the source's file. The
@@ -16,26 +16,40 @@
 
 mod archiver;
 mod backlog;
+mod contents;
 mod excerpt;
 mod file_scanner;
+#[cfg(test)]
+mod fixtures;
 mod import;
 mod inventory;
+mod log_state;
 mod manifest;
+mod objects;
 mod rebuild_chunks;
 mod replay;
+mod round;
 mod search;
 mod splitter;
 mod time_search;
+mod verifier;
 
-pub use self::archiver::{Archiver, Conflict, LastScn, LogState, Round, Step};
+pub use self::archiver::{Archiver, Cleanup};
 pub use self::backlog::{Backlog, BacklogMonitor, Notice};
+pub use self::contents::{Contents, Corruption, ManifestRead, Recoverable};
 pub use self::excerpt::{Bound, Excerpt};
 pub use self::file_scanner::FileScanner;
 pub use self::import::Import;
-pub use self::inventory::{Gap, Inventory, RetainedStart};
-pub use self::manifest::{FORMAT, Manifest};
+pub use self::inventory::{Fork, Gap, Inventory, RetainedStart};
+pub use self::log_state::LogState;
+pub use self::manifest::{FORMAT, Manifest, Part};
+pub use self::objects::{Object, ObjectKind, ObjectName, Objects};
 pub use self::rebuild_chunks::ChunkRebuilder;
 pub use self::replay::{Next, Replay};
+pub use self::round::{
+    Conflict, LastScn, OpenStep, Round, Step, Transfer, check_chain, check_owner,
+};
 pub use self::search::{Lookup, Match, TextSearch};
 pub use self::splitter::{Piece, Splitter, Transaction};
 pub use self::time_search::TimeSearch;
+pub use self::verifier::Verifier;

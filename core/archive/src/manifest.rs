@@ -1,9 +1,12 @@
-//! Defines the manifest of an archived file. Stored formats never change: a new one gets a new
-//! `format` number.
+//! Defines the manifest of an archived file. Older versions ignore unknown fields, so optional ones
+//! may be added. Any other change needs a new `format` number.
 
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_binlog::scn::Scn;
+use kingbus_source::number;
 use serde::{Deserialize, Serialize};
+
+use super::{ObjectKind, ObjectName};
 
 /// The current manifest format.
 pub const FORMAT: u32 = 1;
@@ -39,6 +42,18 @@ pub struct Manifest {
     pub gtids: GtidSet,
     /// The fingerprint of the key that encrypted it.
     pub key: Option<String>,
+    /// The size of a closed file's data object. Older versions did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object_bytes: Option<u64>,
+    /// The consecutive ranges of a file that was still open. Empty for a closed file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<Part>,
+    /// The schema history that covers the file, if the cluster kept one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schemas: Option<Part>,
+    /// `first_commit` in microseconds since 1970.
+    #[serde(skip)]
+    pub first_commit_us: Option<u64>,
     /// `last_commit` in microseconds since 1970.
     #[serde(skip)]
     pub last_commit_us: Option<u64>,
@@ -47,25 +62,77 @@ pub struct Manifest {
     pub archived_s: u64,
 }
 
+/// An object with a range of the open file, or with the schema history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    /// The ID in the object's name.
+    pub id: u32,
+    /// The length and SHA-256 of the content.
+    pub bytes: u64,
+    pub sha256: String,
+    /// The size of the object.
+    pub object_bytes: u64,
+    /// The binlog position at which the range ends.
+    pub end: u64,
+}
+
 impl Manifest {
-    /// Checks a manifest that was read from the storage as that of the file `name`.
-    pub fn check(&self, name: &str) -> Result<(), String> {
-        let (format, bytes) = (self.format, self.bytes);
-        if format != FORMAT {
+    /// Checks a manifest of the current format that was read from this object.
+    pub fn check(&self, object: &ObjectName) -> Result<(), String> {
+        let (bytes, transactions) = (self.bytes, self.gtids.count());
+        if self.object() != *object {
+            return Err(format!("it is a copy of {}", self.object()));
+        }
+        if bytes >= FILE_BYTES_MAX || transactions >= FILE_BYTES_MAX {
             return Err(format!(
-                "it has format {format}, which a newer kingbus wrote: use that one"
+                "no binlog file has {bytes} bytes and {transactions} transactions"
             ));
         }
-        if self.name != name {
-            return Err(format!("it is the manifest of {}", self.name));
-        }
-        if bytes >= FILE_BYTES_MAX || self.gtids.count() >= FILE_BYTES_MAX {
-            return Err(format!(
-                "it is corrupt: no binlog file has {bytes} bytes and {} transactions",
-                self.gtids.count()
-            ));
+        let sum = (self.parts.iter()).try_fold(0_u64, |sum, part| sum.checked_add(part.bytes));
+        if self.is_partial() && sum != Some(bytes) {
+            return Err(format!("its parts do not add up to {bytes} bytes"));
         }
         Ok(())
+    }
+
+    /// Whether the file was still open, so that the archive has only its beginning.
+    pub fn is_partial(&self) -> bool {
+        !self.parts.is_empty()
+    }
+
+    /// Returns the name of the manifest's own object.
+    pub fn object(&self) -> ObjectName {
+        let kind = match self.parts.last() {
+            Some(last) => ObjectKind::PartialManifest(last.id),
+            None => ObjectKind::Manifest,
+        };
+        ObjectName::new(&self.name, kind)
+    }
+
+    /// Returns the name of a closed file's data object.
+    pub fn data_object(&self) -> ObjectName {
+        let kind = match self.key {
+            Some(_) => ObjectKind::Encrypted,
+            None => ObjectKind::Plain,
+        };
+        ObjectName::new(&self.name, kind)
+    }
+
+    /// Lists the objects that the manifest refers to, each with its size if that is known.
+    pub fn objects(&self) -> impl Iterator<Item = (ObjectName, Option<u64>)> {
+        let named = |part: &Part, kind: fn(u32) -> ObjectKind| {
+            let name = ObjectName::new(&self.name, kind(part.id));
+            (name, Some(part.object_bytes))
+        };
+        let data = (!self.is_partial()).then(|| (self.data_object(), self.object_bytes));
+        let parts = (self.parts.iter()).map(move |part| named(part, ObjectKind::Part));
+        let schemas = (self.schemas.iter()).map(move |part| named(part, ObjectKind::Schemas));
+        data.into_iter().chain(parts).chain(schemas)
+    }
+
+    /// Returns the file's sort key in the order of the log.
+    pub(super) fn order(&self) -> (Option<u64>, &str) {
+        (number(&self.name), &self.name)
     }
 
     /// Returns the SCN of the file's `nth` transaction, counting from 1; 0 is the one before the
@@ -103,13 +170,14 @@ mod tests {
             bytes: 1 << 30,
             ..Manifest::default()
         };
-        assert_eq!(file.check("binlog.000001"), Ok(()));
+        let object = file.object();
+        assert_eq!(file.check(&object), Ok(()));
         let gtids = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-9223372036854775806";
         let (mut long, mut full) = (file.clone(), file);
         (long.bytes, full.gtids) = (u64::MAX, gtids.parse().expect("a set"));
         for file in [long, full] {
-            let error = file.check("binlog.000001").expect_err("impossible");
-            assert!(error.contains("corrupt"), "{error}");
+            let error = file.check(&object).expect_err("impossible");
+            assert!(error.contains("no binlog file has"), "{error}");
         }
     }
 }

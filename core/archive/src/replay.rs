@@ -144,7 +144,7 @@ impl Replay {
             _ if !missing.is_empty() => Next::Refuse(
                 DumpError::DataLost,
                 Gap {
-                    behind: last.name.clone(),
+                    after: last.name.clone(),
                     missing,
                 }
                 .to_string(),
@@ -299,7 +299,7 @@ impl File {
 
     fn is_other(&self) -> String {
         format!(
-            "{} in the archive is not what its manifest says: run `kingbus verify`",
+            "{} in the archive does not match its manifest. Run `kingbus verify`.",
             self.manifest.name
         )
     }

@@ -128,11 +128,11 @@ impl Splitter {
         let position = self.position;
         match self.transaction {
             Some(open) => Err(format!(
-                "it is cut off in transaction {}, which begins at {}",
+                "it is truncated in transaction {}, which starts at position {}",
                 open.gtid, open.position
             )),
             None if self.checksum.is_none() || self.long.is_some() || !self.begun.is_empty() => {
-                Err(format!("it is cut off near position {position}"))
+                Err(format!("it is truncated near position {position}"))
             }
             None => Ok(()),
         }
@@ -163,7 +163,7 @@ impl Splitter {
         }
         let counted = self.position;
         let wrong = |what: &str| format!("at position {counted}: {what}");
-        let head = Header::parse(bytes).ok_or_else(|| wrong("no event begins here"))?;
+        let head = Header::parse(bytes).ok_or_else(|| wrong("invalid event header"))?;
         let bytes = &bytes[..bytes.len().min(head.len as usize)];
         let is_whole = bytes.len() == head.len as usize;
         let checksum = self.checksum(&head, bytes).map_err(|what| wrong(&what))?;
@@ -176,7 +176,7 @@ impl Splitter {
             .next_position
             .wrapping_sub((counted + u64::from(head.len)) as u32);
         if hole > 0 && self.transaction.is_some() {
-            return Err(wrong("bytes are missing inside of a transaction"));
+            return Err(wrong("bytes are missing inside a transaction"));
         }
         let position = counted + u64::from(hole);
         self.position = position + u64::from(head.len);
@@ -267,7 +267,7 @@ impl Splitter {
             None => {
                 let format = FormatDescription::parse(event).map_err(|error| error.to_string())?;
                 if format.server_version.contains("MariaDB") {
-                    return Err("it is of MariaDB, whose GTIDs kingbus does not know".to_owned());
+                    return Err("it is a MariaDB binlog, which is not supported".to_owned());
                 }
                 Ok(*self.checksum.insert(format.checksum))
             }
@@ -279,24 +279,23 @@ fn check_magic(bytes: &[u8]) -> Result<(), String> {
     match bytes.first_chunk() {
         Some(&MAGIC) => Ok(()),
         Some(&MAGIC_ENCRYPTED) => Err(
-            "MySQL has encrypted it: fetch it with `mysqlbinlog --read-from-remote-server --raw`"
+            "it is encrypted by MySQL; fetch it with `mysqlbinlog --read-from-remote-server --raw`"
                 .to_owned(),
         ),
-        Some(_) | None => Err("it is no binlog file".to_owned()),
+        Some(_) | None => Err("it is not a binlog file".to_owned()),
     }
 }
 
 fn corrupt(position: u64) -> String {
-    format!("at position {position}: the event does not match its checksum")
+    format!("at position {position}: event checksum mismatch")
 }
 
 fn misplaced(error: &BoundaryError) -> String {
     match error {
         BoundaryError::Anonymous | BoundaryError::Outside(_) => {
-            "a transaction without a GTID: begin with a file that was written with gtid_mode=ON"
-                .to_owned()
+            "transaction without a GTID; start with a file written under gtid_mode=ON".to_owned()
         }
-        BoundaryError::Open(gtid, _) => format!("transaction {gtid} has no end"),
+        BoundaryError::Open(gtid, _) => format!("transaction {gtid} is incomplete"),
         BoundaryError::Malformed(..) => error.to_string(),
     }
 }

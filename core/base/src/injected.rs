@@ -132,6 +132,7 @@ bugs! {
         "Recovery skips a corrupt range that may hold the last vote.",
     ScrubbedOnce = "scrubbed-once": "The scrub stops after its first pass.",
     OneMemberAsked = "one-member-asked": "A repair asks only one member.",
+    ArchiveNotVerified = "archive-not-verified": "A purge does not verify the archived copies.",
     NewIndexMissesPurge = "new-index-misses-purge": "A rebuilt index starts with deleted segments.",
     UncommittedAcknowledgedAhead = "uncommitted-acknowledged-ahead":
         "A leader that is ahead of its disk acknowledges uncommitted entries.",

@@ -65,6 +65,9 @@ pub struct NodeOptions {
     pub serves_alone: bool,
     /// Total rate limit, in bytes per second, for learners that are far behind.
     pub learner_bytes_s: u64,
+    /// Whether an archive is configured, so that the shell verifies it before each purge.
+    #[serde(default)]
+    pub has_archive: bool,
     /// Whether binlog is retained until it is archived, regardless of the retention limits.
     pub requires_archive: bool,
     /// Scrub period in seconds: any corruption is detected within this time.
@@ -111,6 +114,7 @@ impl Default for NodeOptions {
         NodeOptions {
             serves_alone: false,
             learner_bytes_s: LEARNER_BYTES_S_DEFAULT,
+            has_archive: false,
             requires_archive: false,
             scrub_s: SCRUB_S_DEFAULT,
             rejoins: false,

@@ -31,6 +31,10 @@ pub(super) struct Tables {
     memory: Reservation,
     /// DDL that the history is missing, and its transaction.
     deferred: Option<(u64, Statement<'static>)>,
+    /// The transaction after which the history is replaced, if it came from the archive.
+    replaced_after: Option<u64>,
+    /// The transaction just read, if the history has to be replaced now.
+    outdated_at: Option<u64>,
     /// Shared with other consumers until DDL changes it (copy on write).
     history: Option<Arc<History>>,
     /// The last transaction applied to the history.
@@ -71,6 +75,8 @@ impl Tables {
             described_bytes: 0,
             memory: share.reservation(CACHE_ALLOWANCE_BYTES),
             deferred: None,
+            replaced_after: history.as_ref().and_then(|history| history.replaced_after),
+            outdated_at: None,
             history,
         }
     }
@@ -149,6 +155,13 @@ impl Tables {
     /// Records that transaction `number` has been read.
     pub(super) fn transaction_ended(&mut self, number: u64) {
         self.followed = self.followed.max(number);
+        if self
+            .replaced_after
+            .take_if(|last| *last <= number)
+            .is_some()
+        {
+            self.outdated_at = Some(number);
+        }
     }
 
     /// Records that the stream skipped ahead to after transaction `number`, so DDL may have been
@@ -180,22 +193,25 @@ impl Tables {
     }
 
     pub(super) fn has_deferred(&self) -> bool {
-        self.deferred.is_some()
+        self.deferred.is_some() || self.outdated_at.is_some()
     }
 
-    /// Adopts the node's history if it includes the deferred DDL, and otherwise applies that DDL to a
-    /// private copy.
+    /// Adopts the node's history if it covers everything read so far. Otherwise any deferred DDL is
+    /// applied to a private copy.
     pub(super) fn resolve(&mut self, shared: Option<Arc<History>>) {
-        let Some((number, statement)) = self.deferred.take() else {
+        let deferred = self.deferred.take();
+        let ddl_at = deferred.as_ref().map(|(number, _)| *number);
+        let Some(number) = self.outdated_at.take().max(ddl_at) else {
             return;
         };
-        match shared.filter(|shared| shared.until >= number) {
-            Some(shared) => {
-                self.followed = self.followed.max(shared.until);
+        match (shared.filter(|shared| shared.until >= number), deferred) {
+            (Some(shared), _) => {
+                (self.followed, self.replaced_after) = (shared.until, shared.replaced_after);
                 self.history = Some(shared);
                 self.clear_cache();
             }
-            None => self.apply(number, &statement),
+            (None, Some((number, statement))) => self.apply(number, &statement),
+            (None, None) => {}
         }
     }
 

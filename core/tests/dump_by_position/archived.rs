@@ -335,6 +335,7 @@ fn archive_of_another_history_continues_nothing() {
     let mut both = Both::small();
     let empty = Manifest {
         name: "binlog.000004".to_owned(),
+        before: both.oldest.purged.clone(),
         ..Manifest::default()
     };
     both.manifests.push(Arc::new(empty));
@@ -343,21 +344,28 @@ fn archive_of_another_history_continues_nothing() {
     for file in inventory.files() {
         assert_eq!(inventory.get(&file.name), Some(file));
     }
-    for (executed, is_other) in [
-        (gtids(1, 2), false),
-        (gtids(8, 9), false),
-        (GtidSet::new(), false),
-        (gtids(20, 30), true),
-    ] {
-        assert_eq!(
-            inventory.is_of_other_history(&executed),
-            is_other,
-            "{executed}"
-        );
-    }
     assert_eq!(inventory.before(&both.oldest).len(), 4);
     both.oldest.purged = gtids(20, 30);
     assert_eq!(inventory.before(&both.oldest), []);
+}
+
+#[test]
+fn files_before_a_fork_are_not_served() {
+    let mut both = Both::small();
+    assert_eq!(both.inventory().forks().count(), 0);
+    // A server that was restored to the first transaction continues the archive.
+    let second = Arc::new(Manifest {
+        name: "binlog.000004".to_owned(),
+        before: gtids(1, 1),
+        gtids: gtids(2, 3),
+        ..Manifest::default()
+    });
+    both.manifests.push(second.clone());
+    both.oldest.file = Some("binlog.000005".to_owned());
+    let inventory = both.inventory();
+    let forks: Vec<_> = inventory.forks().map(|fork| &*fork.file).collect();
+    assert_eq!(forks, ["binlog.000004"]);
+    assert_eq!(inventory.before(&both.oldest), [second]);
 }
 
 #[test]

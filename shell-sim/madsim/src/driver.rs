@@ -180,6 +180,7 @@ impl Driver {
                 AdminEffect::Renumber { .. }
                 | AdminEffect::Files { .. }
                 | AdminEffect::Found { .. }
+                | AdminEffect::VerifyArchive { .. }
                 | AdminEffect::Schemas { .. },
             ) => {
                 unreachable!("no operator here asks what is in the store")

@@ -36,6 +36,8 @@ impl Requests {
             | AdminInput::Catalog { .. }
             | AdminInput::Configured { .. }
             | AdminInput::Archive { .. }
+            | AdminInput::ArchiveCorruption(_)
+            | AdminInput::ArchiveVerified { .. }
             | AdminInput::RepairCopies { .. } => return,
             AdminInput::Files { token, .. }
             | AdminInput::Purge { token, .. }

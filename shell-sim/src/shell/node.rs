@@ -77,6 +77,7 @@ pub(super) async fn run(world: World, node: usize, data: PathBuf) -> turmoil::Re
             keep_s: plan.keep_s,
             ..Archive::at("s3://model")?
         });
+        config.options.has_archive = true;
         config.options.requires_archive = plan.is_required;
         (config.limits.bytes, config.limits.held_bytes) = (Some(0), 0);
     }

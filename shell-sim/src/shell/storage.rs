@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use kingbus::os::unix_time;
-use kingbus_core::archive::Manifest;
+use kingbus_core::archive::{Manifest, ObjectKind, ObjectName};
 use kingbus_core::binlog::gtid::GtidSet;
 use object_store::path::Path;
 use object_store::{
@@ -108,9 +108,16 @@ impl Objects {
         }
     }
 
-    fn has_manifest(&self, of: &Path) -> bool {
-        let file = of.as_ref().split(".zst").next().unwrap_or_default();
-        self.all.contains_key(&Path::from(format!("{file}.json")))
+    /// Returns the manifests with the time at which each was written.
+    fn manifests(&self) -> impl Iterator<Item = (Manifest, u64)> {
+        let parse = |one: &Object| Some((serde_json::from_slice(&one.bytes).ok()?, one.written_s));
+        self.all.values().filter_map(parse)
+    }
+
+    fn has_sound_objects(&self, file: &Manifest) -> bool {
+        let object = |name: ObjectName| self.all.get(&Path::from(name.to_string()));
+        file.objects()
+            .all(|(name, _)| object(name).is_some_and(|one| one.is_sound))
     }
 
     fn put(&mut self, path: &Path, mut bytes: Vec<u8>, mode: &PutMode) -> Result<PutResult> {
@@ -125,18 +132,20 @@ impl Objects {
         }
         let mut is_sound = true;
         if let Ok(file) = serde_json::from_slice::<Manifest>(&bytes) {
-            let ending = if file.key.is_some() { "zst.enc" } else { "zst" };
-            let object = self.all.get(&Path::from(format!("{}.{ending}", file.name)));
+            let is_sound = self.has_sound_objects(&file);
             let again = self.archived.minus(&self.expired).intersects(&file.gtids);
-            self.news.push(
-                match object.is_some_and(|object| object.is_sound) && !is_there && !again {
-                    true => Ok(format!("has {}", file.name)),
-                    false => Err(format!(
-                        "{path} is written a second time, or without sound bytes"
-                    )),
-                },
-            );
-            self.archived.union(&file.gtids);
+            self.news.push(match file.is_partial() {
+                true if is_sound => Ok(format!("has a part of {}", file.name)),
+                // The parts that a deposed leader builds on may have been deleted.
+                true => Ok(format!("has an outdated part of {}", file.name)),
+                false if is_sound && !is_there && !again => {
+                    self.archived.union(&file.gtids);
+                    Ok(format!("has {}", file.name))
+                }
+                false => Err(format!(
+                    "{path} is written a second time, or without sound bytes"
+                )),
+            });
         } else if !is_there
             && !self.plan.locks
             && (0..CORRUPTION_CHANCES).any(|_| self.fails("stores other bytes"))
@@ -165,19 +174,26 @@ impl Objects {
             self.news.push(Ok("refuses to delete".to_owned()));
             return Err(failure("403 locked"));
         }
-        let Some(object) = self.all.remove(path) else {
+        if !self.all.contains_key(path) {
             return Ok(());
-        };
-        let is_right = match serde_json::from_slice::<Manifest>(&object.bytes) {
-            Ok(file) => {
+        }
+        let name = ObjectName::parse(path.as_ref()).expect("kingbus wrote it");
+        let closed = self
+            .manifests()
+            .find(|(file, _)| file.name == name.file && !file.is_partial());
+        self.all.remove(path);
+        let is_right = match (name.kind, closed) {
+            (ObjectKind::PartialManifest(_) | ObjectKind::Part(_), closed) => {
+                let mut others = self.manifests().map(|(file, _)| file);
+                closed.is_some() || others.any(|file| file.name == name.file)
+            }
+            (_, Some((file, written_s))) => {
                 self.expired.union(&file.gtids);
-                let is_old = self
-                    .plan
-                    .keep_s
-                    .is_some_and(|keep_s| object.written_s + keep_s < unix_time());
+                let is_old =
+                    (self.plan.keep_s).is_some_and(|keep_s| written_s + keep_s < unix_time());
                 is_old && self.expired.contains_set(&file.before)
             }
-            Err(_) => !self.has_manifest(path),
+            (_, None) => false,
         };
         self.news.push(if is_right {
             Ok(format!("deletes {path}"))

@@ -103,6 +103,7 @@ impl World {
             AdminEffect::Status { .. }
             | AdminEffect::Catalog { .. }
             | AdminEffect::RequestRepairCopies { .. }
+            | AdminEffect::VerifyArchive { .. }
             | AdminEffect::Renumber { .. } => None,
         };
         if let Some((token, refused)) = answer {
@@ -132,6 +133,7 @@ impl World {
                 token: token @ DBA_TOKENS..,
             } => self.dba_answered(token, effect),
             AdminEffect::Found { token, found } => self.consumer_found(token, Some(*found)),
+            AdminEffect::VerifyArchive { .. } => unreachable!("no archive is configured"),
             AdminEffect::RequestRepairCopies { first, rows, .. } => {
                 self.archive_asked(node, life, first, &rows);
                 Ok(())

@@ -1,30 +1,20 @@
-//! Names, lists and deletes an archive's objects, and reads and writes their manifests.
+//! Lists, writes and deletes an archive's objects, and describes the storage's errors.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::{StreamExt, stream};
-use kingbus_core::archive::{Inventory, Manifest};
-use kingbus_core::source::number;
+use kingbus_core::archive::{Manifest, Object, ObjectName, Objects};
 use object_store::path::Path;
-use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use percent_encoding::percent_decode_str;
+use tracing::info;
 
 use super::ArchiveError;
+use super::credentials::Variables;
 use super::location::{self, RequestKind};
+use super::read_failures::ReadFailures;
 use crate::config;
-use crate::os::timestamp;
-
-/// Object name suffixes: the manifest, the compressed file and the encrypted file.
-const MANIFEST: &str = ".json";
-const PACKED: &str = ".zst";
-const SEALED: &str = ".zst.enc";
-
-/// Maximum number of concurrent manifest fetches.
-const FETCHES_MAX: usize = 32;
-
-/// Maximum manifest size. GTID sets can be heavily fragmented.
-const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
 /// Storage errors are truncated, because they can be whole web pages.
 const ERROR_CHARS_MAX: usize = 300;
@@ -34,29 +24,46 @@ const ERROR_CHARS_MAX: usize = 300;
 pub struct Bucket {
     pub store: Arc<dyn ObjectStore>,
     /// The client for single-part uploads.
-    pub puts: Arc<dyn ObjectStore>,
+    puts: Arc<dyn ObjectStore>,
     prefix: Path,
     settings: Arc<config::Archive>,
-}
-
-/// An object that belongs to a binlog file.
-struct Object {
-    file: String,
-    ending: &'static str,
-    /// Last modification, in Unix seconds.
-    written_s: u64,
+    variables: Arc<Variables>,
+    lacks_conditional_put: Arc<AtomicBool>,
+    pub(super) failures: Arc<ReadFailures>,
 }
 
 impl Bucket {
     /// Opens the archive without sending a request. Fails if the location is invalid.
     pub fn open(settings: &config::Archive) -> Result<Bucket, String> {
-        let (store, prefix) = location::open(settings, RequestKind::Others)?;
+        Bucket::with_failures(settings, Arc::default())
+    }
+
+    pub(super) fn with_failures(
+        settings: &config::Archive,
+        failures: Arc<ReadFailures>,
+    ) -> Result<Bucket, String> {
+        let variables = Variables::load(settings)?;
+        let (store, prefix) = location::open(settings, &variables, RequestKind::Others)?;
         Ok(Bucket {
-            puts: location::open(settings, RequestKind::Puts)?.0,
+            puts: location::open(settings, &variables, RequestKind::Puts)?.0,
             store,
             prefix,
             settings: Arc::new(settings.clone()),
+            variables: Arc::new(variables),
+            lacks_conditional_put: Arc::default(),
+            failures,
         })
+    }
+
+    /// Opens the same archive with connections of its own and the current credentials.
+    pub fn reopen(&self) -> Result<Bucket, String> {
+        Bucket::with_failures(&self.settings, self.failures.clone())
+    }
+
+    /// Whether `archive.credentials_file` has changed since the archive was opened.
+    pub fn has_old_credentials(&self) -> bool {
+        self.settings.credentials_file.is_some()
+            && Variables::load(&self.settings).is_ok_and(|now| now != *self.variables)
     }
 
     /// Returns the configuration that the archive was opened with.
@@ -64,218 +71,244 @@ impl Bucket {
         &self.settings
     }
 
-    fn path(&self, name: &str, ending: &str) -> Path {
-        self.prefix.clone().join(format!("{name}{ending}"))
+    /// Returns an object's path, in which special characters are percent-encoded.
+    pub fn path(&self, object: &ObjectName) -> Path {
+        self.prefix.clone().join(object.to_string())
     }
 
-    /// Returns the path of a file's data object.
-    pub fn path_of(&self, file: &Manifest) -> Path {
-        self.path(&file.name, if file.key.is_some() { SEALED } else { PACKED })
+    /// Builds the message for a failed `action`, such as `read binlog.000001.zst`.
+    pub fn failed(&self, action: impl Display, error: impl Display) -> String {
+        format!("Cannot {action} in {}: {error}", self.settings.url)
     }
 
-    pub fn failed(&self, name: &str, what: &str, error: impl Display) -> String {
-        format!("{}: {name} cannot be {what}: {error}", self.settings.url)
-    }
-
-    pub fn read_error(&self, name: &str, error: &Error) -> ArchiveError {
+    pub(super) fn read_error(&self, object: &ObjectName, error: &Error) -> ArchiveError {
+        let failed = |why: &str| self.failed(format_args!("read {object}"), why);
         match error {
             Error::NotFound { .. } => match location::check_mounted(&self.settings) {
-                Ok(()) => ArchiveError::Lost(self.failed(name, "read", "it is not there")),
+                Ok(()) => ArchiveError::Lost(failed("the object is missing")),
                 Err(text) => ArchiveError::Unavailable(text),
             },
-            _ => ArchiveError::Unavailable(self.failed(name, "read", reason(error))),
+            _ if is_cold(error) => ArchiveError::Unavailable(failed(
+                "the object is in a cold storage class. Restore it with the provider's tools first",
+            )),
+            _ => ArchiveError::Unavailable(failed(&reason(error))),
         }
     }
 
     /// Fails if the file is encrypted with a key that is not configured.
     pub fn check_key(&self, file: &Manifest) -> Result<(), String> {
+        let mut known = self.settings.keys.iter().map(|key| key.fingerprint());
         match &file.key {
-            Some(print)
-                if self
-                    .settings
-                    .keys
-                    .iter()
-                    .all(|key| key.fingerprint() != *print) =>
-            {
-                let text =
-                    format!("it is encrypted with the key {print}: put that into archive.key_file");
-                Err(self.failed(&file.name, "read", text))
-            }
+            Some(needed) if known.all(|key| key != *needed) => Err(self.failed(
+                format_args!("decrypt {}", file.name),
+                format_args!("add the key with the fingerprint {needed} to archive.key_file"),
+            )),
             Some(_) | None => Ok(()),
         }
     }
 
-    /// Lists the objects in binlog order, each file's manifest first.
-    async fn objects(&self) -> Result<Vec<Object>, String> {
+    /// Lists the objects that are named like those of kingbus.
+    pub(super) async fn objects(&self) -> Result<Objects, String> {
         location::check_mounted(&self.settings)?;
         let listed = self.store.list_with_delimiter(Some(&self.prefix)).await;
-        let listed = listed.map_err(|error| self.failed("it", "listed", reason(&error)))?;
-        let own = listed.objects.iter().filter_map(|object| {
-            let name = object.location.filename()?;
-            let ending = [MANIFEST, PACKED, SEALED]
-                .into_iter()
-                .find(|ending| name.ends_with(ending))?;
-            Some(Object {
-                file: name.strip_suffix(ending)?.to_owned(),
-                ending,
-                written_s: object.last_modified.timestamp().try_into().unwrap_or(0),
-            })
-        });
-        let mut all: Vec<Object> = own.collect();
-        all.sort_by_key(|object| (number(&object.file), object.ending));
-        Ok(all)
+        let listed = listed.map_err(|error| self.failed("list the objects", reason(&error)))?;
+        let own = |meta: ObjectMeta| {
+            let encoded = meta.location.filename()?;
+            let name = ObjectName::parse(&percent_decode_str(encoded).decode_utf8().ok()?)?;
+            let object = Object {
+                bytes: meta.size,
+                written_us: meta
+                    .last_modified
+                    .timestamp_micros()
+                    .try_into()
+                    .unwrap_or(0),
+                etag: meta.e_tag,
+            };
+            (self.path(&name).filename() == Some(encoded)).then_some((name, object))
+        };
+        Ok(listed.objects.into_iter().filter_map(own).collect())
     }
 
     /// Whether an object exists.
-    pub async fn has(&self, path: &Path) -> Result<bool, String> {
-        match self.store.head(path).await {
+    pub async fn has(&self, object: &ObjectName) -> Result<bool, String> {
+        match self.store.head(&self.path(object)).await {
             Ok(_) => Ok(true),
             Err(Error::NotFound { .. }) => Ok(false),
-            Err(error) => Err(self.failed(path.as_ref(), "looked for", reason(&error))),
+            Err(error) => Err(self.failed(format_args!("look up {object}"), reason(&error))),
         }
     }
 
-    /// Whether a file is archived.
-    pub async fn has_manifest(&self, name: &str) -> Result<bool, String> {
-        self.has(&self.path(name, MANIFEST)).await
-    }
-
-    async fn manifest(&self, name: &str) -> Result<Manifest, ArchiveError> {
-        let object = format!("{name}{MANIFEST}");
-        let lost = |what: &dyn Display| ArchiveError::Lost(self.failed(&object, "read", what));
-        let got = self.store.get(&self.path(name, MANIFEST)).await;
-        let got = got.map_err(|error| self.read_error(&object, &error))?;
-        if got.meta.size > MANIFEST_BYTES_MAX {
-            return Err(lost(&"it is too long for a manifest"));
-        }
-        let text = got
-            .bytes()
-            .await
-            .map_err(|error| self.read_error(&object, &error))?;
-        let mut file: Manifest = serde_json::from_slice(&text).map_err(|error| lost(&error))?;
-        file.last_commit_us = file
-            .last_commit
-            .as_deref()
-            .and_then(|text| timestamp::parse(text).ok());
-        file.check(name).map_err(|text| lost(&text))?;
-        Ok(file)
-    }
-
-    /// Writes the manifest, which marks the file as archived. Another node may already have written
-    /// the same one.
-    pub async fn put_manifest(&self, file: &Manifest) -> Result<(), String> {
-        let text = serde_json::to_string_pretty(file).expect("it can be written") + "\n";
-        let path = self.path(&file.name, MANIFEST);
-        match self
-            .puts
-            .put_opts(&path, text.into(), PutMode::Create.into())
-            .await
-        {
-            Ok(_) | Err(Error::AlreadyExists { .. }) => {}
-            Err(error) => return Err(self.failed(&file.name, "archived", reason(&error))),
-        }
-        match self.manifest(&file.name).await {
-            Ok(there) if there.sha256 == file.sha256 => Ok(()),
-            Ok(_) => Err(self.conflict_error(&file.name)),
-            Err(ArchiveError::Lost(text)) => Err(format!(
-                "{text}. Delete it: the file is archived again then"
-            )),
-            Err(ArchiveError::Unavailable(text)) => Err(text),
-        }
-    }
-
-    pub fn conflict_error(&self, name: &str) -> String {
-        let text = "other binlog is there: give each cluster a folder of its own";
-        self.failed(name, "archived", text)
-    }
-
-    /// Deletes `last` and all earlier files, oldest first, so that a failure leaves no gap. Each
-    /// manifest is deleted before its data object, and the next call removes any orphaned data.
-    pub async fn delete_up_to(&self, last: &Manifest) -> Result<(), String> {
-        let is_old =
-            |object: &&Object| (Some(0)..=number(&last.name)).contains(&number(&object.file));
-        let objects = self.objects().await?;
-        for object in objects.iter().filter(is_old) {
-            match self
-                .store
-                .delete(&self.path(&object.file, object.ending))
-                .await
-            {
-                Ok(()) | Err(Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.failed(&object.file, "deleted", reason(&error))),
+    /// Writes an object in one request. With [`PutMode::Create`], an existing object is left as it
+    /// is, so the caller has to read the result back.
+    pub async fn put(
+        &self,
+        object: &ObjectName,
+        payload: PutPayload,
+        mode: PutMode,
+    ) -> object_store::Result<()> {
+        let path = self.path(object);
+        if mode == PutMode::Create {
+            if !self.lacks_conditional_put.load(Ordering::Relaxed) {
+                match self
+                    .puts
+                    .put_opts(&path, payload.clone(), mode.into())
+                    .await
+                {
+                    Ok(_) | Err(Error::AlreadyExists { .. }) => return Ok(()),
+                    Err(error) if !is_not_implemented(&error) => return Err(error),
+                    Err(_) => info!(
+                        "{} does not support conditional puts; checking for each object first instead",
+                        self.settings.url
+                    ),
+                }
+                self.lacks_conditional_put.store(true, Ordering::Relaxed);
+            }
+            match self.store.head(&path).await {
+                Err(Error::NotFound { .. }) => {}
+                found => return found.map(drop),
             }
         }
-        Ok(())
+        self.puts.put(&path, payload).await.map(drop)
     }
+
+    /// Deletes an object, if it exists.
+    pub async fn delete(&self, object: &ObjectName) -> Result<(), String> {
+        match self.store.delete(&self.path(object)).await {
+            Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(self.failed(format_args!("delete {object}"), reason(&error))),
+        }
+    }
+}
+
+/// Whether an object has to be restored before it can be read. `object_store` exposes the storage's
+/// error code only as text.
+pub(super) fn is_cold(error: &Error) -> bool {
+    let text = root_cause(error);
+    text.contains("InvalidObjectState") || text.contains("BlobArchived")
+}
+
+fn is_not_implemented(error: &Error) -> bool {
+    let text = root_cause(error);
+    matches!(error, Error::NotImplemented { .. })
+        || text.contains("NotImplemented")
+        || text.contains("501 Not Implemented")
+}
+
+fn root_cause(error: &Error) -> String {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
+        error.source()
+    });
+    causes.last().expect("it has itself").to_string()
 }
 
 /// Returns an error's root cause, in the storage's own words if possible. The outer errors would
 /// include the request URL, which may contain a token.
 pub fn reason(error: &Error) -> String {
-    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
-        error.source()
-    });
-    let text = causes.last().expect("it has itself").to_string();
+    let text = root_cause(error);
     let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let advice = match element("Code") {
+        Some("ExpiredToken") => ". Keep the token current in archive.credentials_file",
+        _ if text.contains("UnknownIssuer") => ". Set archive.ca_file to the server's CA",
+        _ => "",
+    };
     let text = match (element("Code"), element("Message")) {
         (Some(code), Some(message)) => format!("{message} ({code})"),
-        _ => text.replace("Server returned non-2xx status code:", "it answers"),
+        _ => text.replace("Server returned non-2xx status code:", "HTTP"),
     };
     let words: Vec<&str> = text
         .trim_end_matches([':', ' '])
         .split_whitespace()
         .collect();
-    format!("{:.ERROR_CHARS_MAX$}", words.join(" "))
+    format!("{:.ERROR_CHARS_MAX$}{advice}", words.join(" "))
 }
 
-/// A bucket's manifests by file name, with an error for each unreadable one.
-#[derive(Default)]
-pub struct Manifests(BTreeMap<String, Result<Arc<Manifest>, String>>);
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+    use std::sync::mpsc::{Receiver, channel};
 
-impl Manifests {
-    /// Fetches the uncached manifests of the newest `files_max` files. Manifests fetched before an
-    /// error stay cached.
-    pub async fn update(&mut self, bucket: &Bucket, files_max: usize) -> Result<(), String> {
-        let objects = bucket.objects().await?.into_iter().rev();
-        let objects = objects
-            .filter(|object| object.ending == MANIFEST)
-            .take(files_max);
-        let mut listed: BTreeMap<String, u64> = objects
-            .map(|object| (object.file, object.written_s))
-            .collect();
-        self.0.retain(|name, known| {
-            known
-                .as_ref()
-                .is_ok_and(|file| listed.get(name) == Some(&file.archived_s))
-        });
-        listed.retain(|name, _| !self.0.contains_key(name));
-        let fetch = |(name, archived_s): (String, u64)| async move {
-            let file = bucket.manifest(&name).await;
-            (
-                name,
-                file.map(|file| Arc::new(Manifest { archived_s, ..file })),
-            )
-        };
-        let mut fetched = stream::iter(listed).map(fetch).buffered(FETCHES_MAX);
-        while let Some((name, file)) = fetched.next().await {
-            if let Err(ArchiveError::Unavailable(text)) = file {
-                return Err(text);
+    use kingbus_core::archive::ObjectKind;
+
+    use super::*;
+    use crate::archive::{Download, Manifests};
+
+    /// Opens a bucket on a local server that has one cold file and no conditional puts. The receiver
+    /// gets the method of each request, with a `?` if it is conditional.
+    fn limited_server(directory: &std::path::Path) -> (Bucket, Receiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
+        let (to, requests) = channel();
+        std::thread::spawn(move || {
+            for mut client in listener.incoming().flatten() {
+                let (mut reader, mut head) = (BufReader::new(&client), String::new());
+                while reader.read_line(&mut head).is_ok_and(|len| len > 2) {}
+                let method = head.split(' ').next().unwrap_or_default();
+                let condition = if head.contains("if-none-match") {
+                    "?"
+                } else {
+                    ""
+                };
+                let (status, body) = match (method, condition) {
+                    ("PUT", "?") => (400, "<Code>NotImplemented</Code>"),
+                    ("HEAD", _) if head.contains("new.1") => (404, ""),
+                    ("GET", _) if head.contains("list-type") => (
+                        200,
+                        "<ListBucketResult><Contents><Key>cold.1.json</Key><Size>1</Size>\
+                         <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>",
+                    ),
+                    ("GET", _) => (403, "<Code>InvalidObjectState</Code>"),
+                    _ => (200, ""),
+                };
+                let len = if method == "HEAD" { 1 } else { body.len() };
+                let _ = to.send(format!("{method}{condition}"));
+                let headers = format!("etag: e\r\nconnection: close\r\ncontent-length: {len}");
+                let _ = write!(client, "HTTP/1.1 {status} X\r\n{headers}\r\n\r\n{body}");
             }
-            self.0.insert(name, file.map_err(String::from));
+        });
+        let file = directory.join("credentials");
+        std::fs::write(&file, "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b").expect("written");
+        let settings = config::Archive {
+            endpoint: Some(endpoint),
+            credentials_file: Some(file),
+            ..config::Archive::at("s3://b").expect("a URL")
+        };
+        (Bucket::open(&settings).expect("opened"), requests)
+    }
+
+    #[tokio::test]
+    async fn without_conditional_puts_an_existing_object_is_still_not_overwritten() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (bucket, requests) = limited_server(directory.path());
+        for file in ["new.1", "cold.1"] {
+            let object = ObjectName::new(file, ObjectKind::Plain);
+            let put = bucket.put(&object, PutPayload::new(), PutMode::Create);
+            put.await.expect(file);
         }
-        Ok(())
+        let requests: Vec<_> = requests.try_iter().collect();
+        assert_eq!(requests, ["PUT?", "HEAD", "PUT", "HEAD"]);
     }
 
-    /// Returns the inventory of the readable manifests.
-    pub fn inventory(&self) -> Inventory {
-        Inventory::new(self.0.values().flatten().cloned().collect())
-    }
-
-    /// Returns the errors of the unreadable manifests.
-    pub fn unreadable(&self) -> Vec<String> {
-        self.0
-            .values()
-            .filter_map(|file| file.clone().err())
-            .collect()
+    #[tokio::test]
+    async fn cold_objects_neither_fail_a_listing_nor_count_as_corrupt() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let ((bucket, requests), mut manifests) =
+            (limited_server(directory.path()), Manifests::default());
+        for expected_requests in [2, 1] {
+            let contents = manifests.update(&bucket, usize::MAX).await.expect("listed");
+            assert!(
+                contents
+                    .inaccessible()
+                    .is_some_and(|text| text.contains("cold storage"))
+            );
+            assert_eq!(contents.corruption().count(), 0);
+            assert_eq!(requests.try_iter().count(), expected_requests);
+        }
+        let mut download = Download::new(&bucket, &Manifest::default()).expect("created");
+        assert!(matches!(
+            download.next().await,
+            Err(ArchiveError::Unavailable(_))
+        ));
+        assert!(download.is_cold());
     }
 }

@@ -7,12 +7,15 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
-use kingbus_core::archive::Manifest;
-use object_store::{GetOptions, GetResultPayload, ObjectStoreExt};
+use kingbus_core::archive::{Manifest, ObjectKind, ObjectName, Part};
+use kingbus_core::base::buffers::CHUNK_BYTES_MAX;
+use kingbus_core::rows::schema::History;
+use object_store::{Error, GetOptions, GetResultPayload, ObjectStoreExt};
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 
 use super::blocks::{self, BLOCK_BYTES_MAX, Table};
+use super::bucket::is_cold;
 use super::{ArchiveError, Bucket};
 use crate::metrics::counters::{ARCHIVE_READ_BYTES, ARCHIVE_READERS};
 use crate::metrics::gauge::CountGuard;
@@ -30,10 +33,111 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Read size for a directory archive.
 const DIRECTORY_BYTES: u64 = 1 << 20;
 
-/// Downloads one file block by block. An interrupted response is resumed where it ended.
+/// Downloads one file block by block.
 pub struct Download {
+    current: ObjectReader,
+    /// The remaining parts of an open file, the last one first.
+    later: Vec<ObjectReader>,
+    _counted: CountGuard<'static>,
+}
+
+impl Download {
+    /// Creates a download for a client, without sending a request yet.
+    pub fn new(bucket: &Bucket, file: &Manifest) -> Result<Download, ArchiveError> {
+        if ARCHIVE_READERS.load(Ordering::Relaxed) >= READERS_MAX {
+            return Err(ArchiveError::Unavailable(format!(
+                "{READERS_MAX} clients are already reading the archive through this node. Try again later."
+            )));
+        }
+        let mut download = Download::with_digest(bucket, file)?;
+        download.current.digest = None;
+        Ok(download)
+    }
+
+    /// Creates a download that also verifies the SHA-256 at the end of each object.
+    pub fn with_digest(bucket: &Bucket, file: &Manifest) -> Result<Download, ArchiveError> {
+        bucket.check_key(file).map_err(ArchiveError::Unavailable)?;
+        let parts = file.parts.iter().rev();
+        let mut later: Vec<_> = parts
+            .map(|part| ObjectReader::of_part(bucket, file, ObjectKind::Part(part.id), part))
+            .collect();
+        let whole =
+            || ObjectReader::new(bucket, file, file.data_object(), file.bytes, &file.sha256);
+        Ok(Download {
+            current: later.pop().unwrap_or_else(whole),
+            later,
+            _counted: CountGuard::new(&ARCHIVE_READERS),
+        })
+    }
+
+    /// Creates a download of one part or schema history of a file.
+    pub fn of_part(
+        bucket: &Bucket,
+        file: &Manifest,
+        kind: ObjectKind,
+        part: &Part,
+    ) -> Result<Download, ArchiveError> {
+        bucket.check_key(file).map_err(ArchiveError::Unavailable)?;
+        Ok(Download {
+            current: ObjectReader::of_part(bucket, file, kind, part),
+            later: Vec::new(),
+            _counted: CountGuard::new(&ARCHIVE_READERS),
+        })
+    }
+
+    /// Downloads the schema history that was archived with a file, if any.
+    pub async fn schemas(
+        bucket: &Bucket,
+        file: &Manifest,
+    ) -> Result<Option<History>, ArchiveError> {
+        let Some(part) = &file.schemas else {
+            return Ok(None);
+        };
+        let mut download = Download::of_part(bucket, file, ObjectKind::Schemas(part.id), part)?;
+        let mut bytes = Vec::new();
+        while bytes.len() <= CHUNK_BYTES_MAX
+            && let Some(block) = download.next().await?
+        {
+            bytes.extend(block);
+        }
+        let undecodable = || {
+            let action = format_args!("read {}", download.current.name);
+            ArchiveError::Lost(bucket.failed(action, "this version cannot decode it"))
+        };
+        History::decode(&bytes).map(Some).ok_or_else(undecodable)
+    }
+
+    /// Returns the next block, or `None` at the expected end of the file.
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ArchiveError> {
+        loop {
+            if let Some(block) = self.current.next().await? {
+                return Ok(Some(block));
+            }
+            match self.later.pop() {
+                Some(next) => self.current = next,
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Returns the bytes received of the last object: its size, once it has been read.
+    pub fn object_bytes(&self) -> u64 {
+        self.current.received
+    }
+
+    /// Whether the download failed because the object is in a cold storage class.
+    pub fn is_cold(&self) -> bool {
+        self.current.is_cold
+    }
+}
+
+/// Reads one object. An interrupted response is resumed where it ended.
+struct ObjectReader {
     bucket: Bucket,
-    file: Arc<Manifest>,
+    name: Arc<ObjectName>,
+    is_encrypted: bool,
+    /// The length and SHA-256 that the content must have.
+    expected: (u64, String),
     /// The object's size, once known, and the number of bytes received.
     size: Option<u64>,
     received: u64,
@@ -44,29 +148,16 @@ pub struct Download {
     /// Uncompressed bytes returned so far.
     bytes: u64,
     digest: Option<Sha256>,
-    _counted: CountGuard<'static>,
+    is_cold: bool,
 }
 
-impl Download {
-    /// Creates a download for a reader, without sending a request yet.
-    pub fn new(bucket: &Bucket, file: &Arc<Manifest>) -> Result<Download, ArchiveError> {
-        if ARCHIVE_READERS.load(Ordering::Relaxed) >= READERS_MAX {
-            let text =
-                format!("{READERS_MAX} clients read the archive here already: try again later");
-            return Err(ArchiveError::Unavailable(text));
-        }
-        Ok(Download {
-            digest: None,
-            ..Download::with_digest(bucket, file)?
-        })
-    }
-
-    /// Creates a download that also verifies the manifest's SHA-256 at the end.
-    pub fn with_digest(bucket: &Bucket, file: &Arc<Manifest>) -> Result<Download, ArchiveError> {
-        bucket.check_key(file).map_err(ArchiveError::Unavailable)?;
-        Ok(Download {
+impl ObjectReader {
+    fn new(bucket: &Bucket, file: &Manifest, name: ObjectName, bytes: u64, sha256: &str) -> Self {
+        ObjectReader {
             bucket: bucket.clone(),
-            file: file.clone(),
+            name: Arc::new(name),
+            is_encrypted: file.key.is_some(),
+            expected: (bytes, sha256.to_owned()),
             size: None,
             received: 0,
             body: stream::empty().boxed(),
@@ -74,16 +165,21 @@ impl Download {
             table: Table::default(),
             bytes: 0,
             digest: Some(Sha256::new()),
-            _counted: CountGuard::new(&ARCHIVE_READERS),
-        })
+            is_cold: false,
+        }
     }
 
-    /// Returns the next block, or `None` at the expected end of the file.
-    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ArchiveError> {
-        if self.bytes >= self.file.bytes {
+    fn of_part(bucket: &Bucket, file: &Manifest, kind: ObjectKind, part: &Part) -> Self {
+        let name = ObjectName::new(&file.name, kind);
+        ObjectReader::new(bucket, file, name, part.bytes, &part.sha256)
+    }
+
+    async fn next(&mut self) -> Result<Option<Vec<u8>>, ArchiveError> {
+        if self.bytes >= self.expected.0 {
             return self.end().await.map(|()| None);
         }
-        let len_of = if self.file.key.is_some() {
+        let is_encrypted = self.is_encrypted;
+        let len_of = if is_encrypted {
             sealed_len
         } else {
             blocks::packed_len
@@ -96,15 +192,15 @@ impl Download {
                 return Err(self.corrupt());
             }
         };
-        let (bucket, file, number) = (self.bucket.clone(), self.file.clone(), self.table.count());
+        let (bucket, name, number) = (self.bucket.clone(), self.name.clone(), self.table.count());
         let (packed, mut digest) = (self.packed.split_to(len), self.digest.take());
         let unpacked = os::cpu_bound(move || {
-            let mut keys = bucket.settings().keys.iter();
-            let block = match file.key {
-                Some(_) => {
-                    blocks::unpack(&keys.find_map(|key| key.open((&file.name, number), &packed))?)?
+            let (mut keys, context) = (bucket.settings().keys.iter(), name.encryption_context());
+            let block = match is_encrypted {
+                true => {
+                    blocks::unpack(&keys.find_map(|key| key.open((&context, number), &packed))?)?
                 }
-                None => blocks::unpack(&packed)?,
+                false => blocks::unpack(&packed)?,
             };
             digest.iter_mut().for_each(|digest| digest.update(&block));
             Some((block, digest))
@@ -121,28 +217,25 @@ impl Download {
 
     async fn end(&mut self) -> Result<(), ArchiveError> {
         while self.receive().await? {}
-        let is_right = self.digest.take().is_none_or(|digest| {
-            let table = if self.file.key.is_some() {
-                Vec::new()
-            } else {
-                self.table.encode()
-            };
-            hex(&digest.finalize()) == self.file.sha256 && self.packed == table
-        });
-        match is_right && self.bytes == self.file.bytes {
-            true => Ok(()),
-            false => Err(self.corrupt()),
+        if self.bytes != self.expected.0 {
+            return Err(self.corrupt());
         }
+        if let Some(digest) = self.digest.take() {
+            let table = (!self.is_encrypted).then(|| self.table.encode());
+            if hex(&digest.finalize()) != self.expected.1
+                || self.packed != table.unwrap_or_default()
+            {
+                return Err(self.corrupt());
+            }
+            self.bucket.failures.intact(&self.name);
+        }
+        Ok(())
     }
 
     /// Waits for more data. Returns false at the end of the object, or if too much has arrived
     /// without a complete block.
     async fn receive(&mut self) -> Result<bool, ArchiveError> {
-        let mut last_error = ArchiveError::Unavailable(self.bucket.failed(
-            &self.file.name,
-            "read",
-            "answers end too early",
-        ));
+        let mut last_error = None;
         for tries in 0..=TRIES_MAX {
             if self.size.is_some_and(|size| self.received >= size)
                 || self.packed.len() > BLOCK_BYTES_MAX
@@ -155,24 +248,29 @@ impl Download {
                     self.packed.extend_from_slice(&bytes);
                     return Ok(true);
                 }
-                Some(Err(error)) => last_error = self.bucket.read_error(&self.file.name, &error),
+                Some(Err(error)) => last_error = Some(error),
                 None => {}
             }
             self.body = stream::empty().boxed();
-            if tries == TRIES_MAX {
+            self.is_cold = last_error.as_ref().is_some_and(is_cold);
+            if tries == TRIES_MAX || self.is_cold {
                 break;
             } else if tries > 0 {
                 sleep(PAUSE).await;
             }
-            if let Err(error) = self.request().await {
-                last_error = self.bucket.read_error(&self.file.name, &error);
-            }
+            last_error = self.request().await.err().or(last_error);
         }
-        Err(last_error)
+        if let Some(Error::NotFound { .. }) = last_error {
+            self.bucket.failures.missing();
+        }
+        Err(match last_error {
+            Some(error) => self.bucket.read_error(&self.name, &error),
+            None => ArchiveError::Unavailable(self.failed("the responses are truncated")),
+        })
     }
 
     async fn request(&mut self) -> object_store::Result<()> {
-        let (store, path) = (&self.bucket.store, self.bucket.path_of(&self.file));
+        let (store, path) = (&self.bucket.store, self.bucket.path(&self.name));
         let size = match self.size {
             Some(size) => size,
             None => *self.size.insert(store.head(&path).await?.size),
@@ -193,11 +291,13 @@ impl Download {
         Ok(())
     }
 
+    fn failed(&self, why: &str) -> String {
+        self.bucket.failed(format_args!("read {}", self.name), why)
+    }
+
     fn corrupt(&self) -> ArchiveError {
-        let what = format!(
-            "it is damaged, behind {} of its {} bytes",
-            self.bytes, self.file.bytes
-        );
-        ArchiveError::Lost(self.bucket.failed(&self.file.name, "read", what))
+        self.bucket.failures.corrupt(&self.name);
+        let (read, all) = (self.bytes, self.expected.0);
+        ArchiveError::Lost(self.failed(&format!("it is corrupt after {read} of {all} bytes")))
     }
 }

@@ -121,7 +121,7 @@ async fn first_from(
         .iter()
         .any(|listed| listed.file.name == file)
     {
-        let text = format!("the store has no binlog file {file}: see `kingbus binlogs`");
+        let text = format!("Binlog file {file} not found. See `kingbus binlogs`.");
         return Err(Refusal::new(ErrorCode::NotFound, text));
     }
     let (mut low, mut high) = (status.first_scn.number(), status.scn.number() + 1);

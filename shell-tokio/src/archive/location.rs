@@ -9,61 +9,24 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ClientOptions, HeaderMap, ObjectStore, ObjectStoreScheme, RetryConfig};
+use object_store::{
+    Certificate, ClientOptions, HeaderMap, ObjectStore, ObjectStoreScheme, RetryConfig,
+};
 use url::Url;
 
+use super::bucket::reason;
+use super::credentials::{Options, Provider, Variables};
 use crate::config::{Archive, archive_url};
-
-/// The cloud providers, each with the prefix of its environment variables and the variables that
-/// hold credentials. One of those must be set. Otherwise the client would query the instance
-/// metadata service, which exists only on that provider's machines.
-const CLOUDS: [(&str, &[&str]); 3] = [
-    (
-        "aws_",
-        &[
-            "aws_access_key_id",
-            "aws_web_identity_token_file",
-            "aws_container_credentials_relative_uri",
-            "aws_container_credentials_full_uri",
-        ],
-    ),
-    (
-        "google_",
-        &[
-            "google_service_account",
-            "google_service_account_key",
-            "google_application_credentials",
-        ],
-    ),
-    (
-        "azure_",
-        &[
-            "azure_storage_account_key",
-            "azure_storage_sas_key",
-            "azure_client_secret",
-            "azure_federated_token_file",
-        ],
-    ),
-];
 
 /// Retry limits of a failed request, after which the failure is reported.
 const RETRIES_MAX: usize = 4;
 const RETRIES_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeout of one request. A longer download continues with a new request.
-const REQUEST_TIMEOUT: &str = "60s";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The setting that sends S3 a checksum with each put.
+/// The option that sends S3 a checksum with each put.
 const CHECKSUM: &str = "aws_checksum_algorithm";
-
-fn cloud(url: &Url) -> Option<&'static (&'static str, &'static [&'static str])> {
-    match ObjectStoreScheme::parse(url).ok()?.0 {
-        ObjectStoreScheme::AmazonS3 => Some(&CLOUDS[0]),
-        ObjectStoreScheme::GoogleCloudStorage => Some(&CLOUDS[1]),
-        ObjectStoreScheme::MicrosoftAzure => Some(&CLOUDS[2]),
-        _ => None,
-    }
-}
 
 /// The kind of request that a client is used for.
 #[derive(Clone, Copy, PartialEq)]
@@ -75,85 +38,106 @@ pub(super) enum RequestKind {
 }
 
 pub(super) fn open(
-    given: &Archive,
+    settings: &Archive,
+    variables: &Variables,
     requests: RequestKind,
 ) -> Result<(Arc<dyn ObjectStore>, Path), String> {
     #[cfg(feature = "simulated")]
     if let Some(store) = crate::os::OBJECT_STORE.with_borrow(Clone::clone) {
         return Ok((store, Path::default()));
     }
-    let url = archive_url::parse(&given.url)?;
-    let Some((prefix, credentials)) = cloud(&url) else {
-        let store = LocalFileSystem::new_with_prefix(directory(&url)?)
-            .map_err(|error| error.to_string())?;
+    let url = archive_url::parse(&settings.url)?;
+    let failed = |why: String| format!("Cannot open the archive {}: {why}", settings.url);
+    let Some(provider) = provider(&url) else {
+        let store = LocalFileSystem::new_with_prefix(directory(&url)?);
+        let store = store.map_err(|error| failed(reason(&error)))?;
         return Ok((Arc::new(store.with_fsync(true)), Path::default()));
     };
-    // Unrelated variables may be in any encoding.
-    let of_environment = std::env::vars_os().filter_map(|(name, value)| {
-        let name = name.to_str()?.to_ascii_lowercase();
-        Some((name, value.into_string().ok()?))
+    let options = options(&url, Options::new(provider, variables), settings).map_err(failed)?;
+    let client = client_options(&options, settings, requests).map_err(failed)?;
+    let is_plain = (options.get("endpoint").or(options.get("base_url")))
+        .is_some_and(|endpoint| endpoint.starts_with("http://"));
+    // The HTTP client does not start without system certificates, even if it needs none.
+    let built = build(&url, provider, &options, client.clone()).or_else(|error| match is_plain {
+        true => build(
+            &url,
+            provider,
+            &options,
+            client.with_no_system_certificates(true),
+        ),
+        false => Err(error),
     });
-    let mut settings = vec![(format!("{prefix}timeout"), REQUEST_TIMEOUT.to_owned())];
-    settings.extend(of_environment.filter(|(name, _)| name.starts_with(prefix)));
-    let has = |name: &str| settings.iter().any(|(known, _)| known == name);
-    // The other URL forms include the account name.
-    if url.scheme() == "az" && url.username().is_empty() && !has("azure_storage_account_name") {
-        return Err(format!(
-            "{}: no storage account: set AZURE_STORAGE_ACCOUNT_NAME in the environment",
-            given.url
-        ));
-    }
-    if !given.instance_role && !credentials.iter().any(|name| has(name)) {
-        let names = credentials.join(", ").to_ascii_uppercase();
-        return Err(format!(
-            "{}: no credentials: set one of {names} in the environment, or archive.instance_role = true on \
-             a machine of the provider",
-            given.url
-        ));
-    }
-    if let Some(endpoint) = &given.endpoint {
-        let is_plain = endpoint.starts_with("http://").to_string();
-        let name = if *prefix == "google_" {
-            "base_url"
-        } else {
-            "endpoint"
-        };
-        settings.push((
-            format!("{prefix}{name}"),
-            endpoint.trim_end_matches('/').to_owned(),
-        ));
-        settings.push((format!("{prefix}allow_http"), is_plain));
-    }
-    if let Some(region) = &given.region {
-        settings.push((format!("{prefix}region"), region.clone()));
-    }
-    if *prefix == "aws_"
-        && settings
-            .iter()
-            .all(|(name, _)| !name.starts_with("aws_endpoint"))
-    {
-        // S3 requires it under an object lock, but not all compatible servers support it.
-        settings.insert(0, (CHECKSUM.to_owned(), "sha256".to_owned()));
-    }
-    let mut headers = HeaderMap::new();
-    let checksum = settings
-        .iter()
-        .rfind(|(name, _)| name == CHECKSUM && requests == RequestKind::Puts);
-    if let Some(Ok(algorithm)) = checksum.map(|(_, name)| name.to_ascii_uppercase().parse()) {
-        headers.insert("x-amz-sdk-checksum-algorithm", algorithm);
-    }
-    open_cloud(
-        &url,
-        settings,
-        ClientOptions::new().with_default_headers(headers),
-    )
-    .map_err(|error| format!("{}: {error}", given.url))
+    built.map_err(|error| match reason(&error) {
+        why if why.contains("CA certificates") => failed(format!(
+            "{why}. Install the ca-certificates package, or set archive.ca_file"
+        )),
+        why => failed(why),
+    })
 }
 
-fn open_cloud(
+fn provider(url: &Url) -> Option<Provider> {
+    match ObjectStoreScheme::parse(url).ok()?.0 {
+        ObjectStoreScheme::AmazonS3 => Some(Provider::Aws),
+        ObjectStoreScheme::GoogleCloudStorage => Some(Provider::Google),
+        ObjectStoreScheme::MicrosoftAzure => Some(Provider::Azure),
+        _ => None,
+    }
+}
+
+/// Applies the configuration over the options from the environment, and validates the result.
+fn options(url: &Url, mut options: Options, settings: &Archive) -> Result<Options, String> {
+    if let Some(endpoint) = &settings.endpoint {
+        // These would take precedence over the endpoint.
+        options.remove("aws_endpoint_url_s3");
+        options.remove("use_emulator");
+        options.set("endpoint", endpoint.trim_end_matches('/'));
+        options.set("base_url", endpoint.trim_end_matches('/'));
+        options.set("allow_http", &endpoint.starts_with("http://").to_string());
+    }
+    if let Some(region) = &settings.region {
+        options.set("region", region);
+    }
+    let overrides = ["endpoint", "aws_endpoint_url_s3", CHECKSUM];
+    if overrides.iter().all(|name| options.get(name).is_none()) {
+        // S3 requires it under an object lock, but not all compatible servers support it.
+        options.set(CHECKSUM, "sha256");
+    }
+    // The other URL forms include the account name.
+    let needs_account = url.scheme() == "az" && url.username().is_empty();
+    if needs_account && options.get("account_name").is_none() && !options.is_on("use_emulator") {
+        return Err("no storage account: set AZURE_STORAGE_ACCOUNT_NAME in the environment".into());
+    }
+    if !settings.instance_role {
+        options.check_credentials()?;
+    }
+    Ok(options)
+}
+
+fn client_options(
+    options: &Options,
+    settings: &Archive,
+    requests: RequestKind,
+) -> Result<ClientOptions, String> {
+    let mut headers = HeaderMap::new();
+    let checksum = options
+        .get(CHECKSUM)
+        .filter(|_| requests == RequestKind::Puts);
+    if let Some(Ok(algorithm)) = checksum.map(|name| name.to_ascii_uppercase().parse()) {
+        headers.insert("x-amz-sdk-checksum-algorithm", algorithm);
+    }
+    let client = ClientOptions::new()
+        .with_timeout(REQUEST_TIMEOUT)
+        .with_default_headers(headers);
+    let pem = settings.ca_pem.as_deref().unwrap_or_default();
+    let roots = Certificate::from_pem_bundle(pem.as_bytes()).map_err(|error| reason(&error))?;
+    Ok((roots.into_iter()).fold(client, ClientOptions::with_root_certificate))
+}
+
+fn build(
     url: &Url,
-    settings: Vec<(String, String)>,
-    options: ClientOptions,
+    provider: Provider,
+    options: &Options,
+    client: ClientOptions,
 ) -> object_store::Result<(Arc<dyn ObjectStore>, Path)> {
     let retry = RetryConfig {
         max_retries: RETRIES_MAX,
@@ -164,28 +148,25 @@ fn open_cloud(
     macro_rules! built {
         ($builder:ident) => {{
             let mut builder = $builder::new().with_url(url.as_str()).with_retry(retry);
-            builder = builder.with_client_options(options);
-            for (name, value) in settings {
-                if let Ok(key) = name.parse() {
-                    builder = builder.with_config(key, value);
-                }
+            builder = builder.with_client_options(client);
+            for (name, value) in options.iter() {
+                builder = builder.with_config(name.parse()?, value);
             }
             Arc::new(builder.build()?)
         }};
     }
-    let (scheme, path) = ObjectStoreScheme::parse(url)?;
-    let store: Arc<dyn ObjectStore> = match scheme {
-        ObjectStoreScheme::GoogleCloudStorage => built!(GoogleCloudStorageBuilder),
-        ObjectStoreScheme::MicrosoftAzure => built!(MicrosoftAzureBuilder),
-        _ => built!(AmazonS3Builder),
+    let store: Arc<dyn ObjectStore> = match provider {
+        Provider::Aws => built!(AmazonS3Builder),
+        Provider::Google => built!(GoogleCloudStorageBuilder),
+        Provider::Azure => built!(MicrosoftAzureBuilder),
     };
-    Ok((store, path))
+    Ok((store, ObjectStoreScheme::parse(url)?.1))
 }
 
 /// Fails if the archive is a directory that no longer exists.
-pub(super) fn check_mounted(given: &Archive) -> Result<(), String> {
-    let url = archive_url::parse(&given.url)?;
-    cloud(&url).map_or_else(|| directory(&url).map(|_| ()), |_| Ok(()))
+pub(super) fn check_mounted(settings: &Archive) -> Result<(), String> {
+    let url = archive_url::parse(&settings.url)?;
+    provider(&url).map_or_else(|| directory(&url).map(drop), |_| Ok(()))
 }
 
 /// Returns the archive directory. It is never created: if its disk is not mounted, the archive
@@ -193,11 +174,11 @@ pub(super) fn check_mounted(given: &Archive) -> Result<(), String> {
 fn directory(url: &Url) -> Result<PathBuf, String> {
     let directory = url
         .to_file_path()
-        .map_err(|()| format!("{url} is no path"))?;
+        .map_err(|()| format!("{url} is not a valid path"))?;
     if !directory.is_dir() {
         let directory = directory.display();
         return Err(format!(
-            "the folder {directory} of the archive is not there: mount it, or make it"
+            "The archive directory {directory} does not exist: mount it or create it"
         ));
     }
     Ok(directory)
@@ -228,17 +209,33 @@ mod tests {
 
     #[test]
     fn missing_settings_are_reported_before_any_request() {
-        let text = |url| match open(&Archive::at(url).expect("a place"), RequestKind::Others) {
-            Ok(_) => panic!("{url} is opened"),
-            Err(text) => text,
+        for (url, expected) in [
+            ("/none/of/these", "/none/of/these"),
+            ("s3://b/f", "AWS_ACCESS_KEY_ID"),
+            ("gs://b/f", "GOOGLE_SERVICE_ACCOUNT"),
+            ("az://c/f", "AZURE_STORAGE_ACCOUNT_NAME"),
+        ] {
+            let settings = Archive::at(url).expect("a URL");
+            let opened = open(&settings, &Variables::default(), RequestKind::Others);
+            assert!(opened.is_err_and(|text| text.contains(expected)), "{url}");
+        }
+    }
+
+    #[test]
+    fn configured_endpoint_overrides_the_environment() {
+        let mut environment = Options::new(Provider::Aws, &Variables::default());
+        environment.set("aws_skip_signature", "true");
+        environment.set("aws_endpoint_url_s3", "http://127.0.0.1:1");
+        environment.set("aws_endpoint_url", "http://127.0.0.1:2");
+        let settings = Archive {
+            endpoint: Some("http://127.0.0.1:3/".to_owned()),
+            ..Archive::at("s3://b").expect("a URL")
         };
-        assert!(text("/none/of/these").contains("/none/of/these"));
-        // The test environment may have real credentials set.
-        if std::env::vars().all(|(name, _)| !name.starts_with("GOOGLE_")) {
-            assert!(text("gs://b/f").contains("GOOGLE_SERVICE_ACCOUNT"));
-        }
-        if std::env::vars().all(|(name, _)| !name.starts_with("AZURE_")) {
-            assert!(text("az://c/f").contains("AZURE_STORAGE_ACCOUNT_NAME"));
-        }
+        let url = archive_url::parse(&settings.url).expect("a URL");
+        let options = options(&url, environment, &settings).expect("complete");
+        assert_eq!(
+            ["aws_endpoint_url_s3", "endpoint"].map(|name| options.get(name)),
+            [None, Some("http://127.0.0.1:3")]
+        );
     }
 }

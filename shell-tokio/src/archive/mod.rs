@@ -1,4 +1,4 @@
-//! Reads the archive: the closed binlog files in object storage. `archiver` writes it. See
+//! Reads the archive: the binlog files in object storage. `archiver` writes it. See
 //! docs/internals/archive.md.
 //!
 //! ```text
@@ -8,9 +8,12 @@
 
 pub mod blocks;
 pub mod bucket;
+mod credentials;
 mod download;
 mod locate;
 mod location;
+mod manifests;
+mod read_failures;
 mod repair_copies;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
-use kingbus_core::archive::{Backlog, Inventory, LogState, Lookup, RetainedStart};
+use kingbus_core::archive::{Backlog, Contents, Inventory, LogState, Lookup, RetainedStart};
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::log::state::consumers::ARCHIVE;
@@ -26,8 +29,10 @@ use kingbus_core::node::io::ListedFile;
 use kingbus_core::rows::resume::{self, ResumeError};
 use tokio::sync::watch::Receiver;
 
-pub use self::bucket::{Bucket, Manifests};
+pub use self::bucket::Bucket;
 pub use self::download::Download;
+pub use self::manifests::Manifests;
+use self::read_failures::ReadFailures;
 pub use self::repair_copies::serve_repair_copies;
 use crate::config::{self, Config};
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
@@ -63,15 +68,16 @@ pub struct Archive {
     seen: Mutex<Option<Listing>>,
     /// Tasks to wake after each listing.
     listeners: Mutex<Vec<Subscription>>,
+    failures: Arc<ReadFailures>,
 }
 
 /// The result of listing the archive.
 #[derive(Clone)]
 pub struct Listing {
     pub bucket: Bucket,
+    pub contents: Arc<Contents>,
+    /// The closed files among the contents.
     pub inventory: Arc<Inventory>,
-    /// Errors of the manifests that could not be read.
-    pub unreadable: Vec<String>,
     /// The oldest file on the nodes at the time of the listing.
     pub first_file: Option<String>,
 }
@@ -121,21 +127,26 @@ impl Archive {
         };
         let (bucket, manifests) = match &mut *opened {
             Some(known) if *known.0.settings() == settings => known,
-            other => other.insert((Bucket::open(&settings)?, Manifests::default())),
+            other => {
+                let bucket = Bucket::with_failures(&settings, self.failures.clone())?;
+                other.insert((bucket, Manifests::default()))
+            }
         };
-        manifests.update(bucket, FILES_MAX).await?;
-        let inventory = manifests.inventory();
-        if inventory.files().is_empty() && LogState::from(status).archived > Some(0) {
+        if bucket.has_old_credentials() {
+            *bucket = bucket.reopen()?;
+        }
+        let contents = manifests.update(bucket, FILES_MAX).await?;
+        if contents.is_empty() && LogState::from(status).archived > Some(0) {
             return Err(format!(
-                "{} is empty, and the cluster has archived before: mount it. If it is another archive, run \
-                 `kingbus consumers remove {ARCHIVE}`",
+                "The archive {} is empty although this cluster has archived before: mount it. To start a \
+                 new archive, run `kingbus consumers remove {ARCHIVE}`",
                 settings.url
             ));
         }
         let seen = Listing {
             bucket: bucket.clone(),
-            inventory: Arc::new(inventory),
-            unreadable: manifests.unreadable(),
+            inventory: contents.closed().clone(),
+            contents: Arc::new(contents),
             first_file: status.first_file.clone(),
         };
         *locked(&self.seen) = Some(seen.clone());
@@ -148,10 +159,20 @@ impl Archive {
         locked(&self.listeners).push(subscription);
     }
 
+    /// Wakes this subscriber when a download has found an object missing or corrupt.
+    pub fn wake_on_stale_listing(&self, subscription: Subscription) {
+        self.failures.wake_on_change(subscription);
+    }
+
+    /// Whether a download has found an object missing or corrupt since the latest listing.
+    pub fn is_listing_stale(&self) -> bool {
+        self.failures.is_listing_stale()
+    }
+
     /// Returns the closed files among the node's `files` that are not archived yet.
     pub fn backlog(&self, files: &[ListedFile], log: &LogState) -> Backlog {
         let listing = self.seen();
-        Backlog::among(files, listing.as_ref().map(|seen| &*seen.inventory), log)
+        Backlog::among(files, listing.as_ref().map(|seen| &*seen.contents), log)
     }
 
     /// Extends the binlog range in `status` back to include the archived files.
@@ -221,7 +242,7 @@ impl Archive {
             }
         }
         Err(Refusal::unavailable(format!(
-            "{} in the archive should have it, and does not: run `kingbus verify`",
+            "The transaction is missing from {} in the archive. Run `kingbus verify`.",
             file.name
         )))
     }

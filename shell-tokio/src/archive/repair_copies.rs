@@ -19,29 +19,26 @@ const OPEN_MAX: Duration = Duration::from_secs(10);
 struct Open {
     ordinal: u64,
     download: Download,
-    recut: ChunkRebuilder,
+    rebuilder: ChunkRebuilder,
 }
 
 /// Answers the node's requests for repair copies.
 pub async fn serve_repair_copies(archive: Arc<Archive>, requests: Arc<NodeHandle>) {
-    let (mut wishes, mut open) = (requests.wanted.subscribe(), None);
-    wishes.mark_changed();
+    let (mut wanted, mut open) = (requests.wanted.subscribe(), None);
+    wanted.mark_changed();
     loop {
-        if timeout(OPEN_MAX, wishes.changed()).await.is_err() {
+        if timeout(OPEN_MAX, wanted.changed()).await.is_err() {
             open = None;
             continue;
         }
-        let Some((first, file, rows)) = wishes.borrow_and_update().clone() else {
+        let Some((first, file, rows)) = wanted.borrow_and_update().clone() else {
             continue;
         };
         let found = repair_copies(&archive, &requests, (&file, &rows), &mut open).await;
         let repair_copies = found.map(Some).unwrap_or_else(|error| {
             open = None;
             let is_lost = matches!(error, ArchiveError::Lost(_));
-            warn!(
-                "the archive does not help with a repair: {}",
-                String::from(error)
-            );
+            warn!("Cannot repair from the archive: {}", String::from(error));
             is_lost.then(Vec::new)
         });
         requests.repair_copies(first, repair_copies).await;
@@ -59,23 +56,25 @@ async fn repair_copies(
         let Some(chunk) = row.chunk() else { continue };
         if !open
             .as_mut()
-            .is_some_and(|open| open.ordinal == file.ordinal && open.recut.seek(chunk))
+            .is_some_and(|open| open.ordinal == file.ordinal && open.rebuilder.seek(chunk))
         {
             *open = begin(archive, requests, file).await?;
         }
         let Some(Open {
-            download, recut, ..
+            download,
+            rebuilder,
+            ..
         }) = open
         else {
             break;
         };
-        recut.seek(chunk);
-        while !recut.has(chunk)
+        rebuilder.seek(chunk);
+        while !rebuilder.has(chunk)
             && let Some(block) = download.next().await?
         {
-            recut.take(&block).map_err(ArchiveError::Lost)?;
+            rebuilder.take(&block).map_err(ArchiveError::Lost)?;
         }
-        repair_copies.extend(recut.repair_copy(file, row));
+        repair_copies.extend(rebuilder.repair_copy(file, row));
     }
     Ok(repair_copies)
 }
@@ -103,6 +102,6 @@ async fn begin(
     Ok(Some(Open {
         ordinal: file.ordinal,
         download: Download::new(&seen.bucket, manifest)?,
-        recut: ChunkRebuilder::default(),
+        rebuilder: ChunkRebuilder::default(),
     }))
 }

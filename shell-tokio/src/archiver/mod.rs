@@ -1,28 +1,40 @@
-//! Archives closed binlog files to object storage, byte for byte. [`kingbus_core::archive`] makes
-//! the decisions; the tasks here perform the I/O, and wake on the node's events.
+//! Archives binlog to object storage, byte for byte. [`kingbus_core::archive`] makes the decisions;
+//! the tasks here perform the I/O, and wake on the node's events.
 
 mod archive_file;
 mod monitor;
+mod open_file;
 mod rounds;
 mod throttle;
 mod upload;
+mod verification;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use kingbus_core::base::types::Index;
 use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::binlog::scn::Scn;
+use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_core::node::io::Event;
 use tokio::time::Instant;
 
+use self::archive_file::FileArchiver;
 use self::rounds::Rounds;
 use self::throttle::Throttle;
-use crate::archive::Archive;
+use crate::archive::{Archive, Bucket};
 use crate::node::handle::NodeHandle;
 use crate::node::subscriptions::Subscription;
 use crate::os;
 use crate::replicas::local_dump::LocalDumps;
+use crate::source::schema_tracker::SchemaTracker;
 
 /// Runs the archive tasks from the moment an archive is configured.
-pub async fn run(dumps: LocalDumps, node: Arc<NodeHandle>, cluster: Uuid) {
+pub async fn run(
+    dumps: LocalDumps,
+    schemas: Arc<SchemaTracker>,
+    node: Arc<NodeHandle>,
+    cluster: Uuid,
+) {
     let reloads = node.events.subscribe(|_| false);
     while dumps.archive().settings().is_none() {
         reloads.wait().await;
@@ -31,26 +43,42 @@ pub async fn run(dumps: LocalDumps, node: Arc<NodeHandle>, cluster: Uuid) {
         rounds: node.events.subscribe(affects_archiving),
         lister: node.events.subscribe(affects_archiving),
         reporter: node.events.subscribe(affects_archiving),
+        verification: node.events.subscribe(|_| false),
         node,
         dumps,
+        schemas,
         started: Instant::now(),
         error: Mutex::default(),
         throttle: Throttle::default(),
     });
-    shared.archive().wake_on_listing(shared.rounds.clone());
-    shared.archive().wake_on_listing(shared.reporter.clone());
-    let thread = os::spawn("archive", Rounds::new(shared.clone(), cluster).run());
-    let report_exit = async {
-        thread.ended().await;
-        let text =
-            "The archiver has stopped. See the server log for the cause, and restart this node.";
-        shared.set_error(Some(text.to_owned()));
-    };
-    tokio::join!(
-        report_exit,
-        monitor::refresh_listing(&shared),
-        monitor::report_backlog(&shared)
-    );
+    for task in [&shared.rounds, &shared.reporter, &shared.verification] {
+        shared.archive().wake_on_listing(task.clone());
+    }
+    shared
+        .archive()
+        .wake_on_stale_listing(shared.lister.clone());
+    let (own, rounds) = (shared.clone(), Rounds::new(shared.clone(), cluster));
+    let thread = os::spawn("archive", async move {
+        os::set_background_priority();
+        tokio::select! {
+            biased;
+            () = rounds.run() => {}
+            () = verification::run(&own) => {}
+        }
+    });
+    let (lister, reporter) = (shared.clone(), shared.clone());
+    let mut lister = tokio::spawn(async move { monitor::refresh_listing(&lister).await });
+    let mut reporter = tokio::spawn(async move { monitor::report(&reporter).await });
+    // A task ends only if it panics, or with the node.
+    tokio::select! {
+        biased;
+        () = thread.ended() => {}
+        _ = &mut lister => {}
+        _ = &mut reporter => {}
+    }
+    reporter.abort();
+    let text = "The archiver has stopped. See the server log for the cause, and restart this node.";
+    shared.node.report_archive_error(Some(text.into())).await;
 }
 
 fn affects_archiving(event: &Event) -> bool {
@@ -60,19 +88,23 @@ fn affects_archiving(event: &Event) -> bool {
             | Event::FileStarted(_)
             | Event::Purged(_)
             | Event::ArchivePosition(_)
+            | Event::SourceChanged { .. }
     )
 }
 
-/// State shared by the three archive tasks.
+/// State shared by the archive tasks.
 struct Shared {
     node: Arc<NodeHandle>,
     dumps: LocalDumps,
+    schemas: Arc<SchemaTracker>,
     /// Wakes the task that uploads.
     rounds: Subscription,
     /// Wakes the task that refreshes the listing.
     lister: Subscription,
-    /// Wakes the task that reports the backlog.
+    /// Wakes the task that reports alerts and metrics.
     reporter: Subscription,
+    /// Wakes the task that reads archived files again.
+    verification: Subscription,
     started: Instant,
     /// Why the last round failed.
     error: Mutex<Option<String>>,
@@ -84,9 +116,34 @@ impl Shared {
         self.dumps.archive()
     }
 
+    fn file_archiver<'a>(&'a self, bucket: &'a Bucket) -> FileArchiver<'a> {
+        FileArchiver {
+            dumps: &self.dumps,
+            throttle: &self.throttle,
+            bucket,
+        }
+    }
+
     /// Returns the monotonic time for the core's state machines.
     fn now_ms(&self) -> u64 {
         self.started.elapsed().as_millis() as u64
+    }
+
+    fn interval_ms(&self) -> u64 {
+        let settings = self.archive().settings().unwrap_or_default();
+        settings.upload_interval().as_millis() as u64
+    }
+
+    /// Records in the Raft log that everything before `entry` is archived.
+    async fn set_position(&self, scn: Scn, entry: Index) -> Result<(), String> {
+        let consumer = Consumer {
+            name: ARCHIVE.to_owned(),
+            scn,
+            entry,
+            reported_unix_s: os::unix_time(),
+        };
+        let recorded = self.node.consume(ConsumerChange::Is(consumer)).await;
+        recorded.map_err(|text| format!("Cannot record the archive's position: {text}"))
     }
 
     fn error(&self) -> Option<String> {

@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use kingbus_core::archive::Manifest;
-use object_store::path::Path;
-use object_store::{Error, MultipartUpload, ObjectStoreExt, PutMode, PutPayloadMut};
+use kingbus_core::archive::ObjectName;
+use object_store::{MultipartUpload, ObjectStoreExt, PutMode, PutPayloadMut};
 use tokio::task::JoinSet;
 
 use crate::archive::Bucket;
@@ -23,8 +22,7 @@ const PARTS_MAX: usize = 2;
 
 pub(super) struct Upload {
     bucket: Bucket,
-    name: String,
-    path: Path,
+    name: ObjectName,
     mode: PutMode,
     /// Data not yet compressed.
     block: Vec<u8>,
@@ -41,11 +39,10 @@ pub(super) struct Upload {
 impl Upload {
     /// Creates an upload. `mode` applies only to single-part objects; a multipart upload always
     /// overwrites.
-    pub(super) fn new(bucket: &Bucket, file: &Manifest, mode: PutMode) -> Upload {
+    pub(super) fn new(bucket: &Bucket, name: ObjectName, mode: PutMode) -> Upload {
         Upload {
             bucket: bucket.clone(),
-            name: file.name.clone(),
-            path: bucket.path_of(file),
+            name,
             mode,
             block: Vec::new(),
             packing: VecDeque::new(),
@@ -72,7 +69,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Completes the upload, after which the object exists.
+    /// Completes the upload, after which the object exists. The caller has to read it back.
     pub(super) async fn finish(&mut self) -> Result<(), String> {
         if !self.block.is_empty() {
             self.pack();
@@ -83,15 +80,11 @@ impl Upload {
                 .await
                 .map_err(|error| reason(&error))?;
         }
-        match self.complete().await {
-            // The caller verifies the object by reading it back.
-            Ok(()) | Err(Error::AlreadyExists { .. }) => Ok(()),
-            Err(error) => Err(reason(&error)),
-        }
+        self.complete().await.map_err(|error| reason(&error))
     }
 
     /// Aborts the upload and deletes its parts, if the storage is still reachable.
-    pub(super) async fn give_up(mut self) {
+    pub(super) async fn abort(mut self) {
         self.sending.shutdown().await;
         if let Some(parts) = &mut self.parts {
             // The original error is the one to report.
@@ -103,7 +96,7 @@ impl Upload {
         let (block, bucket, name) = (
             std::mem::take(&mut self.block),
             self.bucket.clone(),
-            self.name.clone(),
+            self.name.encryption_context(),
         );
         let (len, number) = (block.len(), self.table.count() + self.packing.len());
         let packed = os::cpu_bound(move || {
@@ -122,7 +115,7 @@ impl Upload {
     async fn packed(&mut self, left: usize) -> Result<(), String> {
         while self.packing.len() > left {
             let (len, packed) = self.packing.pop_front().expect("there is one");
-            let packed = packed.await.ok_or("a block was not compressed")?;
+            let packed = packed.await.ok_or("compression failed")?;
             self.table.add(packed.len(), len);
             self.put(packed).await.map_err(|error| reason(&error))?;
         }
@@ -147,7 +140,10 @@ impl Upload {
     async fn send(&mut self, left: usize) -> object_store::Result<()> {
         let parts = match &mut self.parts {
             Some(parts) => parts,
-            none => none.insert(self.bucket.store.put_multipart(&self.path).await?),
+            none => {
+                let path = self.bucket.path(&self.name);
+                none.insert(self.bucket.store.put_multipart(&path).await?)
+            }
         };
         self.sending
             .spawn(parts.put_part(std::mem::take(&mut self.part).freeze()));
@@ -160,12 +156,7 @@ impl Upload {
     async fn complete(&mut self) -> object_store::Result<()> {
         if self.parts.is_none() {
             let (all, mode) = (std::mem::take(&mut self.part).freeze(), self.mode.clone());
-            return self
-                .bucket
-                .puts
-                .put_opts(&self.path, all, mode.into())
-                .await
-                .map(|_| ());
+            return self.bucket.put(&self.name, all, mode).await;
         }
         self.send(0).await?;
         self.parts

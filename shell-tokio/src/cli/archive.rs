@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::client::note;
 use super::local_node;
-use super::output::{pretty, say};
+use super::output::{is_json, json_only, pretty, say, verified};
 use super::output_file::{NewFile, sha256};
 use super::progress::Progress;
 use super::status_text::table;
@@ -18,47 +18,44 @@ use crate::archive::{Bucket, Download, Manifests};
 use crate::config::{self, user_input};
 
 /// An empty archive means that the URL is wrong or the archive was lost.
-pub(crate) const EMPTY: &str = "nothing is archived there: look at the URL";
+pub(crate) const EMPTY: &str = "The archive is empty. Check its URL.";
 
-/// What is done with it.
+/// The subcommands of `kingbus archive`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ArchiveCommand {
-    /// List the binlog files that are archived
+    /// List the archived binlog files
     List {
         #[command(flatten)]
-        place: LocationArgs,
-        /// As JSON
-        #[arg(long)]
-        json: bool,
+        location: LocationArgs,
     },
-    /// Get binlog files back as they were on the source, for mysqlbinlog
+    /// Download binlog files, for example for mysqlbinlog
     Get {
         #[command(flatten)]
-        place: LocationArgs,
-        /// Which [default: all]
+        location: LocationArgs,
+        /// Files to download [default: all]
         #[arg(value_name = "FILE")]
         files: Vec<String>,
-        /// Folder for them; a file that is there and right is left alone
-        #[arg(long, value_name = "FOLDER")]
-        to: PathBuf,
+        /// Target directory; files that are already complete are skipped
+        #[arg(long, alias = "to", value_name = "DIR")]
+        output_dir: PathBuf,
     },
-    /// Read all of it, and say what is damaged or missing
+    /// Read the whole archive and report corruption, gaps and mixed histories
     Verify {
         #[command(flatten)]
-        place: LocationArgs,
+        location: LocationArgs,
     },
 }
 
-/// Which archive.
+/// Selects the archive.
 #[derive(Debug, Args)]
 pub(super) struct LocationArgs {
-    /// Where it is, as archive.url [default: that of the configuration]
+    /// Archive URL [default: archive.url of the configuration]
     #[arg(long, value_name = "URL", env = "KINGBUS_ARCHIVE")]
     url: Option<String>,
-    /// File with its keys, as archive.key_file [default: without --url, that of the configuration]
+    /// File of encryption keys [default: archive.key_file of the configuration, unless --url is given]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Configuration of a node [default: kingbus.toml, here or in /etc/kingbus]
+    /// Configuration file [default: kingbus.toml in the current directory or in /etc/kingbus]
     #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
     config: Option<PathBuf>,
 }
@@ -75,13 +72,10 @@ impl LocationArgs {
     fn configured(&self) -> Result<config::Archive, String> {
         let file = self.config.clone().unwrap_or_else(local_node::place);
         let wrong = |text: String| format!("{}: {text}", file.display());
-        let text = user_input::read(&file).map_err(|error| {
-            wrong(format!(
-                "{error}. Name the archive with --url, or the configuration with --config"
-            ))
-        })?;
+        let text = user_input::read(&file)
+            .map_err(|error| wrong(format!("{error}. Pass --url or --config")))?;
         let found = config::Archive::parse(&text).map_err(wrong)?;
-        found.ok_or_else(|| wrong("it has no section [archive]: name one with --url".to_owned()))
+        found.ok_or_else(|| wrong("no [archive] section. Pass --url".to_owned()))
     }
 }
 
@@ -99,77 +93,103 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Resu
         .enable_all()
         .build();
     runtime
-        .map_err(|error| format!("the runtime cannot be started: {error}"))?
+        .map_err(|error| format!("Cannot start the runtime: {error}"))?
         .block_on(work)
 }
 
-/// Returns the archive's inventory and the problems that are detectable without reading the files.
+/// Returns the archive's files, including the archived part of the open file, and the problems that
+/// are detectable without reading them.
 pub(crate) async fn listed(
     bucket: &Bucket,
     oldest: Option<&RetainedStart>,
 ) -> Result<(Inventory, Vec<String>), String> {
-    let mut manifests = Manifests::default();
-    manifests.update(bucket, usize::MAX).await?;
-    let (inventory, mut flaws) = (manifests.inventory(), manifests.unreadable());
-    flaws.extend(inventory.gaps(oldest).iter().map(ToString::to_string));
-    Ok((inventory, flaws))
+    let contents = Manifests::default().update(bucket, usize::MAX).await?;
+    Ok((contents.all().clone(), contents.problems(oldest)))
+}
+
+/// Returns the newest manifest of a file. A running cluster may have replaced the parts of the open
+/// file while the earlier files were being read.
+async fn latest(
+    manifests: &mut Manifests,
+    bucket: &Bucket,
+    file: &Arc<Manifest>,
+) -> Result<Arc<Manifest>, String> {
+    if !file.is_partial() {
+        return Ok(file.clone());
+    }
+    let contents = manifests.update(bucket, usize::MAX).await?;
+    Ok(contents.all().get(&file.name).unwrap_or(file).clone())
 }
 
 impl ArchiveCommand {
     pub(super) fn run(self) -> Result<(), String> {
         block_on(async {
             match self {
-                ArchiveCommand::List { place, json } => list(&place.open()?, json).await,
-                ArchiveCommand::Get { place, files, to } => get(&place.open()?, &files, &to).await,
-                ArchiveCommand::Verify { place } => match verify(&place.open()?, None, None).await?
-                {
-                    (_, wrong) if !wrong.is_empty() => Err(wrong.join("\n")),
-                    (0, _) => Err(EMPTY.to_owned()),
-                    (files, _) => say(&format!("all {files} files are there and right\n")),
-                },
+                ArchiveCommand::List { location } => list(&location.open()?).await,
+                ArchiveCommand::Get {
+                    location,
+                    files,
+                    output_dir,
+                } => get(&location.open()?, &files, &output_dir).await,
+                ArchiveCommand::Verify { location } => {
+                    match verify(&location.open()?, None, None).await? {
+                        (0, problems) if problems.is_empty() => Err(EMPTY.to_owned()),
+                        (files, problems) => verified(
+                            &format!("Verified {files} files; no problems found."),
+                            &problems,
+                        ),
+                    }
+                }
             }
         })
     }
 }
 
-async fn list(bucket: &Bucket, json: bool) -> Result<(), String> {
-    let (inventory, flaws) = listed(bucket, None).await?;
+async fn list(bucket: &Bucket) -> Result<(), String> {
+    let (inventory, problems) = listed(bucket, None).await?;
     let rows = inventory.files().iter().map(|file| {
         [
-            file.name.clone(),
+            match file.is_partial() {
+                true => format!("{} (open)", file.name),
+                false => file.name.clone(),
+            },
             file.bytes.to_string(),
             file.last_commit.clone().unwrap_or_default(),
             file.gtids.to_string().replace('\n', ""),
         ]
     });
-    say(&match json {
+    say(&match is_json() {
         true => pretty(&json!(inventory.files())),
         false => table(
             ["FILE", "BYTES", "LAST COMMIT", "GTIDS"],
             &rows.collect::<Vec<_>>(),
         ),
     })?;
-    flaws.iter().for_each(|text| note(text));
+    problems.iter().for_each(|text| note(text));
     Ok(())
 }
 
 async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String> {
-    let (inventory, flaws) = listed(bucket, None).await?;
+    let mut manifests = Manifests::default();
+    let contents = manifests.update(bucket, usize::MAX).await?;
+    let (inventory, problems) = (contents.all(), contents.problems(None));
     let named = |name: &String| {
         inventory.get(name).ok_or(format!(
-            "{name} is not archived: see `kingbus archive list`"
+            "{name} is not archived. See `kingbus archive list`."
         ))
     };
     let files: Vec<_> = match names {
         [] if inventory.files().is_empty() => return Err(EMPTY.to_owned()),
+        [] if inventory.forks().next().is_some() => return Err(problems.join("\n")),
         [] => inventory.files().iter().collect(),
         names => names.iter().map(named).collect::<Result<_, _>>()?,
     };
     let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), None);
-    for file in files {
+    for file in &files {
+        let file = &latest(&mut manifests, bucket, file).await?;
         if sha256(&to.join(&file.name), u64::MAX).is_ok_and(|there| there == file.sha256) {
             progress.skip(file.bytes);
-            progress.say(&format!("{} is there already", file.name))?;
+            progress.say(&format!("{}: already downloaded", file.name))?;
             continue;
         }
         let (mut download, mut new) = (
@@ -184,9 +204,11 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String>
     }
     super::file_order::explain(to)?;
     // mysqlbinlog silently skips over a gap.
-    match names.is_empty() && !flaws.is_empty() {
-        true => Err(flaws.join("\n")),
-        false => Ok(()),
+    match names.is_empty() && !problems.is_empty() {
+        true => Err(problems.join("\n")),
+        false => {
+            json_only(&json!({ "files": Vec::from_iter(files.iter().map(|file| &file.name)) }))
+        }
     }
 }
 
@@ -196,15 +218,18 @@ pub(super) async fn verify(
     oldest: Option<&RetainedStart>,
     rate: Option<u64>,
 ) -> Result<(usize, Vec<String>), String> {
-    let (inventory, mut wrong) = listed(bucket, oldest).await?;
-    let mut progress = Progress::new(inventory.files().iter().map(|file| file.bytes).sum(), rate);
-    for file in inventory.files() {
+    let mut manifests = Manifests::default();
+    let contents = manifests.update(bucket, usize::MAX).await?;
+    let (files, mut problems) = (contents.all().files(), contents.problems(oldest));
+    let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), rate);
+    for file in files {
+        let file = &latest(&mut manifests, bucket, file).await?;
         match check(bucket, file, &mut progress).await {
-            Ok(()) => progress.say(&format!("{} in the archive: right", file.name))?,
-            Err(text) => wrong.push(text),
+            Ok(()) => progress.say(&format!("{} in the archive: OK", file.name))?,
+            Err(text) => problems.push(text),
         }
     }
-    Ok((inventory.files().len(), wrong))
+    Ok((files.len(), problems))
 }
 
 async fn check(
@@ -213,16 +238,17 @@ async fn check(
     progress: &mut Progress,
 ) -> Result<(), String> {
     let named = |text| format!("{} in the archive: {text}", file.name);
-    let (mut download, mut survey) = (
+    let (mut download, mut scanner) = (
         Download::with_digest(bucket, file)?,
         FileScanner::verifying(),
     );
     while let Some(block) = download.next().await? {
         progress.add(&file.name, block.len());
-        survey.take(&block).map_err(named)?;
+        scanner.take(&block).map_err(named)?;
     }
-    survey
+    Download::schemas(bucket, file).await?;
+    scanner
         .finish(&file.gtids)
-        .and_then(|()| survey.follows(&file.before))
+        .and_then(|()| scanner.follows(&file.before))
         .map_err(named)
 }

@@ -1,6 +1,7 @@
 //! Defines the command line and dispatches its subcommands.
 
 mod archive;
+mod archive_status;
 mod candidates;
 mod changes;
 mod client;

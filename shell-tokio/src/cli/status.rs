@@ -9,6 +9,7 @@ use kingbus_core::api::alert::Severity;
 use kingbus_core::api::states::SourceState;
 use serde_json::json;
 
+use super::archive_status;
 use super::client::{Client, Method, note};
 use super::node_args::NodeArgs;
 use super::output::{is_json, json_only, parse, pretty, response, say};
@@ -51,9 +52,11 @@ impl StatusArgs {
         }
         let client = self.node.client()?;
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+        let describe =
+            |status: &_| status_text::status(status, colours) + &archive_status::line(&client);
         if !self.watch {
             let status = client.ask(Method::Get, "/status")?;
-            return response(status, |status| status_text::status(&status, colours)).map(|()| 0);
+            return response(status, |status| describe(&status)).map(|()| 0);
         }
         loop {
             // Keep watching: an unresponsive node may come back.
@@ -64,9 +67,7 @@ impl StatusArgs {
                     status.unwrap_or_else(|error| json!({ "error": error }))
                 ))?;
             } else {
-                let text = status
-                    .and_then(parse)
-                    .map(|status| status_text::status(&status, colours));
+                let text = status.and_then(parse).map(|status| describe(&status));
                 let wipe = if colours { WIPE } else { "\n" };
                 say(&format!(
                     "{wipe}{}",

@@ -1,8 +1,11 @@
-//! Parses the `[archive]` section, which sets where closed binlog files are archived.
+//! Parses the `[archive]` section, which sets where the binlog is archived.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use kingbus_core::api::input::{duration, is_unlimited};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
 
 use super::archive_url;
@@ -13,6 +16,9 @@ use crate::secret::archive_key::Key;
 /// Someone who writes `"6m"` means months but would get minutes.
 const KEEP_S_MIN: u64 = 86_400;
 
+const UPLOAD_INTERVAL_S_DEFAULT: u64 = 300;
+const UPLOAD_INTERVAL_S_MAX: u64 = 86_400;
+
 /// The archive's location and settings: object storage or a directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Archive {
@@ -21,12 +27,18 @@ pub struct Archive {
     pub endpoint: Option<String>,
     /// The provider's region.
     pub region: Option<String>,
+    /// Additional CA certificates.
+    pub ca_pem: Option<String>,
+    /// A file that overrides environment variables.
+    pub credentials_file: Option<PathBuf>,
     /// Whether to get credentials from the instance metadata service.
     pub instance_role: bool,
     /// The first key encrypts; all of them decrypt.
     pub keys: Vec<Key>,
     /// How long files are kept, in seconds. `None` means forever.
     pub keep_s: Option<u64>,
+    /// `None` means the default.
+    pub upload_interval_s: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -46,11 +58,25 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
     let keep = keep.map(|text| match duration::parse_limit(&text)? {
         seconds if seconds >= KEEP_S_MIN => Ok(seconds),
         _ => Err(
-            "must be a day or more, such as \"365d\"; leave it out to keep files forever"
-                .to_owned(),
+            "must be at least one day, such as \"365d\"; omit it to keep files forever".to_owned(),
         ),
     });
+    let interval = section
+        .upload_interval
+        .map(|text| match duration::parse_seconds(&text)? {
+            seconds if seconds <= UPLOAD_INTERVAL_S_MAX => Ok(seconds),
+            _ => Err("must be at most one day, such as \"5min\"".to_owned()),
+        });
+    let credentials_file = section.credentials_file.as_deref().map(resolve);
     Ok(Archive {
+        upload_interval_s: interval
+            .transpose()
+            .map_err(|text| ("archive.upload_interval", text))?,
+        ca_pem: (section.ca_file.as_deref().map(certificates_in).transpose())
+            .map_err(|text| ("archive.ca_file", text))?,
+        credentials_file: credentials_file
+            .transpose()
+            .map_err(|text| ("archive.credentials_file", text))?,
         keys: keys
             .map_err(|text| ("archive.key_file", text))?
             .unwrap_or_default(),
@@ -64,7 +90,25 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
     })
 }
 
+fn resolve(file: &Path) -> Result<PathBuf, String> {
+    user_input::path(file, std::env::var("HOME").ok())
+}
+
+fn certificates_in(file: &Path) -> Result<String, String> {
+    let file = resolve(file)?;
+    let pem = user_input::read(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+    match CertificateDer::from_pem_slice(pem.as_bytes()) {
+        Ok(_) => Ok(pem),
+        Err(_) => Err(format!("{} contains no PEM certificate", file.display())),
+    }
+}
+
 impl Archive {
+    /// Returns the time within which a transaction is archived.
+    pub fn upload_interval(&self) -> Duration {
+        Duration::from_secs(self.upload_interval_s.unwrap_or(UPLOAD_INTERVAL_S_DEFAULT))
+    }
+
     /// Parses only the `[archive]` section of a configuration. Returns `None` if it is absent.
     pub fn parse(text: &str) -> Result<Option<Archive>, String> {
         let file: Result<File, _> = toml::from_str(text);
@@ -87,10 +131,10 @@ impl Archive {
 
     /// Reads the keys from a file. Errors include the file name.
     pub fn keys_in(file: &Path) -> Result<Vec<Key>, String> {
-        let file = user_input::path(file, std::env::var("HOME").ok())?;
+        let file = resolve(file)?;
         if user_input::is_world_readable(&file) {
             tracing::warn!(
-                "every user can read the keys of the archive: chmod 600 {}",
+                "The archive's key file is world-readable. Run: chmod 600 {}",
                 file.display()
             );
         }

@@ -6,10 +6,10 @@ use url::Url;
 /// Parses an archive URL. A directory may be given as a plain path.
 pub fn parse(text: &str) -> Result<Url, String> {
     let url = match text.starts_with('/') {
-        true => Url::from_file_path(text).map_err(|()| "it is no path".to_owned()),
+        true => Url::from_file_path(text).map_err(|()| "invalid path".to_owned()),
         false => Url::parse(text).map_err(|error| error.to_string()),
     };
-    let meant = "a folder, or s3://BUCKET/FOLDER, gs://BUCKET/FOLDER, az://CONTAINER/FOLDER";
+    let meant = "an absolute path, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
     let url = url.map_err(|error| format!("`{text}` is not {meant}: {error}"))?;
     match ObjectStoreScheme::parse(&url).map(|(scheme, _)| scheme) {
         Ok(

@@ -74,7 +74,7 @@ pub struct Config {
     pub hooks: Hooks,
     /// Name servers for SRV lookups. If empty, the system's are used.
     pub name_servers: Vec<std::net::SocketAddr>,
-    /// Where closed binlog files are archived.
+    /// Where the binlog is archived.
     pub archive: Option<Archive>,
     /// Validity periods of the configured certificates.
     pub certificates: Vec<tls::Validity>,

@@ -68,7 +68,7 @@ pub(crate) struct File {
     pub(super) archive: Option<ArchiveSection>,
 }
 
-/// Long-term storage for closed binlog files. The leader does the archiving, so use the same
+/// Long-term storage for the binlog. The leader does the archiving, so use the same
 /// settings on every node. Credentials come from the environment: `AWS_ACCESS_KEY_ID` and
 /// `AWS_SECRET_ACCESS_KEY`, `GOOGLE_SERVICE_ACCOUNT`, or `AZURE_STORAGE_ACCOUNT_NAME` and
 /// `AZURE_STORAGE_ACCOUNT_KEY`.
@@ -85,6 +85,15 @@ pub(super) struct ArchiveSection {
     /// Region of an S3 bucket.
     /// Default: the value of `AWS_REGION`, or us-east-1
     pub(super) region: Option<String>,
+    /// PEM file with the CA certificates of a private endpoint, trusted in addition to the system's.
+    /// Default: only the system's
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
+    pub(super) ca_file: Option<PathBuf>,
+    /// File of `NAME=value` lines that override the provider's environment variables. It is read
+    /// again whenever it changes, so another program can renew a token in it.
+    /// Default: only the environment
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
+    pub(super) credentials_file: Option<PathBuf>,
     /// Get credentials from the provider's instance metadata service.
     /// Default: `false`
     #[serde(default)]
@@ -94,6 +103,10 @@ pub(super) struct ArchiveSection {
     /// Default: no encryption
     #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) key_file: Option<PathBuf>,
+    /// The recovery point objective: transactions in the open binlog file are archived within this
+    /// time. From 1s to 1d.
+    /// Default: `"5min"`
+    pub(super) upload_interval: Option<String>,
     /// How long files are kept after being archived, such as `"365d"`.
     /// Default: forever
     pub(super) keep_for: Option<String>,

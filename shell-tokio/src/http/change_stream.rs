@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kingbus_core::base::budget::Budget;
 use kingbus_core::base::types::Slice;
+use kingbus_core::binlog::scn::Scn;
 use kingbus_core::rows::Changes;
 use kingbus_core::rows::resume::HEARTBEAT_MS;
 use tokio::sync::{Semaphore, mpsc};
@@ -151,8 +152,10 @@ impl Stream {
                 self.out.reserve(BUFFER_BYTES_MAX);
             }
             if self.changes.wants_history() {
-                let current = events.hold_briefly(self.tracker.current(&self.node)).await;
-                self.changes.share_history(current.ok().flatten());
+                let read = Scn(self.changes.told()).number();
+                let next = (self.tracker).for_consumer(&self.node, |file| file.scn.number() > read);
+                let next = events.hold_briefly(next).await;
+                self.changes.share_history(next.ok().flatten());
             }
             let Some(shortage) = self.changes.shortage() else {
                 denied_since = None;

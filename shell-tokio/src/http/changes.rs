@@ -147,7 +147,9 @@ async fn begin(
             found => break found?,
         }
     };
-    wanted.history = port.tracker.current(&requests).await.map_err(unavailable)?;
+    let history =
+        (port.tracker).for_consumer(&requests, |file| !executed.contains_set(&file.gtids));
+    wanted.history = history.await.map_err(unavailable)?;
     if let Some(until) = &asked.until {
         let until = change_range::parse("until", until)?;
         wanted.until = change_range::last_scn(&port.dumps, &requests, &until).await?;

@@ -9,7 +9,7 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::archive::{LogState, RetainedStart};
+use kingbus_core::archive::{LogState, Recoverable, RetainedStart};
 use kingbus_core::binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -20,6 +20,7 @@ use super::signature::FileContent;
 use super::streaming::StreamingBody;
 use super::{Port, error, refused};
 use crate::archive::Download;
+use crate::metrics::counters::ARCHIVE_LAG_S;
 use crate::metrics::gauge::CountGuard;
 use crate::os::timestamp;
 use crate::replicas::local_dump::{Ended, LocalFile};
@@ -38,7 +39,7 @@ const BUFFERS_MAX: usize = 2;
 pub struct ArchiveStatus {
     /// The archive's URL. None: no archive is configured on this node.
     pub url: Option<String>,
-    /// Number of archived files. None: the archive has not been listed yet.
+    /// Number of archived closed files. None: the archive has not been listed yet.
     pub files: Option<usize>,
     /// Their total uncompressed size.
     pub bytes: u64,
@@ -52,8 +53,49 @@ pub struct ArchiveStatus {
     pub first_waiting: Option<String>,
     /// Time of that file's last commit, in UTC.
     pub waiting_since: Option<String>,
-    /// Gaps and unreadable manifests.
+    /// Gaps, lost or corrupt objects, unreadable manifests and mixed histories.
     pub flaws: Vec<String>,
+    /// What can be restored from the archive alone. None: nothing yet.
+    #[serde(default)]
+    pub recoverable: Option<RecoverableRange>,
+    /// Number of transactions not yet archived. None: the archive has not been listed yet.
+    #[serde(default)]
+    pub lag_transactions: Option<u64>,
+    /// How long the oldest of them has been waiting.
+    #[serde(default)]
+    pub lag_seconds: u64,
+}
+
+/// The newest run of archived binlog without a gap or known corruption, including the archived part of
+/// the open file.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RecoverableRange {
+    /// Its first file.
+    pub first_file: String,
+    /// Its last file.
+    pub last_file: String,
+    /// Time of its first commit, in UTC.
+    pub first_commit: Option<String>,
+    /// Time of its last commit, in UTC.
+    pub last_commit: Option<String>,
+    /// GTIDs before it, which a backup must contain.
+    pub before: GtidSet,
+    /// GTIDs in it.
+    pub gtids: GtidSet,
+}
+
+impl From<Recoverable> for RecoverableRange {
+    fn from(range: Recoverable) -> RecoverableRange {
+        RecoverableRange {
+            first_file: range.first_file,
+            last_file: range.last_file,
+            first_commit: range.commits_us.map(|(first, _)| timestamp::text(first)),
+            last_commit: range.commits_us.map(|(_, last)| timestamp::text(last)),
+            before: range.before,
+            gtids: range.gtids,
+        }
+    }
 }
 
 /// A binlog file in the archive.
@@ -89,10 +131,8 @@ pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStat
         port.status().await?,
         port.node().await.map_err(unavailable)?,
     );
-    let waiting = archive.backlog(
-        &requests.files().await.map_err(unavailable)?,
-        &LogState::from(&*status),
-    );
+    let log = LogState::from(&*status);
+    let waiting = archive.backlog(&requests.files().await.map_err(unavailable)?, &log);
     let mut answer = ArchiveStatus {
         url: Some(settings.url),
         waiting: waiting.files,
@@ -103,18 +143,15 @@ pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStat
     if let Some(seen) = archive.seen() {
         let files = seen.inventory.files();
         // Binlog purged since the listing may also have been archived since then.
-        let gaps = seen
-            .inventory
-            .gaps(Some(&RetainedStart::from(&*status)).filter(|_| seen.is_current(&status)));
+        let oldest = Some(&log.start).filter(|_| seen.is_current(&status));
         answer.files = Some(files.len());
         answer.bytes = files.iter().map(|file| file.bytes).sum();
         answer.first_file = files.first().map(|file| file.name.clone());
         answer.last_file = files.last().map(|file| file.name.clone());
-        answer.flaws = gaps
-            .iter()
-            .map(ToString::to_string)
-            .chain(seen.unreadable)
-            .collect();
+        answer.flaws = seen.contents.problems(oldest);
+        answer.recoverable = seen.contents.recoverable().cloned().map(Into::into);
+        answer.lag_transactions = Some(log.unarchived(&seen.contents).count());
+        answer.lag_seconds = ARCHIVE_LAG_S.load(Ordering::Relaxed);
     }
     Ok(Json(answer))
 }
@@ -144,7 +181,7 @@ pub(super) async fn archived(
         before: file.before.clone(),
         gtids: file.gtids.clone(),
         gap: gaps
-            .next_if(|gap| gap.behind == file.name)
+            .next_if(|gap| gap.after == file.name)
             .map(|gap| gap.missing)
             .unwrap_or_default(),
     });

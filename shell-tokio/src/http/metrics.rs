@@ -10,9 +10,10 @@ use kingbus_core::api::states::{NodeRole, SourceState};
 use kingbus_core::api::status::{DiskStatus, Status};
 
 use crate::metrics::counters::{
-    ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVE_WAITING, ARCHIVE_WAITING_S, ARCHIVED_BYTES,
-    CACHE_BYTES, CLIENTS, INDEX_BYTES, READ_BYTES, REASONS, REFUSED, SENT_BYTES, TOKEN_REASONS,
-    TOKENS_REFUSED,
+    ARCHIVE_CORRUPT_FILES, ARCHIVE_FIRST_COMMIT_S, ARCHIVE_GAPS, ARCHIVE_LAG_S,
+    ARCHIVE_LAST_COMMIT_S, ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVE_WAITING, ARCHIVE_WAITING_S,
+    ARCHIVED_BYTES, CACHE_BYTES, CLIENTS, INDEX_BYTES, READ_BYTES, REASONS, REFUSED, SENT_BYTES,
+    TOKEN_REASONS, TOKENS_REFUSED,
 };
 use crate::metrics::exposition::Exposition;
 use crate::metrics::histogram::{COMMIT, SYNC};
@@ -292,6 +293,31 @@ fn archive(page: &mut Exposition) {
         "archive_waiting_seconds",
         "Age of the oldest closed binlog file that is not archived yet",
         ARCHIVE_WAITING_S.load(Ordering::Relaxed),
+    );
+    page.one(
+        "archive_lag_seconds",
+        "Age of the oldest transaction that is not archived yet",
+        ARCHIVE_LAG_S.load(Ordering::Relaxed),
+    );
+    page.one(
+        "archive_first_commit_timestamp_seconds",
+        "First commit in the archive's recoverable range, or 0",
+        ARCHIVE_FIRST_COMMIT_S.load(Ordering::Relaxed),
+    );
+    page.one(
+        "archive_last_commit_timestamp_seconds",
+        "Last commit in the archive's recoverable range, or 0",
+        ARCHIVE_LAST_COMMIT_S.load(Ordering::Relaxed),
+    );
+    page.one(
+        "archive_corrupt_files",
+        "Archived files with a lost or corrupt object",
+        ARCHIVE_CORRUPT_FILES.load(Ordering::Relaxed),
+    );
+    page.one(
+        "archive_gaps",
+        "Gaps between archived files",
+        ARCHIVE_GAPS.load(Ordering::Relaxed),
     );
     page.counter(
         "archived_bytes_total",

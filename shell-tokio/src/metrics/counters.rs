@@ -26,6 +26,17 @@ pub(crate) static ARCHIVE_WAITING: AtomicUsize = AtomicUsize::new(0);
 /// How long the oldest of them has been waiting, in seconds.
 pub(crate) static ARCHIVE_WAITING_S: AtomicU64 = AtomicU64::new(0);
 
+/// How long the oldest transaction that is not archived has been waiting, in seconds.
+pub(crate) static ARCHIVE_LAG_S: AtomicU64 = AtomicU64::new(0);
+
+/// The first and the last commit of the archive's recoverable range, in Unix seconds.
+pub(crate) static ARCHIVE_FIRST_COMMIT_S: AtomicU64 = AtomicU64::new(0);
+pub(crate) static ARCHIVE_LAST_COMMIT_S: AtomicU64 = AtomicU64::new(0);
+
+/// Archived files with a lost or corrupt object, and gaps between archived files.
+pub(crate) static ARCHIVE_CORRUPT_FILES: AtomicUsize = AtomicUsize::new(0);
+pub(crate) static ARCHIVE_GAPS: AtomicUsize = AtomicUsize::new(0);
+
 /// Downloads from the archive in progress.
 pub(crate) static ARCHIVE_READERS: AtomicUsize = AtomicUsize::new(0);
 

@@ -72,6 +72,8 @@ pub struct NodeHandle {
     pub events: Subscriptions,
     /// The node's latest request for repair copies from the archive.
     pub wanted: watch::Sender<Option<(Index, BinlogFile, Vec<Row>)>>,
+    /// The node's latest request to verify the archive: the first entry that a purge keeps.
+    pub purge_check: watch::Sender<Option<Index>>,
     /// The new node ID to restart with.
     pub renumbered: watch::Sender<Option<RejoinedId>>,
 }
@@ -86,6 +88,7 @@ impl NodeHandle {
             status_cache: StatusCache::default(),
             events: Subscriptions::default(),
             wanted: watch::Sender::default(),
+            purge_check: watch::Sender::default(),
             renumbered: watch::Sender::default(),
         }
     }
@@ -306,6 +309,19 @@ impl NodeHandle {
         let _ = self.inbox.admin(AdminInput::Archive { error }).await;
     }
 
+    /// Reports lost or corrupt objects in the archive, or `None` once there are none.
+    pub async fn report_archive_corruption(&self, text: Option<String>) {
+        // Irrelevant if the node has stopped.
+        let _ = self.inbox.admin(AdminInput::ArchiveCorruption(text)).await;
+    }
+
+    /// Answers the node's request to verify the archive.
+    pub async fn report_archive_verified(&self, before: Index, error: Option<String>) {
+        let answer = AdminInput::ArchiveVerified { before, error };
+        // Irrelevant if the node has stopped.
+        let _ = self.inbox.admin(answer).await;
+    }
+
     /// Delivers the archive's repair copies of the entries that the node requested.
     pub async fn repair_copies(&self, first: Index, repair_copies: Option<Vec<RepairCopy>>) {
         // Irrelevant if the node has stopped.
@@ -359,6 +375,10 @@ impl NodeHandle {
             AdminEffect::Refused { token, refusal } => (token, Answer::Refused(refusal)),
             AdminEffect::RequestRepairCopies { first, file, rows } => {
                 self.wanted.send_replace(Some((first, *file, rows)));
+                return;
+            }
+            AdminEffect::VerifyArchive { before } => {
+                self.purge_check.send_replace(Some(before));
                 return;
             }
             AdminEffect::Renumber { node } => {

@@ -199,6 +199,24 @@ impl LocalFile {
         })
     }
 
+    /// Opens the file at the start of an event after its header.
+    pub fn open_at(
+        dumps: &LocalDumps,
+        client: &str,
+        name: &str,
+        position: u64,
+    ) -> Result<LocalFile, String> {
+        let mut request = DumpRequest::from_file(client, name);
+        request
+            .place
+            .iter_mut()
+            .for_each(|place| place.position = position);
+        Ok(LocalFile {
+            dump: Some(dumps.begin(request).ok_or(NODE_UNRESPONSIVE)?),
+            cut: FileExtractor::resuming(name),
+        })
+    }
+
     /// Returns the next bytes, or `None` at the end of the file.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Ended> {
         let mut out = Vec::new();

@@ -54,7 +54,11 @@ pub async fn serve_archived(
         };
         match replay.choose(&seen.inventory, &RetainedStart::from(&*status)) {
             Next::Node(rest) => return Ok(Some(rest)),
-            Next::Refuse(reason, text) if doubts => return Err((reason, text)),
+            Next::Refuse(reason, text) if doubts => {
+                // The missing file may only be out of reach for now.
+                let denied = seen.contents.inaccessible();
+                return Err(denied.map_or((reason, text), |text| unavailable(text.clone())));
+            }
             Next::Refuse(..) => doubts = true,
             Next::File(file) => {
                 let memory = match reserved.take() {

@@ -203,6 +203,7 @@ impl Startup<'_> {
         tokio::spawn(sampler::run(requests.clone()));
         tokio::spawn(archiver::run(
             self.ports.dumps(),
+            self.ports.schema_tracker(),
             requests.clone(),
             self.identity.server_uuid,
         ));

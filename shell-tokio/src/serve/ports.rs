@@ -183,6 +183,10 @@ impl Ports {
         self.operators.dumps.clone()
     }
 
+    pub fn schema_tracker(&self) -> Arc<SchemaTracker> {
+        self.operators.tracker.clone()
+    }
+
     fn answer(&self, backend: Backend) {
         let backend = self.operators.backend.set(backend);
         assert!(backend.is_ok(), "the backend is set once");

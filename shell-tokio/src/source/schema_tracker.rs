@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_core::api::status::Status;
+use kingbus_core::archive::{Manifest, RetainedStart};
 use kingbus_core::base::types::{Index, Span};
 use kingbus_core::base::version::Version;
 use kingbus_core::binlog::gtid::GtidSet;
@@ -17,6 +18,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+use crate::archive::{ArchiveError, Download};
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use crate::replicas::local_dump::{LocalDumps, Piece};
 use crate::source::{self, Identity};
@@ -59,6 +61,40 @@ impl SchemaTracker {
         let history = self.catch_up(requests, draft).await?;
         tracker.cache(entry, history.clone());
         Ok(Some(history))
+    }
+
+    /// Returns the history for a consumer that continues with the first file for which `is_unread`
+    /// holds. The current history forgets what only purged files need, so theirs comes from the
+    /// archive.
+    pub async fn for_consumer(
+        &self,
+        requests: &NodeHandle,
+        is_unread: impl Fn(&Manifest) -> bool,
+    ) -> Result<Option<Arc<History>>, String> {
+        let current = self.current(requests).await?;
+        let archive = self.dumps.archive();
+        if current.is_none() || archive.settings().is_none() {
+            return Ok(current);
+        }
+        let status = requests.status().await.ok_or(NODE_UNRESPONSIVE)?;
+        // A consumer of the node's own binlog must not depend on the archive.
+        let Some(listing) = archive.seen() else {
+            return Ok(current);
+        };
+        let purged = listing.inventory.before(&RetainedStart::from(&*status));
+        let unread = &purged[purged.iter().take_while(|file| !is_unread(file)).count()..];
+        for file in unread {
+            match Download::schemas(&listing.bucket, file).await {
+                Ok(Some(mut history)) => {
+                    history.replaced_after = Some(file.scn.number());
+                    return Ok(Some(Arc::new(history)));
+                }
+                Ok(None) => {}
+                Err(ArchiveError::Lost(text)) => warn!("{text}"),
+                Err(ArchiveError::Unavailable(text)) => return Err(text),
+            }
+        }
+        Ok(current)
     }
 
     async fn load(&self, span: Span) -> Result<Draft, String> {

@@ -137,7 +137,7 @@ fn files_are_dumped_imported_and_verified() {
     fs::remove_file(&second).expect("removed");
     refused(node, &import, &format!("{uuid}:6-8"));
     fs::write(&second, &bytes[..5_500_000]).expect("written");
-    refused(node, &import, &format!("cut off in transaction {uuid}:7"));
+    refused(node, &import, &format!("truncated in transaction {uuid}:7"));
     fs::write(&second, &bytes).expect("written");
     done(node, &import);
     imported.start_all();
@@ -178,7 +178,7 @@ fn files_are_dumped_imported_and_verified() {
     refused(
         node,
         &["verify", "--offline", "--config", text(&node.config())],
-        "binlog.000002 cannot be read",
+        "Cannot read binlog.000002.zst",
     );
     let offline = ["verify", "--offline", "--config", text(&config)];
     done(node, &offline);

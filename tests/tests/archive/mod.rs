@@ -1,18 +1,21 @@
-//! Tests that closed binlog files are archived and can be restored byte for byte.
+//! Tests that binlog files are archived and can be restored byte for byte.
 
 mod files;
+mod integrity;
 mod read_through;
+mod services;
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use kingbus_tests::alerts;
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::s3::S3;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::{alerts, http};
+use serde_json::Value;
 
 /// Starts a cluster with this archive configuration, and its source.
 fn stage(scratch: &Scratch, nodes: usize, archive: &str) -> (Cluster, Server) {
@@ -48,6 +51,20 @@ fn archive(node: &Node, arguments: &[&str]) -> (String, bool) {
         &[&["archive"], arguments, &["--config", text(&node.config())]].concat(),
         None,
     )
+}
+
+/// Returns the node's response to `GET /v1/archive`, or null.
+fn status(node: &Node) -> Value {
+    let body = http::request(node.admin(), "GET", "/v1/archive", "").map(|response| response.body);
+    serde_json::from_str(&body.unwrap_or_default()).unwrap_or_default()
+}
+
+/// Waits until the archive alone has every transaction of the source.
+fn wait_recoverable(node: &Node, source: &Server) {
+    let executed = source.executed();
+    wait::until("everything is recoverable", seconds(60), || {
+        (status(node)["recoverable"]["gtids"] == executed).then_some(())
+    });
 }
 
 fn text(path: &Path) -> &str {
@@ -93,7 +110,8 @@ fn assert_archived(node: &Node, source: &Server, to: &Path) {
     wait::until("all closed files are archived", seconds(60), || {
         let (text, done) = archive(node, &["list"]);
         assert!(done, "{text}");
-        closed.iter().all(|file| text.contains(file)).then_some(())
+        let has_all = closed.iter().all(|file| text.contains(file));
+        (has_all && !text.contains("(open)")).then_some(())
     });
     let directory = to.to_str().expect("a path");
     let (text, done) = archive(node, &["get", "--to", directory]);
@@ -101,7 +119,7 @@ fn assert_archived(node: &Node, source: &Server, to: &Path) {
     assert_files(source, to, 1..=closed.len() as u32);
     assert!(!to.join(last).exists());
     let (text, done) = archive(node, &["verify"]);
-    assert!(done && text.contains("right"), "{text}");
+    assert!(done && text.contains("no problems"), "{text}");
 }
 
 #[test]
@@ -133,7 +151,7 @@ fn new_leader_resumes_archiving_and_errors_are_reported() {
     fill(&source, 1, 100);
     let text = alerts::wait_raised(&scratch, &cluster.nodes[leader], "not-archived");
     assert!(
-        text.contains("binlog.000005 waits since 20") && text.contains("mount it"),
+        text.contains("binlog.000005 has been waiting since 20") && text.contains("mount it"),
         "{text}"
     );
     let page = kingbus_tests::browser::page(
@@ -147,7 +165,8 @@ fn new_leader_resumes_archiving_and_errors_are_reported() {
     alerts::wait_cleared(&scratch, &cluster.nodes[leader], "not-archived", &text);
     assert_archived(&cluster.nodes[leader], &source, &scratch.directory("third"));
 
-    // Corrupt one byte and remove one file.
+    // Corrupt one byte and remove one file, with no leader left to repair them.
+    cluster.nodes.iter_mut().for_each(Node::kill);
     let packed = directory.join("binlog.000002.zst");
     let mut bytes = fs::read(&packed).expect("it is there");
     let middle = bytes.len() / 2;
@@ -155,17 +174,14 @@ fn new_leader_resumes_archiving_and_errors_are_reported() {
     fs::write(&packed, bytes).expect("written");
     fs::remove_file(directory.join("binlog.000003.json")).expect("removed");
     let (text, done) = archive(&cluster.nodes[leader], &["verify"]);
-    let names = ["binlog.000002 cannot be read", "this is missing"];
+    let names = ["Cannot read binlog.000002.zst", "Missing GTIDs"];
     assert!(
         !done && names.iter().all(|name| text.contains(name)),
         "{text}"
     );
     let empty = scratch.directory("empty").display().to_string();
     let (text, done) = archive(&cluster.nodes[leader], &["verify", "--url", &empty]);
-    assert!(
-        !done && text.contains("nothing is archived there"),
-        "{text}"
-    );
+    assert!(!done && text.contains("archive is empty"), "{text}");
     let (text, done) = archive(&cluster.nodes[leader], &["get", "none", "--to", "/tmp"]);
     assert!(!done && text.contains("none is not archived"), "{text}");
 }
@@ -185,7 +201,7 @@ fn database_comes_back_from_a_locked_bucket_when_all_nodes_are_gone() {
         cluster.nodes[0]
             .status()?
             .to_string()
-            .find("listed: The specified bucket does not exist (NoSuchBucket)")
+            .find(": The specified bucket does not exist (NoSuchBucket)")
     });
     s3.make_locked("locked");
     let files = scratch.directory("files");

@@ -187,10 +187,10 @@ fn partial_first_file_is_archived_old_files_expire_and_a_gap_is_reported() {
         .expect("it can be changed");
     fill(&source, 1, 100);
     wait::until("it has expired", seconds(60), || {
-        (!directory.join("binlog.000001.zst").exists()).then_some(())
+        (!directory.join("binlog.000001.json").exists()).then_some(())
     });
     assert!(
-        !directory.join("binlog.000001.json").exists()
+        !directory.join("binlog.000001.zst").exists()
             && directory.join("binlog.000002.json").exists()
     );
 
@@ -199,10 +199,7 @@ fn partial_first_file_is_archived_old_files_expire_and_a_gap_is_reported() {
     let (other, other_source) = stage(&elsewhere, 1, &in_directory(&directory));
     fill(&other_source, 1, 100);
     wait::until("it is refused", seconds(60), || {
-        other.nodes[0]
-            .status()?
-            .to_string()
-            .find("a folder of its own")
+        other.nodes[0].status()?.to_string().find("another history")
     });
     assert!(!directory.join("binlog.000001.json").exists());
 }

@@ -226,7 +226,7 @@ fn a_standalone_node_is_repaired_from_the_archive() {
     });
     let node = &cluster.nodes[0];
     wait::until("it is archived", seconds(60), || {
-        node.log().find("binlog.000001 is archived")
+        node.log().find("Archived binlog.000001")
     });
     // Corrupt every binlog record in the segment: the file header, whole transactions and parts. In
     // every second record, the record header is hit.

@@ -8,6 +8,7 @@ use super::{Checksum, HEADER_LEN, Header, MAGIC, Rotate, flags, kind};
 pub struct FileExtractor {
     name: String,
     has_begun: bool,
+    is_resuming: bool,
     /// The remaining length of a split event, and whether it belongs to the file.
     rest: (usize, bool),
 }
@@ -18,7 +19,18 @@ impl FileExtractor {
         FileExtractor {
             name: name.to_owned(),
             has_begun: false,
+            is_resuming: false,
             rest: (0, false),
+        }
+    }
+
+    /// Creates an extractor for a dump that starts inside the named file. It omits the magic number
+    /// and the FORMAT_DESCRIPTION that such a dump repeats.
+    pub fn resuming(name: &str) -> FileExtractor {
+        FileExtractor {
+            has_begun: true,
+            is_resuming: true,
+            ..FileExtractor::new(name)
         }
     }
 
@@ -29,7 +41,8 @@ impl FileExtractor {
             if self.rest.0 == 0 {
                 let head = Header::parse(events).expect("the stream is not cut inside a header");
                 let is_made_up = head.flags & flags::ARTIFICIAL != 0
-                    || matches!(head.kind, kind::HEARTBEAT | kind::HEARTBEAT_V2);
+                    || matches!(head.kind, kind::HEARTBEAT | kind::HEARTBEAT_V2)
+                    || self.is_resuming && head.kind == kind::FORMAT_DESCRIPTION;
                 if is_made_up && head.kind == kind::ROTATE && self.ends_at(events) {
                     return true;
                 }

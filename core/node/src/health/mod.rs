@@ -86,6 +86,8 @@ pub(crate) struct Health {
     pub(crate) roster: ReplicaRoster,
     /// Why archiving is failing, if this node is the leader.
     archive_error: Option<String>,
+    /// The archived objects that are lost or corrupt.
+    archive_corruption: Option<String>,
 }
 
 impl Health {
@@ -96,6 +98,14 @@ impl Health {
 
     pub(crate) fn archive_error(&self) -> Option<&str> {
         self.archive_error.as_deref()
+    }
+
+    pub(crate) fn archive_corruption(&self) -> Option<&str> {
+        self.archive_corruption.as_deref()
+    }
+
+    pub(crate) fn set_archive_corruption(&mut self, text: Option<String>) {
+        self.archive_corruption = text;
     }
 
     pub(crate) fn set_archive_error(&mut self, error: Option<String>) {

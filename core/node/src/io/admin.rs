@@ -107,6 +107,15 @@ pub enum AdminInput {
         /// The repair copies found in the archive, or `None` if the archive is unavailable.
         repair_copies: Option<Vec<RepairCopy>>,
     },
+    /// Reply to [`AdminEffect::VerifyArchive`].
+    ArchiveVerified {
+        /// Copied from the request.
+        before: Index,
+        /// Why the files could not be verified.
+        error: Option<String>,
+    },
+    /// Archived objects are lost or corrupt, or with `None` no longer are. There is no response.
+    ArchiveCorruption(Option<String>),
     /// Rejoin the cluster under a new node ID after this node's disk was replaced.
     Rejoin { token: u64 },
     /// Stop reporting a replica as disconnected.
@@ -162,6 +171,9 @@ pub enum AdminEffect {
         /// The entries, in ascending order.
         rows: Vec<Row>,
     },
+    /// Verify the archived copies of the files before this entry, which are about to be purged.
+    /// Reply with `ArchiveVerified`.
+    VerifyArchive { before: Index },
     /// Delete the log, which has no applied entries, and restart as a joining node.
     Renumber {
         /// The new node ID.

@@ -87,6 +87,10 @@ impl Node {
                 (self.state.config.limits, self.state.config.options) = (limits, options);
             }
             AdminInput::Archive { error } => self.health.set_archive_error(error),
+            AdminInput::ArchiveCorruption(text) => self.health.set_archive_corruption(text),
+            AdminInput::ArchiveVerified { before, error } => {
+                self.retention_handler().archive_verified(before, error);
+            }
             AdminInput::PurgeBefore { token, unix_s } => {
                 self.execute_or_forward(token, LeaderRequest::PurgeBefore(unix_s));
             }

@@ -94,6 +94,7 @@ impl RetentionHandler<'_> {
             Stage::Idle
             | Stage::Files { .. }
             | Stage::AgeSearch(_)
+            | Stage::ArchiveCheck(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => return,
         }
@@ -146,9 +147,7 @@ impl RetentionHandler<'_> {
         }
         let last = ages.low.checked_sub(1).map(|at| ages.files.swap_remove(at));
         match (ages.request, last) {
-            (request @ PurgeRequest::Limit(_), Some(file)) => {
-                self.read_checkpoint_before(request, file)
-            }
+            (request @ PurgeRequest::Limit(_), Some(file)) => self.purge_before(request, file),
             (PurgeRequest::Limit(limit), None) => self.record_pinned(limit, ages.pinned),
             (PurgeRequest::Time { token, unix_s, .. }, Some(file))
                 if ages.low == FILES_READ_MAX =>

@@ -4,10 +4,11 @@
 //! replica gets an error that names what is missing.
 //!
 //! ```text
-//! purge due ── list the files ── read their start times ── read the state at the cut ── propose an entry
+//! list the files ── read their start times ── verify the archive ── read the state at the cut ── propose
 //! ```
 
 mod age;
+mod archive_check;
 mod pins;
 pub(crate) mod purge;
 mod size;
@@ -23,6 +24,7 @@ use kingbus_log::state::index::{BinlogFile, Checkpoint};
 use serde::Serialize;
 
 use self::age::AgeSearch;
+use self::archive_check::ArchiveCheck;
 use crate::admin::{RequestHandler, Requests};
 use crate::config::{FILES_READ_MAX, REQUEST_MS_MAX, RETENTION_TICKS};
 use crate::consensus::Consensus;
@@ -62,6 +64,8 @@ enum Stage {
     Files { token: u64, request: PurgeRequest },
     /// Reading a file's header, which contains its start time.
     AgeSearch(Box<AgeSearch>),
+    /// Waiting for the shell to verify the archived copies.
+    ArchiveCheck(Box<ArchiveCheck>),
     /// Reading the state before a file from the index.
     State {
         token: u64,
@@ -149,6 +153,7 @@ impl RetentionHandler<'_> {
             return;
         }
         self.end_purge();
+        self.expire_archive_check();
         let idle = matches!(self.retention.stage, Stage::Idle);
         if !idle || !self.node.now.0.is_multiple_of(RETENTION_TICKS) {
             return;
@@ -250,6 +255,7 @@ impl RetentionHandler<'_> {
             Stage::Idle => self.read_files(self.node.applied.first().next(), request),
             Stage::Files { .. }
             | Stage::AgeSearch(_)
+            | Stage::ArchiveCheck(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => {
                 self.request_handler().refuse(
@@ -278,6 +284,7 @@ impl RetentionHandler<'_> {
             Stage::Files { request, .. } | Stage::State { request, .. } => {
                 self.fail(request, code, why)
             }
+            Stage::ArchiveCheck(check) => self.fail(check.request, code, why),
             Stage::AgeSearch(ages) => {
                 self.reads.forget_retention();
                 self.fail(ages.request, code, why);
@@ -303,6 +310,7 @@ impl RetentionHandler<'_> {
             Stage::Idle
             | Stage::Files { .. }
             | Stage::AgeSearch(_)
+            | Stage::ArchiveCheck(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => return,
         };
@@ -350,7 +358,7 @@ impl RetentionHandler<'_> {
             );
             return self.fail(request, ErrorCode::PurgeBlocked, &text);
         }
-        self.read_checkpoint_before(request, file);
+        self.purge_before(request, file);
     }
 
     fn read_checkpoint_before(&mut self, request: PurgeRequest, file: BinlogFile) {
@@ -377,6 +385,7 @@ impl RetentionHandler<'_> {
             Stage::Idle
             | Stage::Files { .. }
             | Stage::AgeSearch(_)
+            | Stage::ArchiveCheck(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => return None,
         }

@@ -1,7 +1,6 @@
 //! Determines which readers and nodes still pin old binlog.
 
 use kingbus_base::types::Index;
-use kingbus_log::state::consumers::ARCHIVE;
 
 use super::{Limit, RetentionHandler};
 use crate::config::CONTACT_LOST_MS;
@@ -38,8 +37,7 @@ impl RetentionHandler<'_> {
 
     /// Returns the first unarchived entry, if archiving is required before a purge.
     pub(super) fn unarchived(&self) -> Option<Index> {
-        let archive = self.node.applied.catalog.consumers.get(ARCHIVE);
-        let first = archive.map_or(Index(0), |archive| archive.entry);
+        let first = self.archived_before();
         self.node.config.options.requires_archive.then_some(first)
     }
 

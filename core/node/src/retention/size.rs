@@ -21,9 +21,7 @@ impl RetentionHandler<'_> {
         let verdicts = (0..files.len()).map(|at| self.verdict(limit, files, at, needed));
         let verdicts: Vec<Verdict> = verdicts.collect();
         match verdicts.iter().rposition(|one| *one == Verdict::Purge) {
-            Some(last) => {
-                self.read_checkpoint_before(PurgeRequest::Limit(limit), files[last].clone())
-            }
+            Some(last) => self.purge_before(PurgeRequest::Limit(limit), files[last].clone()),
             None => self.record_pinned(limit, verdicts.contains(&Verdict::Pinned)),
         }
     }

@@ -80,6 +80,9 @@ impl Reporter<'_> {
         if let Some(text) = self.peers.malformed_message(self.node) {
             add(Kind::MalformedMessage, text);
         }
+        if let Some(text) = self.health.archive_corruption() {
+            add(Kind::ArchiveCorrupt, text.to_owned());
+        }
         if corrupt.is_none() && self.consensus.leads_with_all_applied() {
             for (kind, text) in self.source_alerts() {
                 add(kind, text);
@@ -91,7 +94,7 @@ impl Reporter<'_> {
                 add(Kind::ReplicaDisconnected, text);
             }
             if let Some(text) = self.health.archive_error() {
-                add(Kind::NotArchived, format!("Archiving is failing: {text}"));
+                add(Kind::NotArchived, text.to_owned());
             }
             all.extend(self.failover.alerts(self.node, self.ingest));
         }

@@ -29,6 +29,9 @@ const VERSIONS_MAX: usize = 1_000;
 pub struct History {
     /// The last applied transaction.
     pub until: u64,
+    /// Set on a history from the archive: after this transaction, a consumer asks for the next one.
+    #[serde(skip)]
+    pub replaced_after: Option<u64>,
     /// `lower_case_table_names` is not 0.
     folds_case: bool,
     /// Whether unlisted tables are known not to exist. Otherwise `IF NOT EXISTS` may have had no
@@ -229,6 +232,22 @@ impl History {
             states.drain(..begun.saturating_sub(1));
             !matches!(states[..], [(_, State::Absent)])
         });
+    }
+
+    /// Adapts the history to an imported log. That log ends with the transaction that the history
+    /// knows as `last`, and gives it the number `renumbered`.
+    pub fn rebase(&mut self, last: u64, renumbered: u64) {
+        // The log will continue with transactions other than those that the history has seen.
+        let is_ahead = self.until > last;
+        Arc::make_mut(&mut self.tables).retain(|_, states| {
+            states.retain(|(from, _)| !is_ahead || *from <= last);
+            for (from, _) in states.iter_mut() {
+                *from = from.saturating_add(renumbered).saturating_sub(last);
+            }
+            self.is_complete &= !states.is_empty();
+            !states.is_empty()
+        });
+        self.until = renumbered;
     }
 
     /// Returns the table's definition at a transaction, and the first transaction at which it
@@ -451,6 +470,24 @@ mod tests {
         assert!(listed.eq([("new", Some(vec!["c"])), ("old", Some(vec!["a", "b"]))]));
         let history = read(false, &["CREATE TABLE IF NOT EXISTS new (c INT)"]);
         assert_eq!(now(&history, "d", "new"), None, "it may have been there");
+    }
+
+    #[test]
+    fn rebased_history_forgets_later_ddl_and_uses_the_new_numbers() {
+        let texts = [
+            "ALTER TABLE old DROP b",
+            "ALTER TABLE old ADD c INT, ADD d INT",
+        ];
+        let mut history = read(true, &texts);
+        history.until = 3;
+        history.rebase(2, 12);
+        let name = ("d".to_owned(), "old".to_owned());
+        let columns = |number| history.at(&name, number).0.map(|known| known.columns.len());
+        assert_eq!(
+            [10, 11, 12, 13].map(columns),
+            [None, Some(2), Some(1), Some(1)]
+        );
+        assert_eq!(history.until, 12);
     }
 
     #[test]

@@ -153,8 +153,9 @@ impl Changes {
             .is_some_and(|until| Scn(self.told()).number() >= until.number())
     }
 
-    /// Whether the last [`take`](Self::take) stopped after DDL that the history is missing. Unless it
-    /// is given a [newer history](Self::share_history), the stream continues with a private copy.
+    /// Whether the last [`take`](Self::take) stopped after DDL that the history is missing, or at the
+    /// end of an archived history. Unless it is given a [newer history](Self::share_history), the
+    /// stream continues with a private copy.
     pub fn wants_history(&self) -> bool {
         self.tables.has_deferred()
     }

@@ -5,13 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::archive::{FileScanner, Manifest};
+use kingbus_core::archive::{FileScanner, Manifest, ObjectKind, ObjectName};
 use kingbus_core::binlog::event::Checksum;
 use kingbus_core::binlog::gtid::{GtidSet, Uuid};
+use kingbus_core::rows::schema::History;
 use kingbus_core::source::number;
 
-use crate::archive::{Bucket, Download};
+use crate::archive::{ArchiveError, Bucket, Download};
 use crate::cli::archive::{EMPTY, listed, open};
+use crate::cli::client::note;
 use crate::config::{self, Config};
 
 /// Read size.
@@ -58,8 +60,12 @@ impl Files {
                     .map_err(wrong)?
                     .map(|entry| Ok(entry?.path()));
                 let mut paths = paths.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
-                let is_manifest =
-                    |path: &PathBuf| name(path).strip_suffix(".json").and_then(number).is_some();
+                let is_manifest = |path: &PathBuf| {
+                    ObjectName::parse(&name(path)).is_some_and(|object| match object.kind {
+                        ObjectKind::Manifest => number(&object.file).is_some(),
+                        _ => object.is_manifest(),
+                    })
+                };
                 if !paths.iter().any(is_manifest) {
                     paths.retain(|path| number(&name(path)).is_some());
                     return Files::plain(paths);
@@ -91,7 +97,7 @@ impl Files {
         }
     }
 
-    /// Selects the last file of the configured archive.
+    /// Selects the last file of the configured archive, which may be the open one.
     pub(super) async fn end_of_archive(
         config: &Config,
         key_file: Option<&Path>,
@@ -162,6 +168,23 @@ impl Files {
             }
             _ => Ok(Files { all, purged: None }),
         }
+    }
+
+    /// Returns the schema history that was archived with the last file, adapted to the new log.
+    pub(super) async fn schemas(&self) -> Result<Option<History>, String> {
+        let Some(Origin::Archived(bucket, last)) = self.all.last().map(|file| &file.origin) else {
+            return Ok(None);
+        };
+        let mut history = match Download::schemas(bucket, last).await {
+            Err(ArchiveError::Lost(text)) => {
+                note(&format!("{text}. Importing without the schema history."));
+                None
+            }
+            other => other?,
+        };
+        let renumbered = last.before.count() + last.gtids.count();
+        (history.iter_mut()).for_each(|history| history.rebase(last.scn.number(), renumbered));
+        Ok(history)
     }
 
     /// Returns what a source with these files would report. The files do not identify their server,

@@ -45,12 +45,16 @@ impl ImportArgs {
                 true => Files::end_of_archive(&config, self.key_file.as_deref()).await?,
                 false => Files::named(&self.from, &config, self.key_file.as_deref()).await?,
             };
-            let facts = files.facts().await?;
+            let (facts, schemas) = (files.facts().await?, files.schemas().await?);
             let directory = Directory::open(&config.data)?;
             let mut node = OfflineNode::open(&config, &directory)?;
             let copied = match node.begin(facts).await {
                 Ok(stored) => copy(&files.all, stored, &mut node).await,
                 Err(text) => Err(text),
+            };
+            let copied = match (copied, schemas.and_then(|history| history.encode())) {
+                (Ok(()), Some(history)) => node.set_schemas(history).await,
+                (copied, _) => copied,
             };
             let executed = node.end().await;
             copied.and(executed)

@@ -10,10 +10,11 @@ use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
 use kingbus_core::archive::Import;
 use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{Epoch, TICK_MS};
+use kingbus_core::base::types::{Epoch, Index, TICK_MS};
 use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::log::members::Members;
 use kingbus_core::log::state::catalog::{SourceDefinition, Start};
+use kingbus_core::log::state::schemas::NewSchemas;
 use kingbus_core::node::Node;
 use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskInput, Effect, Input, SourceEffect, SourceInput,
@@ -148,6 +149,20 @@ impl OfflineNode {
     /// Waits until all complete transactions are durable.
     pub(super) async fn wait_committed(&mut self) -> Result<(), String> {
         self.until(|this| this.committed == this.given).await
+    }
+
+    /// Stores an encoded schema history that covers everything imported.
+    pub(super) async fn set_schemas(&mut self, history: Vec<u8>) -> Result<(), String> {
+        let is_applied = |this: &mut OfflineNode| this.status().applied == this.status().last;
+        self.until(is_applied).await?;
+        let needs = Index(self.status().applied);
+        let new = Some(NewSchemas {
+            needs,
+            replaces: None,
+            history,
+        });
+        self.step(Input::Admin(AdminInput::SetSchemas { token: 0, new }));
+        self.until(|this| this.status().applied > needs.0).await
     }
 
     /// Removes the source, stops the disk and returns the executed GTID set.

@@ -89,6 +89,7 @@ pub(super) fn parse(
         }),
         rejoins,
         rejoin_step: REJOIN_STEP,
+        has_archive: file.archive.is_some(),
         requires_archive: file
             .archive
             .as_ref()

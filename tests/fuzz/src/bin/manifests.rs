@@ -9,7 +9,7 @@ use kingbus_archive::{Inventory, Manifest, RetainedStart};
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let lines = bytes.split(|byte| *byte == b'\n');
     let files = lines.flat_map(serde_json::from_slice::<Manifest>);
-    let files = files.filter(|file| file.check(&file.name).is_ok());
+    let files = files.filter(|file| file.check(&file.object()).is_ok());
     let inventory = Inventory::new(files.map(Arc::new).collect());
     let _: u64 = inventory.files().iter().map(|file| file.bytes).sum();
     for file in inventory.files() {

@@ -149,6 +149,7 @@ impl LogWriter {
                 | AdminEffect::Found { .. }
                 | AdminEffect::Schemas { .. }
                 | AdminEffect::RequestRepairCopies { .. }
+                | AdminEffect::VerifyArchive { .. }
                 | AdminEffect::Renumber { .. },
             )
             | Effect::Serving(_)

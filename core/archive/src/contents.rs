@@ -1,0 +1,468 @@
+//! Compares an archive's manifests with the objects that the storage lists: what is lost or corrupt,
+//! what can be recovered, and what is no longer needed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_source::number;
+
+use super::{
+    Inventory, LogState, Manifest, Object, ObjectKind, ObjectName, Objects, RetainedStart,
+};
+
+/// Older partial manifests are deleted. The second newest stays for readers that are using it.
+const PARTIALS_KEPT: usize = 2;
+
+/// The result of reading an object that is named like a manifest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ManifestRead {
+    Valid(Arc<Manifest>),
+    /// It is not JSON, or it is an invalid manifest. The text is the reason.
+    Corrupt(String),
+    /// It may be intact, but it has a newer format or the storage denies access to it.
+    Inaccessible(String),
+    /// It has to be restored from a cold storage class first.
+    Cold(String),
+    /// Another program wrote it.
+    Foreign,
+}
+
+/// An object that is lost or corrupt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Corruption {
+    pub object: ObjectName,
+    /// The reason, if the object exists.
+    pub reason: Option<String>,
+}
+
+impl fmt::Display for Corruption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.reason {
+            Some(reason) => write!(f, "{} is corrupt: {reason}", self.object),
+            None => write!(f, "{} is missing", self.object),
+        }
+    }
+}
+
+/// The newest run of archived binlog that has no gap and no known corruption.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recoverable {
+    pub first_file: String,
+    pub last_file: String,
+    /// The transactions before the run, which a backup must contain.
+    pub before: GtidSet,
+    pub gtids: GtidSet,
+    /// The earliest and the latest commit, in Unix microseconds.
+    pub commits_us: Option<(u64, u64)>,
+}
+
+/// The state of an archive at one listing.
+#[derive(Clone, Debug, Default)]
+pub struct Contents {
+    objects: Objects,
+    closed: Arc<Inventory>,
+    all: Inventory,
+    /// The partial manifests, the longest of each file last, and whether each is intact.
+    partials: Vec<(Arc<Manifest>, bool)>,
+    /// By binlog file.
+    corruption: BTreeMap<String, Corruption>,
+    inaccessible: Vec<String>,
+    /// The files whose manifest is cold, and whose data exists.
+    cold: BTreeSet<String>,
+    recoverable: Option<Recoverable>,
+}
+
+impl Contents {
+    /// Returns the manifests that have to be read. Those of a file that has since been closed do
+    /// not.
+    pub fn manifests_among(objects: &Objects) -> impl Iterator<Item = (&ObjectName, &Object)> {
+        objects.iter().filter(|(name, _)| match name.kind {
+            ObjectKind::PartialManifest(_) => {
+                !objects.contains_key(&ObjectName::new(&name.file, ObjectKind::Manifest))
+            }
+            kind => kind == ObjectKind::Manifest,
+        })
+    }
+
+    /// Evaluates a listing. `unreadable` are the objects in which a download has found corruption.
+    pub fn new<'a>(
+        objects: Objects,
+        manifests: impl IntoIterator<Item = (&'a ObjectName, &'a ManifestRead)>,
+        unreadable: &BTreeSet<ObjectName>,
+    ) -> Contents {
+        let mut contents = Contents {
+            objects,
+            ..Contents::default()
+        };
+        let (mut closed, mut partials) = (Vec::new(), Vec::new());
+        for (name, read) in manifests {
+            match read {
+                ManifestRead::Valid(file) if file.is_partial() => partials.push(file.clone()),
+                ManifestRead::Valid(file) => {
+                    let found = contents.corruption_in(file, unreadable);
+                    contents.add_corruption(found);
+                    closed.push(file.clone());
+                }
+                // Without its data, nothing shows that kingbus wrote it.
+                ManifestRead::Corrupt(reason) if contents.has_data_of(name) => {
+                    contents.add_corruption(Some(Corruption {
+                        object: name.clone(),
+                        reason: Some(reason.clone()),
+                    }));
+                }
+                ManifestRead::Inaccessible(text) => contents.inaccessible.push(text.clone()),
+                ManifestRead::Cold(text) => {
+                    contents.inaccessible.push(text.clone());
+                    let file = contents.has_data_of(name).then(|| name.file.clone());
+                    contents.cold.extend(file);
+                }
+                ManifestRead::Corrupt(_) | ManifestRead::Foreign => {}
+            }
+        }
+        contents.closed = Arc::new(Inventory::new(closed.clone()));
+        closed.extend(contents.select_partials(partials, unreadable));
+        contents.all = Inventory::new(closed);
+        contents.find_lost_manifests();
+        contents.recoverable = contents.find_recoverable();
+        contents
+    }
+
+    /// Returns the closed files, which the nodes serve to clients.
+    pub fn closed(&self) -> &Arc<Inventory> {
+        &self.closed
+    }
+
+    /// Returns the closed files and the archived part of the open file.
+    pub fn all(&self) -> &Inventory {
+        &self.all
+    }
+
+    /// Whether the storage has nothing that kingbus wrote.
+    pub fn is_empty(&self) -> bool {
+        self.all.files().is_empty() && self.corruption.is_empty() && self.inaccessible.is_empty()
+    }
+
+    /// Returns the lost and corrupt objects, at most one per binlog file.
+    pub fn corruption(&self) -> impl Iterator<Item = &Corruption> {
+        self.corruption.values()
+    }
+
+    /// Returns the corruption that raises an alert on this node. That excludes files that are being
+    /// deleted because they have expired. A follower's listing may be old, so it leaves missing
+    /// objects to the leader.
+    pub fn corruption_to_report(
+        &self,
+        log: &LogState,
+        keep_s: Option<u64>,
+        unix_s: u64,
+    ) -> Vec<&Corruption> {
+        let expired =
+            keep_s.and_then(|keep_s| self.closed.expired(&log.start, unix_s, keep_s).last());
+        let is_reported = |one: &&Corruption| {
+            (log.is_leader || one.reason.is_some())
+                && expired.is_none_or(|last| number(&one.object.file) > number(&last.name))
+        };
+        self.corruption().filter(is_reported).collect()
+    }
+
+    /// Describes everything that is known to be wrong. `oldest` is where the nodes' binlog starts.
+    pub fn problems(&self, oldest: Option<&RetainedStart>) -> Vec<String> {
+        let corrupt = self
+            .corruption()
+            .map(|one| format!("In the archive, {one}"));
+        let forks = self.all.forks().map(ToString::to_string);
+        let gaps = self.all.gaps(oldest).into_iter().map(|gap| gap.to_string());
+        let inaccessible = self.inaccessible.iter().cloned();
+        inaccessible
+            .chain(corrupt)
+            .chain(forks)
+            .chain(gaps)
+            .collect()
+    }
+
+    pub fn is_corrupt(&self, file: &str) -> bool {
+        self.corruption.contains_key(file)
+    }
+
+    /// Returns the error of a manifest that may be intact but cannot be read, if there is one.
+    pub fn inaccessible(&self) -> Option<&String> {
+        self.inaccessible.last()
+    }
+
+    pub fn recoverable(&self) -> Option<&Recoverable> {
+        self.recoverable.as_ref()
+    }
+
+    /// Returns the manifest of a closed file, if all its objects are in place.
+    pub fn intact(&self, file: &str) -> Option<&Arc<Manifest>> {
+        self.closed.get(file).filter(|_| !self.is_corrupt(file))
+    }
+
+    pub(super) fn is_cold(&self, file: &str) -> bool {
+        self.cold.contains(file)
+    }
+
+    /// Whether an object has the name of the file's manifest.
+    pub(super) fn has_manifest(&self, file: &str) -> bool {
+        let name = ObjectName::new(file, ObjectKind::Manifest);
+        self.objects.contains_key(&name)
+    }
+
+    pub(super) fn object(&self, name: &ObjectName) -> Option<&Object> {
+        self.objects.get(name)
+    }
+
+    /// Returns the objects to delete so that `last` and all earlier files expire, in order. The
+    /// oldest file goes first, so that a failure leaves no gap, and its manifest goes last, so that
+    /// nothing is ever deleted that no manifest names.
+    pub(super) fn objects_through(&self, first: &Manifest, last: &Manifest) -> Vec<ObjectName> {
+        let range = number(&first.name)..=number(&last.name);
+        let files = self.all.files().iter();
+        let mut names = Vec::new();
+        for file in files.filter(|file| range.contains(&number(&file.name))) {
+            let uploads = self.uploads_of(&file.name).map(|(name, _)| name.clone());
+            names.extend(uploads.filter(|name| *name != file.object()));
+            names.extend((!file.is_partial()).then(|| file.data_object()));
+            names.push(file.object());
+        }
+        names.retain(|name| self.objects.contains_key(name));
+        names
+    }
+
+    /// Returns the superseded parts, partial manifests and schema histories, oldest first.
+    pub(super) fn garbage(&self) -> Vec<ObjectName> {
+        let mut garbage = Vec::new();
+        for file in self.all.files() {
+            if self.is_corrupt(&file.name) {
+                continue;
+            }
+            let partials = self.partials.iter().rev();
+            let kept = partials
+                .filter(|(partial, is_intact)| *is_intact && partial.name == file.name)
+                .map(|(partial, _)| partial)
+                .take(PARTIALS_KEPT);
+            let is_needed = |name: &ObjectName| {
+                let mut manifests = kept.clone().chain([file]);
+                manifests.any(|one| one.object() == *name || one.objects().any(|(o, _)| o == *name))
+            };
+            // A newer object may belong to an upload in progress.
+            let written_us = self.objects.get(&file.object()).map(|one| one.written_us);
+            garbage.extend(
+                self.uploads_of(&file.name)
+                    .filter(|(name, one)| Some(one.written_us) <= written_us && !is_needed(name)),
+            );
+        }
+        // The same transactions were archived under another file name.
+        for (partial, _) in self.partials.iter().filter(|(one, _)| self.is_covered(one)) {
+            if self.all.get(&partial.name).is_none() {
+                garbage.extend(self.uploads_of(&partial.name));
+            }
+        }
+        garbage.sort_by_key(|(name, object)| (object.written_us, *name));
+        garbage.dedup();
+        garbage.into_iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Lists the objects of a file that have an ID.
+    fn uploads_of(&self, file: &str) -> impl Iterator<Item = (&ObjectName, &Object)> {
+        let first = ObjectName::new(file, ObjectKind::PartialManifest(0));
+        self.objects
+            .range(first..=ObjectName::new(file, ObjectKind::Schemas(u32::MAX)))
+    }
+
+    fn has_data_of(&self, manifest: &ObjectName) -> bool {
+        let has = |kind| (self.objects).contains_key(&ObjectName::new(&manifest.file, kind));
+        manifest.kind == ObjectKind::Manifest
+            && (has(ObjectKind::Plain) || has(ObjectKind::Encrypted))
+    }
+
+    fn add_corruption(&mut self, found: Option<Corruption>) {
+        if let Some(found) = found {
+            self.corruption.insert(found.object.file.clone(), found);
+        }
+    }
+
+    fn corruption_in(&self, file: &Manifest, bad: &BTreeSet<ObjectName>) -> Option<Corruption> {
+        file.objects().find_map(|(object, expected)| {
+            let reason = match (self.objects.get(&object), expected) {
+                (None, _) => None,
+                (Some(Object { bytes, .. }), Some(expected)) if *bytes != expected => {
+                    Some(format!("it has {bytes} bytes instead of {expected}"))
+                }
+                (Some(_), _) if bad.contains(&object) => Some("checksum mismatch".to_owned()),
+                (Some(_), _) => return None,
+            };
+            Some(Corruption { object, reason })
+        })
+    }
+
+    fn is_covered(&self, partial: &Manifest) -> bool {
+        self.closed.transactions().contains_set(&partial.gtids)
+    }
+
+    /// Returns the longest intact partial manifest of each file that is not closed.
+    fn select_partials(
+        &mut self,
+        mut partials: Vec<Arc<Manifest>>,
+        unreadable: &BTreeSet<ObjectName>,
+    ) -> Vec<Arc<Manifest>> {
+        partials.sort_by_cached_key(|one| {
+            let written_us = self.objects.get(&one.object()).map(|one| one.written_us);
+            (one.name.clone(), one.bytes, written_us)
+        });
+        let mut selected: BTreeMap<String, Arc<Manifest>> = BTreeMap::new();
+        for partial in partials {
+            let found = self.corruption_in(&partial, unreadable);
+            self.partials.push((partial.clone(), found.is_none()));
+            let longest = selected.get(&partial.name).map(|one| one.bytes);
+            match found {
+                _ if self.is_covered(&partial) => {}
+                Some(_) if longest == Some(partial.bytes) => {}
+                Some(_) => self.add_corruption(found),
+                None => {
+                    self.corruption.remove(&partial.name);
+                    selected.insert(partial.name.clone(), partial);
+                }
+            }
+        }
+        selected.into_values().collect()
+    }
+
+    /// Finds the data objects that lie in a gap and have no manifest.
+    fn find_lost_manifests(&mut self) {
+        let mut lost = Vec::new();
+        for pair in self.all.files().windows(2) {
+            let (first, last) = (number(&pair[0].name), number(&pair[1].name));
+            if first.map(|first| first + 1) == last || pair[0].missing_before(&pair[1]).is_empty() {
+                continue;
+            }
+            let name = |file: &Manifest| ObjectName::new(&file.name, ObjectKind::Manifest);
+            let (from, to) = (name(&pair[0]), name(&pair[1]));
+            let between = self.objects.range(from.clone()..to.max(from));
+            let manifests =
+                between.map(|(one, _)| ObjectName::new(&one.file, ObjectKind::Manifest));
+            lost.extend(manifests.filter(|manifest| {
+                (first < number(&manifest.file) && number(&manifest.file) < last)
+                    && self.has_data_of(manifest)
+                    && !self.objects.contains_key(manifest)
+            }));
+        }
+        for object in lost {
+            let reason = None;
+            self.add_corruption(Some(Corruption { object, reason }));
+        }
+    }
+
+    fn find_recoverable(&self) -> Option<Recoverable> {
+        let files = self.all.lineage();
+        // A partial manifest is selected only if it is intact.
+        let is_intact = |file: &Manifest| file.is_partial() || !self.is_corrupt(&file.name);
+        let files = &files[..=files.iter().rposition(|file| is_intact(file))?];
+        let broken = files
+            .windows(2)
+            .rposition(|pair| !is_intact(&pair[0]) || !pair[0].missing_before(&pair[1]).is_empty());
+        let files = &files[broken.map_or(0, |at| at + 1)..];
+        let (first, last) = (files.first()?, files.last()?);
+        let mut gtids = GtidSet::new();
+        files.iter().for_each(|file| gtids.union(&file.gtids));
+        let earliest = files.iter().find_map(|file| file.first_commit_us);
+        Some(Recoverable {
+            first_file: first.name.clone(),
+            last_file: last.name.clone(),
+            before: first.before.clone(),
+            gtids,
+            commits_us: earliest.zip(files.iter().rev().find_map(|file| file.last_commit_us)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{Storage, gtids};
+
+    fn texts(names: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+        names.into_iter().map(|name| name.to_string()).collect()
+    }
+
+    #[test]
+    fn lost_truncated_and_unreadable_objects_end_the_recoverable_range() {
+        let mut storage = Storage::of(&[1, 2, 3, 4, 5, 6, 7]).with_partial(8, &[1, 2]);
+        storage.remove("b.1.zst");
+        storage.object("b.2.zst").bytes = 7;
+        storage.unreadable.insert(Storage::name("b.3.zst"));
+        storage.remove("b.4.json");
+        storage.put("b.5.json", Some(ManifestRead::Corrupt("EOF".to_owned())));
+        let contents = storage.contents();
+        assert_eq!(
+            texts(contents.corruption()),
+            [
+                "b.1.zst is missing",
+                "b.2.zst is corrupt: it has 7 bytes instead of 100",
+                "b.3.zst is corrupt: checksum mismatch",
+                "b.4.json is missing",
+                "b.5.json is corrupt: EOF"
+            ]
+        );
+        let range = contents.recoverable().expect("a range");
+        assert_eq!(
+            (&range.before, &range.gtids),
+            (&gtids(1, 50), &gtids(51, 72))
+        );
+    }
+
+    #[test]
+    fn foreign_objects_are_neither_reported_nor_deleted() {
+        let mut storage = Storage::of(&[1, 2, 3]);
+        storage.put("backup.2.json", Some(ManifestRead::Foreign));
+        storage.put("notes.1.json", Some(ManifestRead::Corrupt(String::new())));
+        for name in ["shop.sql.1.zst", "backup.2.zst", "video.0000abcd.part"] {
+            storage.put(name, None);
+        }
+        let contents = storage.contents();
+        assert_eq!(contents.corruption().count(), 0);
+        assert_eq!(contents.garbage(), []);
+        let files = contents.closed().files();
+        assert_eq!(
+            texts(contents.objects_through(&files[0], &files[1])),
+            ["b.1.zst", "b.1.json", "b.2.zst", "b.2.json"]
+        );
+    }
+
+    #[test]
+    fn longest_intact_partial_manifest_is_used() {
+        let mut storage = Storage::of(&[1])
+            .with_partial(2, &[1])
+            .with_partial(2, &[1, 2]);
+        let end = |storage: &Storage| storage.contents().all().transactions().clone();
+        assert_eq!(end(&storage), gtids(1, 12));
+        storage.remove("b.2.00000002.part");
+        assert_eq!(end(&storage), gtids(1, 11));
+        assert!(storage.contents().is_corrupt("b.2"));
+        assert!(
+            !storage
+                .with_partial(2, &[1, 3])
+                .contents()
+                .is_corrupt("b.2")
+        );
+    }
+
+    #[test]
+    fn parts_are_deleted_once_nothing_needs_them() {
+        let mut storage = Storage::of(&[1])
+            .with_partial(2, &[1])
+            .with_partial(2, &[2])
+            .with_partial(2, &[2, 3]);
+        storage.put("b.2.00000009.part", None);
+        assert_eq!(
+            texts(storage.contents().garbage()),
+            ["b.2.00000001.part", "b.2.00000001.partial"]
+        );
+        storage.close(2);
+        assert_eq!(storage.contents().garbage().len(), 7);
+        storage.remove("b.2.zst");
+        assert_eq!(storage.contents().garbage(), []);
+    }
+}

@@ -1,0 +1,116 @@
+//! Relates a node's binlog to the archive: which files are closed, and how far the archive lags.
+
+use kingbus_api::states::{NodeRole, SourceState};
+use kingbus_api::status::Status;
+use kingbus_base::types::Index;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::consumers::ARCHIVE;
+use kingbus_log::state::index::ListedFile;
+
+use super::{Contents, RetainedStart};
+
+/// The part of a node's status that archiving depends on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogState {
+    pub is_leader: bool,
+    pub term: u64,
+    /// The first retained entry.
+    pub first: Index,
+    /// The start of the retained binlog.
+    pub start: RetainedStart,
+    /// The binlog file being written.
+    pub current_file: String,
+    pub executed: GtidSet,
+    /// Whether the source is connected.
+    pub is_streaming: bool,
+    /// The number of the last transaction that the Raft log records as archived.
+    pub archived: Option<u64>,
+}
+
+impl From<&Status> for LogState {
+    fn from(status: &Status) -> LogState {
+        let archive = status.consumers.iter().find(|known| known.name == ARCHIVE);
+        LogState {
+            is_leader: status.role == NodeRole::Leader,
+            term: status.term,
+            first: Index(status.first),
+            start: RetainedStart::from(status),
+            current_file: status.binlog.file.clone(),
+            executed: status.executed.clone(),
+            is_streaming: status.source.state == SourceState::Streaming,
+            archived: archive.map(|known| known.scn.number()),
+        }
+    }
+}
+
+impl LogState {
+    /// Returns the node's transactions after the end of the archive.
+    pub fn unarchived(&self, contents: &Contents) -> GtidSet {
+        let mut newer = self.executed.minus(&self.start.purged);
+        if let Some(last) = contents.all().files().last() {
+            newer.subtract(&last.before);
+            newer.subtract(&last.gtids);
+        }
+        newer
+    }
+
+    /// Whether a closed file that ends with the transaction `number` needs no upload. A cold manifest
+    /// cannot be read, so it is trusted only if the Raft log records the file as archived.
+    pub(super) fn is_archived(&self, contents: &Contents, file: &ListedFile, number: u64) -> bool {
+        let name = &file.file.name;
+        contents.intact(name).is_some() || contents.is_cold(name) && Some(number) <= self.archived
+    }
+
+    /// Returns the position to go back to if the Raft log records a file as archived that is now
+    /// missing or corrupt. That pins the file until it has been uploaded again.
+    pub fn rewind(&self, contents: &Contents, files: &[ListedFile]) -> Option<(Scn, Index)> {
+        let mut closed = self.closed(files);
+        let (file, _, number) =
+            closed.find(|(one, _, number)| !self.is_archived(contents, one, *number))?;
+        let before = number.saturating_sub(file.gtids.count());
+        let scn = Scn::new(self.start.scn.generation(), before);
+        (Some(number) <= self.archived).then_some((scn, file.file.first))
+    }
+
+    /// Returns the closed files among `files`, each with its successor and the number of the last
+    /// transaction in or before it.
+    pub(super) fn closed<'a>(
+        &self,
+        files: &'a [ListedFile],
+    ) -> impl Iterator<Item = (&'a ListedFile, &'a ListedFile, u64)> + use<'a> {
+        let mut number = self.start.scn.number().saturating_sub(1);
+        files
+            .iter()
+            .zip(files.iter().skip(1))
+            .map(move |(file, next)| {
+                number = number.saturating_add(file.gtids.count());
+                (file, next, number)
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ManifestRead;
+    use crate::fixtures::{Storage, files, leader_from};
+
+    #[test]
+    fn position_goes_back_to_a_lost_file_but_not_forward_to_a_new_one() {
+        let log = LogState {
+            archived: Some(30),
+            ..leader_from(1)
+        };
+        let mut storage = Storage::of(&[1, 2, 3]);
+        assert_eq!(log.rewind(&storage.contents(), &files(1..=5)), None);
+        storage.put("b.2.json", Some(ManifestRead::Cold(String::new())));
+        assert_eq!(log.rewind(&storage.contents(), &files(1..=5)), None);
+        assert!(!leader_from(1).is_archived(&storage.contents(), &files(2..=2)[0], 20));
+        storage.remove("b.2.zst");
+        assert_eq!(
+            log.rewind(&storage.contents(), &files(1..=5)),
+            Some((Scn(10), Index(200)))
+        );
+    }
+}

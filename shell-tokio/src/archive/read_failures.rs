@@ -1,0 +1,68 @@
+//! Remembers the objects in which a download found corruption, since a listing cannot show that.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use kingbus_core::archive::{Object, ObjectName, Objects};
+
+use super::locked;
+use crate::node::subscriptions::Subscription;
+
+#[derive(Default)]
+pub(super) struct ReadFailures(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// Each corrupt object, as the first listing after the download showed it.
+    corrupt: BTreeMap<ObjectName, Option<Object>>,
+    /// Whether a download has contradicted the latest listing.
+    is_listing_stale: bool,
+    lister: Option<Subscription>,
+}
+
+impl ReadFailures {
+    /// Wakes this subscriber when the storage should be listed again.
+    pub(super) fn wake_on_change(&self, lister: Subscription) {
+        locked(&self.0).lister = Some(lister);
+    }
+
+    pub(super) fn is_listing_stale(&self) -> bool {
+        locked(&self.0).is_listing_stale
+    }
+
+    /// Records that an object was not found.
+    pub(super) fn missing(&self) {
+        locked(&self.0).request_listing();
+    }
+
+    pub(super) fn corrupt(&self, object: &ObjectName) {
+        let mut state = locked(&self.0);
+        if !state.corrupt.contains_key(object) {
+            state.corrupt.insert(object.clone(), None);
+            state.request_listing();
+        }
+    }
+
+    /// Records that an object matched its SHA-256.
+    pub(super) fn intact(&self, object: &ObjectName) {
+        locked(&self.0).corrupt.remove(object);
+    }
+
+    /// Returns the corrupt objects that have not been replaced or deleted since.
+    pub(super) fn among(&self, objects: &Objects) -> BTreeSet<ObjectName> {
+        let mut state = locked(&self.0);
+        state.is_listing_stale = false;
+        state.corrupt.retain(|name, then| {
+            let now = objects.get(name);
+            now.is_some_and(|now| then.get_or_insert_with(|| now.clone()) == now)
+        });
+        state.corrupt.keys().cloned().collect()
+    }
+}
+
+impl State {
+    fn request_listing(&mut self) {
+        self.is_listing_stale = true;
+        self.lister.iter().for_each(Subscription::wake);
+    }
+}
