@@ -118,7 +118,8 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
     let mut asked = 0;
     for (path, methods) in paths {
         let answer = &methods["get"]["responses"]["200"]["content"]["application/json"]["schema"];
-        if answer.is_null() || path.contains('{') || path.ends_with("/transaction") {
+        let needs_query = path.ends_with("/transaction") || path.ends_with("/restore-point");
+        if answer.is_null() || path.contains('{') || needs_query {
             continue;
         }
         let differences = differences(&described, answer, &get(port, path), path);

@@ -9,6 +9,7 @@ mod archive;
 mod changes;
 mod client_memory;
 mod clients;
+mod command_line;
 mod compression;
 mod configured_source;
 mod conformance;
