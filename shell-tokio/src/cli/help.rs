@@ -79,7 +79,8 @@ kingbus purge --before binlog.000042
 kingbus purge --before '7 days ago' --dry-run
 kingbus retention
 kingbus retention set --age 7d --size 500GB
-kingbus archive list
+kingbus archive
+kingbus archive get binlog.000042 --output-dir binlogs
 kingbus archive verify --url s3://my-bucket/shop
 kingbus import --config kingbus.toml /var/lib/mysql/binlog.0*
 kingbus verify --rate 200MB

@@ -47,7 +47,7 @@ use clap::{Args, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use serde_json::json;
 
-use self::archive::ArchiveCommand;
+use self::archive::{ArchiveCommand, LocationArgs};
 use self::candidates::CandidatesCommand;
 use self::changes::ChangesArgs;
 use self::dump::DumpArgs;
@@ -167,10 +167,7 @@ enum Command {
     /// Manage how much binlog is retained
     Retention(Resource<RetentionCommand>),
     /// List, download or verify archived binlog files
-    Archive {
-        #[command(subcommand)]
-        command: ArchiveCommand,
-    },
+    Archive(Resource<ArchiveCommand, LocationArgs>),
     /// Load binlog files or an archive into a stopped node
     Import(ImportArgs),
     /// Check a node's binlog and the archive for corruption and gaps
@@ -188,16 +185,16 @@ enum Command {
 /// A noun with its verbs. Without a verb, it is listed or shown.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-struct Resource<Verb: Subcommand> {
+struct Resource<Verb: Subcommand, Options: Args = NodeArgs> {
     #[command(subcommand)]
     verb: Option<Verb>,
     #[command(flatten)]
-    node: NodeArgs,
+    options: Options,
 }
 
-impl<Verb: Subcommand> Resource<Verb> {
-    fn or(self, default: fn(NodeArgs) -> Verb) -> Verb {
-        self.verb.unwrap_or_else(|| default(self.node))
+impl<Verb: Subcommand, Options: Args> Resource<Verb, Options> {
+    fn or(self, default: fn(Options) -> Verb) -> Verb {
+        self.verb.unwrap_or_else(|| default(self.options))
     }
 }
 
@@ -254,7 +251,9 @@ impl Cli {
             Command::RestorePoint(restore) => restore.run(),
             Command::Purge(purge) => purge.run(),
             Command::Retention(retention) => retention.or(RetentionCommand::Show).run(),
-            Command::Archive { command } => command.run(),
+            Command::Archive(archive) => archive
+                .or(|location| ArchiveCommand::List { location })
+                .run(),
             Command::Import(import) => import.run(),
             Command::Verify(verify) => verify.run(),
             Command::Changes(changes) => changes.run(),
