@@ -135,7 +135,7 @@ fn the_source_in_the_file_is_used_unless_the_cluster_has_one() {
     cluster.start_all();
     cluster.wait_source("streaming", seconds(30));
     cluster.wait_executed(&source.executed(), seconds(20));
-    let unused = "the source of the configuration is not used";
+    let unused = "ignoring [source] in the configuration file";
     for node in &cluster.nodes {
         assert!(!node.log().contains(unused), "{}", node.log());
     }

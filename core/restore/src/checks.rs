@@ -155,7 +155,7 @@ fn server_blockers(seen: &Observation, target: &Target) -> Vec<String> {
     }
     if let Some(grant) = seen.missing_grant(&PRIVILEGES) {
         all.push(format!(
-            "The account lacks privileges. Run SET sql_log_bin = 0; {grant};"
+            "The account is missing privileges. Run SET sql_log_bin = 0; {grant};"
         ));
     }
     all

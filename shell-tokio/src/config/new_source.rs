@@ -58,7 +58,7 @@ pub fn without_values(error: &serde_json::Error) -> String {
     match error.classify() {
         // serde's message may quote the offending value.
         serde_json::error::Category::Data if !about_fields(error) => {
-            format!("a field of the wrong type at column {}", error.column())
+            format!("a field has the wrong type at column {}", error.column())
         }
         _ => error.to_string(),
     }
@@ -103,7 +103,7 @@ impl NewSource {
         let host = self.host.as_deref().or(stored.map(|one| &*one.host));
         let host = host.ok_or("host: missing, and there is no stored value to keep")?;
         if host.trim().is_empty() || self.user.as_deref() == Some("") || self.port == Some(0) {
-            return Err("host and user must not be empty, port must be 1 to 65535".to_owned());
+            return Err("host and user must not be empty, and port must be 1 to 65535".to_owned());
         }
         let invalid = |text| format!("host: {text}");
         let (_, in_host) = user_input::host(host).map_err(invalid)?;

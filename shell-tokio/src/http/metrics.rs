@@ -250,7 +250,7 @@ fn disconnected_replicas(page: &mut Exposition, status: &Status) {
     );
     page.gauge(
         "replica_disconnected_seconds",
-        "Time since such a replica was last seen",
+        "Time since a disconnected replica was last seen",
         all.iter().map(|(labels, seconds)| (&labels[..], *seconds)),
     );
 }

@@ -108,7 +108,7 @@ pub(super) async fn boundary(
                 sleep(CONFIRM_POLL_INTERVAL).await
             }
             Completeness::Pending => {
-                return Err(incomplete(us, "the source does not answer queries"));
+                return Err(incomplete(us, "the source is not responding to queries"));
             }
             Completeness::Unknown(reason) => return Err(incomplete(us, &reason)),
         }

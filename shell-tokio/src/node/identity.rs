@@ -99,8 +99,8 @@ fn owner(config: &Config, directory: &Directory) -> Result<Owner, String> {
     let wanted = (node, configured.unwrap_or(owner.server_uuid));
     if (owner.node, owner.server_uuid) != wanted {
         return Err(format!(
-            "data = {}: belongs to node {} with server_uuid {}, the configuration says node {} with \
-             server_uuid {}. Give each node its own folder, and keep identity.server_uuid",
+            "data = {}: belongs to node {} with server_uuid {}, but the configuration has node {} with \
+             server_uuid {}. Give each node its own data directory, and do not change identity.server_uuid",
             directory.path().display(),
             owner.node,
             owner.server_uuid,
@@ -185,8 +185,8 @@ fn is_as_durable(config: &Path, directory: &Directory) -> bool {
 fn literal_secret(cluster: &Cluster) -> Secret {
     if cluster.secret_literal != cluster.secret {
         warn!(
-            "cluster.secret has a line end or a byte order mark around it, which counts in this cluster: it \
-             was begun so. A node that is added needs it, too: write the secret with \\n at its end"
+            "cluster.secret includes a newline or a byte order mark, and this cluster was initialized with \
+             it. New nodes need the same bytes: end their secret with \\n"
         );
     }
     cluster.secret_literal.clone()

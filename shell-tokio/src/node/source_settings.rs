@@ -38,7 +38,8 @@ impl NodeHandle {
                 Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
                     if has_candidates {
                         warn!(
-                            "the candidates keep the old password. Change it with `kingbus candidates add`"
+                            "the candidates still use the old password. Update them with `kingbus \
+                             candidates add`"
                         );
                     }
                 }

@@ -116,11 +116,11 @@ impl ConfiguredSource {
             match configured::decide((host, *port), section, &Store::from(&*status)) {
                 Decision::Apply => {
                     let Err(refusal) = self.apply(&changed).await else {
-                        info!("source {host}:{port} taken from the configuration");
+                        info!("configured the source {host}:{port} from the configuration file");
                         break;
                     };
                     if logged.as_ref() != Some(&refusal) {
-                        warn!("the source of the configuration is not taken yet: {refusal}");
+                        warn!("cannot apply [source] from the configuration file yet: {refusal}");
                         logged = Some(refusal);
                     }
                     sleep(RETRY_DELAY).await;
@@ -130,13 +130,14 @@ impl ConfiguredSource {
                 Decision::Keep => break,
                 Decision::IgnoreRefused => {
                     log_ignored(
-                        "the store refuses this source until it is named with `kingbus source set`",
+                        "this source was refused, and must be confirmed with `kingbus source set`",
                     );
                     break;
                 }
                 Decision::IgnoreOther => {
                     log_ignored(
-                        "the store has another one, or only its binlog; change it with `kingbus source set`",
+                        "the cluster already has another source, or binlog from one. Change it with \
+                         `kingbus source set`",
                     );
                     break;
                 }
@@ -171,7 +172,7 @@ impl ConfiguredSource {
 }
 
 fn log_ignored(why: &str) {
-    info!("the source of the configuration is not used: {why}");
+    info!("ignoring [source] in the configuration file: {why}");
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ impl Holder {
                     Ok(Ok(0)) => return Err(lost("the server closed the connection")),
                     Ok(Ok(_)) => client.receive(&mut input).map_err(lost)?,
                     Ok(Err(error)) => return Err(lost(error)),
-                    Err(_) => return Err(lost("no response in time")),
+                    Err(_) => return Err(lost("timed out")),
                 },
             }
         }
