@@ -115,16 +115,17 @@ proptest! {
         stored in prop::option::of(stored_file()),
     ) {
         let mut assembler = Assembler::new(Epoch(1), stored, History::default());
-        let mut end = (0, 0);
+        let mut previous = (0, 0);
         for event in generate(&steps).stream {
             if assembler.event(&event).is_err() {
                 break;
             }
             while let Some((seq, body)) = assembler.poll() {
                 let chunk = Chunk::parse(&body).expect("a chunk");
-                // Readers search by position.
-                prop_assert!((chunk.file_ordinal, chunk.start_position) >= end);
-                end = (chunk.file_ordinal, chunk.end_position);
+                // Readers bisect by start position. The end of a renamed ROTATE may overlap.
+                let start = (chunk.file_ordinal, chunk.start_position);
+                prop_assert!(start >= previous);
+                previous = start;
                 assembler.committed(seq);
             }
         }

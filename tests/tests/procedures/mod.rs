@@ -221,7 +221,9 @@ fn routine_commands_change_nothing_else() {
     production
         .source()
         .run(&["GRANT REFERENCES ON *.* TO repl@'%'"]);
-    let purge = format!("purge --before {}", production.source().newest_binlog());
+    let newest = production.source().newest_binlog();
+    production.set.cluster.purge(&newest);
+    production.check("purge");
     let candidate = production.set.address(1);
     let (remove, add) = (
         format!("candidates remove {candidate}"),
@@ -239,7 +241,6 @@ fn routine_commands_change_nothing_else() {
             "retention set --size 100GiB",
             "retention unset",
         ],
-        &[&purge],
         &["consumers set reports latest", "consumers remove reports"],
         &["schema snapshot", "schema remove"],
         &["failover enable --after 30s --promote", "failover disable"],
