@@ -56,6 +56,11 @@ fn growing_from_one_node_to_three_changes_nothing_else() {
         let address = production.join();
         production.run(&format!("members add {id} {address} --voter"), None);
     }
+    production.candidate().run(&[
+        "STOP REPLICA",
+        "CHANGE REPLICATION SOURCE TO SOURCE_CONNECTION_AUTO_FAILOVER = 1, SOURCE_RETRY_COUNT = 1",
+        "START REPLICA",
+    ]);
     // The new nodes must be able to decrypt the passwords, and to continue the archive.
     production.set.cluster.nodes[0].stop();
     production.check("grow to three nodes");

@@ -55,10 +55,15 @@ impl Ingest {
             .or_else(|| stood_down.map(|reason| node.with_source_address(&reason.to_string())))
             .or_else(|| self.error.clone().filter(|_| leads))
             .or_else(|| self.slow_start_text(node))
-            .or_else(|| {
-                let error = self.lease_error.as_ref().filter(|_| !self.is_dumping())?;
-                Some(node.with_source_address(&format!("waiting for the lease: {error}")))
-            })
+            .or_else(|| self.lease_wait_text(node))
+    }
+
+    /// Explains the delay if another session held the lease, and it cannot be requested again.
+    fn lease_wait_text(&self, node: &NodeState) -> Option<String> {
+        let (error, since) = (self.lease_error.as_ref()?, self.unreachable_since?);
+        let waits =
+            matches!(self.state, State::Connecting) && since.after_ms(STEADY_MS) <= node.now;
+        waits.then(|| node.with_source_address(&format!("waiting for the lease: {error}")))
     }
 
     /// Explains the delay if the source has been asked for its binlog but has not started sending.
