@@ -1,5 +1,6 @@
 //! Performs the steps of a restore.
 
+use kingbus_api::dump::split_until;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::mysql::{Action, StoreAccount, Threads};
 
@@ -35,6 +36,17 @@ pub struct Restore<'a> {
 /// Fails with every reason not to restore this server. To see its filters, this creates a channel and
 /// removes it again without starting it.
 pub fn check(server: &mut Server<'_>, target: &Target, settings: &Settings) -> Result<(), String> {
+    let last = |user| split_until(user).map(|(_, last)| last);
+    // A target such as `2 hours ago` moves between two attempts.
+    if let Some(earlier) = server.channel().and_then(|channel| last(&channel.user))
+        && Some(earlier) != last(&settings.account.user)
+    {
+        let replica = server.seen.dialect().replica();
+        return Err(format!(
+            "An interrupted restore had another target. To resume it, use --through {earlier}. To give \
+             it up, run STOP {replica}; RESET {replica} ALL; on the server."
+        ));
+    }
     refuse(blockers(server, target, settings.allows_local_changes))?;
     if server.channel().is_some() || server.seen.executed.contains_set(&target.expected) {
         return Ok(());

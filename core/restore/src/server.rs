@@ -95,7 +95,9 @@ impl<'a> Server<'a> {
 
     /// Returns the error of an applier worker, which is more specific than the channel's.
     pub(crate) fn worker_error(&mut self) -> Option<String> {
-        self.value(WORKER_ERROR).ok()?
+        self.value(WORKER_ERROR)
+            .ok()?
+            .map(|error| error.replace(char::is_control, " "))
     }
 
     pub(crate) fn act(&mut self, action: &Action, account: &StoreAccount) -> Result<(), String> {

@@ -10,7 +10,8 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use super::{
-    CloseReason, Identity, SourceStream, TRY_TIMEOUT, connect, lost, settings, unencrypted,
+    CloseReason, Identity, SourceStream, TRY_TIMEOUT, WRITE_TIMEOUT, connect, lost, settings,
+    unencrypted,
 };
 use crate::secret::Keys;
 use crate::tls::Stream;
@@ -59,6 +60,15 @@ impl<'a> SqlClient<'a> {
             Ok(Ok(None)) | Err(_) => lost("no response"),
         };
         Err(describe(self.wire.definition, reason))
+    }
+
+    /// Ends the session, so that the server does not log it as aborted.
+    pub async fn close(mut self) {
+        self.client.quit();
+        if let Some(ClientOutput::Send(quit)) = self.client.poll() {
+            // The connection may be lost already.
+            let _ = timeout(WRITE_TIMEOUT, self.wire.send(&quit)).await;
+        }
     }
 
     /// Logs in to `server` with the TLS mode of `login`.

@@ -202,7 +202,13 @@ fn restore_refuses_an_unfit_server_and_stops_before_the_statement() {
 
     // The backup does not match its GTIDs.
     unlogged("INSERT INTO shop.t VALUES (20, 0)");
-    assert_fails(attempt(), &["Duplicate entry", "resumes"]);
+    // The tests' MySQL 5.7 has no Performance Schema, and so tells only its error log why.
+    let why = if server.version() == Version::V5_7 {
+        "cannot apply"
+    } else {
+        "Duplicate entry"
+    };
+    assert_fails(attempt(), &[why, "To resume", "--through"]);
     assert!(!has_channel(&server));
     unlogged("DELETE FROM shop.t WHERE id = 20");
 
@@ -265,6 +271,10 @@ fn interrupted_restore_never_passes_its_target_and_resumes() {
     drop(blocker);
     server.resume();
     assert!(has_channel(&server));
+    assert_fails(
+        restore(node, &server, &["--through", "latest"]),
+        &["interrupted", "--through 25"],
+    );
     restore(node, &server, &["--through", &last]).expect("resumed");
     assert_eq!(state(&server), expected);
     assert!(!has_channel(&server));

@@ -104,8 +104,13 @@ impl RestoreArgs {
         let began = Instant::now();
         let applied = session(&server, &keys, |server, _| {
             let mut restore = Restore::start(server, &target, &settings)?;
-            follow(&mut restore)
-                .map_err(|error| format!("{error}\nThe same command resumes the restore."))?;
+            follow(&mut restore).map_err(|error| match &point.last {
+                Some(last) => format!(
+                    "{error}\nTo resume, restore again with --through {}.",
+                    last.gtid
+                ),
+                None => error,
+            })?;
             restore.finish()
         })?;
         let text = format!(
@@ -182,7 +187,9 @@ fn session<T>(
     let mut client = runtime.block_on(SqlClient::connect(server, keys))?;
     let local = client.local;
     let mut connection = |statement: &str| runtime.block_on(client.query(statement));
-    work(Server::inspect(&mut connection)?, local)
+    let result = Server::inspect(&mut connection).and_then(|server| work(server, local));
+    runtime.block_on(client.close());
+    result
 }
 
 fn plan(
