@@ -13,6 +13,8 @@ const EXECUTED: &str = "@@GLOBAL.gtid_executed";
 
 const FILTERS: &str = "performance_schema.replication_applier_global_filters";
 
+const EVENTS: &str = "information_schema.events WHERE STATUS = 'ENABLED'";
+
 const SEMI_SYNC: &str = "performance_schema.global_variables WHERE VARIABLE_VALUE = 'ON' AND\n    \
     VARIABLE_NAME IN ('rpl_semi_sync_source_enabled', 'rpl_semi_sync_master_enabled')";
 
@@ -59,7 +61,7 @@ pub fn guards(target: &Target, release: Release) -> String {
             "Commits would wait for a semi-sync replica: disable it",
         ),
         guard(
-            "@@event_scheduler <> 'ON' OR\n    NOT EXISTS (SELECT * FROM information_schema.events WHERE STATUS = 'ENABLED')",
+            &format!("@@event_scheduler <> 'ON' OR\n    NOT EXISTS (SELECT * FROM {EVENTS})"),
             "Scheduled events would change data: turn event_scheduler off",
         ),
     ];
@@ -68,7 +70,7 @@ pub fn guards(target: &Target, release: Release) -> String {
             &format!("NOT EXISTS (SELECT * FROM {FILTERS})"),
             "Replication filters would leave out changes: remove them",
         ),
-        false => "-- The server must have no replicate-* options. This version cannot check that in SQL.\n".to_owned(),
+        false => "-- Check that the server has no replicate-* options.\n".to_owned(),
     });
     all.concat()
 }

@@ -127,13 +127,6 @@ async fn before(
         .find(node, SearchKey::Scn(Scn(number)))
         .await
     {
-        // An archive from an earlier cluster may number its transactions differently.
-        Ok(last) if !executed.contains_set(&executed_through(&last)) => {
-            return Err(Refusal::new(
-                ErrorCode::Diverged,
-                "The archive and the node disagree on the order of transactions. Give the last GTID to apply instead.",
-            ));
-        }
         Ok(last) => Some(last),
         Err(refusal) if refusal.code == ErrorCode::Purged => None,
         Err(refusal) => return Err(refusal),

@@ -185,11 +185,7 @@ async fn scan(
 }
 
 fn times_of(file: &Manifest) -> CommitTimes {
-    let earliest_us = file
-        .first_commit
-        .as_deref()
-        .and_then(|text| timestamp::parse(text).ok());
-    match earliest_us.zip(file.last_commit_us) {
+    match file.first_commit_us.zip(file.last_commit_us) {
         Some((earliest_us, latest_us)) => CommitTimes {
             earliest_us,
             latest_us,

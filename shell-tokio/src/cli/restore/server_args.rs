@@ -123,15 +123,14 @@ impl ChannelArgs {
             let replicas = node.local_config()?.replicas;
             (replicas.user == *user).then_some(replicas.password)
         };
-        let password = match secret(self.replication_password_file.as_ref(), option, variable)?
-            .or_else(configured)
-        {
-            Some(password) => password,
-            None => prompt(&format!("Password of {user} on the node"))?.ok_or(format!(
-                "The password of the node's account {user} is needed. Give {option}, or set \
-                                {variable}."
-            ))?,
+        let given = secret(self.replication_password_file.as_ref(), option, variable)?;
+        let password = match given.or_else(configured) {
+            Some(password) => Some(password),
+            None => prompt(&format!("Password of {user} on the node"))?,
         };
+        let password = password.ok_or(format!(
+            "The password of the node's account {user} is needed. Give {option}, or set {variable}."
+        ))?;
         if password.reveal().len() > PASSWORD_BYTES_MAX {
             return Err(format!(
                 "MySQL cannot replicate with a password of over {PASSWORD_BYTES_MAX} bytes. Create another \
