@@ -71,7 +71,8 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
     Ok(Archive {
         upload_interval_s: interval
             .transpose()
-            .map_err(|text| ("archive.upload_interval", text))?,
+            .map_err(|text| ("archive.upload_interval", text))?
+            .filter(|seconds| *seconds != UPLOAD_INTERVAL_S_DEFAULT),
         ca_pem: (section.ca_file.as_deref().map(certificates_in).transpose())
             .map_err(|text| ("archive.ca_file", text))?,
         credentials_file: credentials_file

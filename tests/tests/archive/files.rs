@@ -117,7 +117,7 @@ fn files_are_dumped_imported_and_verified() {
         node,
         &["dump", "--until", "binlog.000004", "--to", text(&all)],
     );
-    assert_eq!(again.matches("is there already").count(), 2, "{again}");
+    assert_eq!(again.matches("already downloaded").count(), 2, "{again}");
     assert_files(&source, &all, 1..=4);
     refused(
         node,

@@ -144,6 +144,7 @@ fn minio_with_a_private_ca_an_object_lock_and_renewed_credentials() {
             &format!("{user}:{secret}"),
         ])
         .args(["-H", "x-amz-bucket-object-lock-enabled: true"])
+        .args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
         .arg(format!("https://{address}/binlog{query}"));
         wait::until("MinIO has a locked bucket", seconds(90), || {
             succeeds(&mut curl)
