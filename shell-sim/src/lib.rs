@@ -6,6 +6,7 @@
 //! [`oracles`] check invariants. After the fault phase everything heals, and the cluster must
 //! converge within a deadline.
 
+pub mod bucket;
 pub mod connection;
 pub mod convergence;
 pub mod disk;

@@ -37,6 +37,9 @@ pub const DBA_TOKENS: u64 = 1 << 45;
 /// The first token of the operator who exercises all other admin requests.
 pub const ADMIN_TOKENS: u64 = 1 << 46;
 
+/// The tokens of the archiver's requests start here.
+pub const ARCHIVER_TOKENS: u64 = 1 << 47;
+
 /// A step is abandoned after this many refusals.
 const TRIES_MAX: u32 = 8;
 

@@ -207,7 +207,20 @@ pub const EXPECTED: [&str; 194] = [
 ];
 
 /// Situations that some seed or scenario reaches, but that the seeds of `ci/test` need not.
-const RARER: [&str; 13] = [
+const RARER: [&str; 26] = [
+    "archive_file_expired",
+    "archive_hangs",
+    "archive_object_corrupted",
+    "archive_object_lost",
+    "archive_object_truncated",
+    "archive_part_added",
+    "archive_position_rewound",
+    "archive_refused",
+    "archive_repaired",
+    "archive_reply_lost",
+    "archive_stopped_a_purge",
+    "archive_upload_garbled",
+    "archive_verified",
     "applied_first_at_a_start",
     "chunk_void",
     "dump_refused_by_the_source",

@@ -44,8 +44,10 @@ impl Schedule {
                 } else {
                     SCRUB_S_DEFAULT
                 },
+                requires_archive: settings.requires_archive > 0,
                 rejoins: settings.rejoins > 0,
                 rejoin_step: self.rejoin_step(),
+                has_archive: settings.archiver_ms > 0,
                 ..NodeOptions::default()
             },
             supported_version: Version::LAST,

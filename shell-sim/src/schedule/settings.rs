@@ -104,6 +104,12 @@ settings! {
     scrub_s = 6,
     /// 1: an archive has all binlog and can supply repair copies.
     archive = 0,
+    /// The upload interval of the nodes' archivers in milliseconds, or 0 for no archiver.
+    archiver_ms = 0,
+    /// The share of requests in which the archiver's object store fails in each of its ways.
+    archive_fault_ppm = 0,
+    /// `archive.keep_for` in seconds, or 0 for forever.
+    archive_keep_s = 0,
     /// The maximum number of index rows that one read returns.
     read_rows_max = 256,
     /// The share of unsynced writes that survive a crash.
@@ -120,6 +126,8 @@ settings! {
     /// The retention period that an operator sets, in seconds. With 0, binlog is kept forever and
     /// nodes get no wall-clock time.
     retain_s = 0,
+    /// 1: binlog is retained until it is archived.
+    requires_archive = 0,
     /// The node whose wall clock is a year ahead, or 0 for none.
     wrong_clock = 0,
 

@@ -1,10 +1,10 @@
-//! Models the archive as a source of repair copies. It has all binlog, but is sometimes slow,
-//! unavailable or wrong.
+//! Models the archive as a source of repair copies. It has all binlog, or with an archiver the closed
+//! files in its bucket, but is sometimes slow, unavailable or wrong.
 
 use kingbus_core::base::checksum::crc32c;
 use kingbus_core::base::types::Index;
 use kingbus_core::log::RepairCopy;
-use kingbus_core::log::state::index::Row;
+use kingbus_core::log::state::index::{BinlogFile, Row};
 use kingbus_core::node::io::{AdminInput, Input};
 
 use super::{Event, World};
@@ -21,8 +21,9 @@ impl World {
     pub(super) fn archive_asked(&mut self, node: usize, life: u64, first: Index, rows: &[Row]) {
         self.probes.hit("archive_asked");
         let (mut repair_copies, mut us) = (Some(Vec::new()), 0);
-        if self.schedule.settings.archive > 0 {
-            let disk = &self.hosts[node].disk;
+        let disk = &self.hosts[node].disk;
+        let in_bucket = |file: BinlogFile| self.archive.bucket.has_closed(&file.name);
+        if self.schedule.settings.archive > 0 || disk.index.file(first).is_some_and(in_bucket) {
             let has =
                 |row: &&Row| row.chunk().is_some() && !disk.segments.is_deleted(row.span.segment);
             let repair_copy = |row: &Row| {

@@ -10,7 +10,7 @@ use kingbus_core::node::io::{
 };
 
 use super::{Event, World};
-use crate::operator::{ADMIN_TOKENS, DBA_TOKENS, FIND_TOKENS};
+use crate::operator::{ADMIN_TOKENS, ARCHIVER_TOKENS, DBA_TOKENS, FIND_TOKENS};
 use crate::oracles::{
     Violation, a_dump_ends_once, checkpoints_read_back, writes_are_numbered_upwards,
 };
@@ -109,7 +109,10 @@ impl World {
         if let Some((token, refused)) = answer {
             let requests = &mut self.hosts[node].process.requests;
             let request = requests.answered(node, token, refused, &self.oracles)?;
-            if token >= ADMIN_TOKENS {
+            if token >= ARCHIVER_TOKENS {
+                self.archiver_answered(node, token, effect);
+                return Ok(());
+            } else if token >= ADMIN_TOKENS {
                 return self.admin_answered(node, &request, &effect);
             }
         }
@@ -133,7 +136,10 @@ impl World {
                 token: token @ DBA_TOKENS..,
             } => self.dba_answered(token, effect),
             AdminEffect::Found { token, found } => self.consumer_found(token, Some(*found)),
-            AdminEffect::VerifyArchive { .. } => unreachable!("no archive is configured"),
+            AdminEffect::VerifyArchive { before } => {
+                self.archive_verification_asked(node, before);
+                Ok(())
+            }
             AdminEffect::RequestRepairCopies { first, rows, .. } => {
                 self.archive_asked(node, life, first, &rows);
                 Ok(())

@@ -5,6 +5,8 @@ use kingbus_core::base::types::{Epoch, ReplicaId, Span};
 use kingbus_core::log::Done;
 use kingbus_core::node::io::{DiskEffect, Input, SourceInput};
 
+use super::archiver::Task;
+
 /// A simulation event. Node indexes are zero-based. `life` is the node's incarnation; events for an
 /// earlier one are dropped.
 #[derive(Debug)]
@@ -21,6 +23,8 @@ pub enum Event {
     },
     /// A node learns that messages to another are lost.
     Unreachable { node: usize, life: u64, peer: usize },
+    /// A task of a node's archiver takes its next step.
+    Archiver { node: usize, life: u64, task: Task },
     /// An `fdatasync` completes.
     Synced { node: usize, life: u64 },
     /// A disk read request completes.
@@ -161,6 +165,7 @@ impl Event {
             Event::Tick { node, .. }
             | Event::Unreachable { node, .. }
             | Event::Synced { node, .. }
+            | Event::Archiver { node, .. }
             | Event::Input { node, .. }
             | Event::Late { node, .. }
             | Event::Answer { node, .. }

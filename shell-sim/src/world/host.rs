@@ -122,6 +122,7 @@ pub struct Process {
     pub is_full: bool,
     /// Whether it was notified that the archive is lagging.
     pub is_unarchived: bool,
+    pub(super) archiver: super::archiver::NodeArchiver,
     /// The commit time of its last applied transaction, and the tick at which it was applied.
     pub last_commit: Option<(u64, u64)>,
     /// The commit index in its log.

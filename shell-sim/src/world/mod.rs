@@ -3,6 +3,8 @@
 
 mod admin;
 mod archive;
+mod archive_requests;
+mod archiver;
 mod armed_cuts;
 mod consumer;
 mod corruption;
@@ -39,6 +41,7 @@ use kingbus_core::base::types::{Index, NodeId, TICK_MS};
 use kingbus_core::node::io::{AdminInput, DiskInput, Effect, Input, PeerInput};
 
 use self::admin::Admin;
+use self::archive_requests::ArchiveState;
 use self::armed_cuts::ArmedCuts;
 use self::consumer::Consumer;
 use self::dba::Dba;
@@ -84,6 +87,7 @@ pub struct World {
     consumer: Consumer,
     dba: Dba,
     admin: Admin,
+    archive: ArchiveState,
     purge_requests: PurgeRequests,
     late_inputs: LateInputs,
     /// Recordings of the nodes' inputs, if enabled.
@@ -156,6 +160,7 @@ impl World {
             steady: Steady::new(world.steady > 0),
             dba: Dba::new(seed),
             admin: Admin::new(seed),
+            archive: ArchiveState::new(seed),
             purge_requests: PurgeRequests::default(),
             late_inputs: LateInputs::default(),
             rest: None,
@@ -291,6 +296,7 @@ impl World {
             Event::SourceLost { node, life, epoch } => {
                 self.source_failed(node, life, epoch, "the connection is lost".into())
             }
+            Event::Archiver { node, life, task } => self.archiver_step(node, life, task),
             Event::Commit => self.commit(),
             Event::Input { node, life, input } => self.input(node, life, *input),
             Event::Late { node, life, input } => self.late(node, life, &input),

@@ -137,6 +137,7 @@ impl World {
             }
         }
         self.watch_quorum()?;
+        self.watch_archive()?;
         if !self.timeline.is_healed() || self.lacks().is_some() {
             self.rest = None;
         } else if self.check_idle()? {
@@ -172,6 +173,7 @@ impl World {
         self.check_semi_sync_status(node, life, status)?;
         self.is_true(node, status)?;
         self.admin_on_status(node, life, status);
+        self.archiver_on_status(node, status);
         self.source_setup.look(status, &self.sources);
         self.check_source_error(node, status)?;
         self.probe_status(node, status);
@@ -337,6 +339,7 @@ impl World {
         .or_else(|| self.pending_rejoin())
         .or_else(|| self.pending_repair())
         .or_else(|| self.pending_deletion())
+        .or_else(|| self.pending_archive())
         .or_else(|| self.pending_answer())
         .or_else(|| self.pending_near_leader())
     }

@@ -1,6 +1,7 @@
 //! Generates a schedule from a seed. Uses swarm testing: the probability of each feature is itself
 //! random, and often 0, so that seeds differ in kind and not only in detail.
 
+mod archiver;
 mod clocks;
 mod disk;
 mod leadership_transfer;
@@ -66,6 +67,7 @@ impl Schedule {
         schedule.generate_steady();
         schedule.keep_quorum();
         schedule.generate_rejoin();
+        archiver::settings(seed, &mut schedule.settings);
         schedule
     }
 }
