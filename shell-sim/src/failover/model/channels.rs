@@ -14,6 +14,7 @@ pub struct Channel {
     pub name: String,
     pub host: String,
     pub port: u16,
+    pub user: String,
     /// The UUID of the server that it last connected to at this address.
     pub source_uuid: Option<Uuid>,
     pub receiver: bool,
@@ -160,8 +161,8 @@ impl Server {
         &mut self,
         id: SessionId,
         name: &str,
-        host: &str,
-        port: u16,
+        (host, port): (&str, u16),
+        user: String,
     ) -> Result<(), Reply> {
         self.require(id, "REPLICATION_SLAVE_ADMIN")?;
         let at = self
@@ -180,6 +181,7 @@ impl Server {
             receiver_error: old.receiver_error,
             delay_s: old.delay_s,
             has_conflict: old.has_conflict,
+            user,
             ..Channel::new(name, host, port)
         };
         self.channels.sort_by(|a, b| a.name.cmp(&b.name));
@@ -232,16 +234,18 @@ impl Server {
 
     /// Executes `SHOW REPLICA STATUS`, with the columns that matter to failover.
     pub(super) fn replica_status(&self) -> Reply {
-        const NEW: [&str; 5] = [
+        const NEW: [&str; 6] = [
             "Source_Host",
             "Source_Port",
+            "Source_User",
             "Source_UUID",
             "Replica_IO_Running",
             "Replica_SQL_Running",
         ];
-        const OLD: [&str; 5] = [
+        const OLD: [&str; 6] = [
             "Master_Host",
             "Master_Port",
+            "Master_User",
             "Master_UUID",
             "Slave_IO_Running",
             "Slave_SQL_Running",
@@ -266,6 +270,7 @@ impl Server {
             vec![
                 one.host.clone(),
                 one.port.to_string(),
+                one.user.clone(),
                 one.source_uuid
                     .map(|uuid| uuid.to_string())
                     .unwrap_or_default(),

@@ -160,8 +160,9 @@ impl Server {
                     unquoted(option("_HOST = ")?)?,
                     option("_PORT = ")?.parse().ok()?,
                 );
+                let user = unquoted(option("_USER = ")?)?;
                 return Some(
-                    self.change_source(id, channel.unwrap_or_default(), &host, port)
+                    self.change_source(id, channel.unwrap_or_default(), (&host, port), user)
                         .map(|()| None),
                 );
             }

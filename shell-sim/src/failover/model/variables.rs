@@ -28,6 +28,11 @@ const DEFAULTS_8: [(&str, &str); 2] = [
     ("binlog_row_metadata", "MINIMAL"),
     ("persisted_globals_load", "ON"),
 ];
+/// MySQL 8.3 removed these.
+const DEFAULTS_REPOSITORIES: [(&str, &str); 2] = [
+    ("master_info_repository", "TABLE"),
+    ("relay_log_info_repository", "TABLE"),
+];
 const DEFAULTS_SEMI_SYNC: [(&str, &str); 4] = [
     (ENABLED, "OFF"),
     (TIMEOUT, "10000"),
@@ -115,6 +120,11 @@ impl Server {
             DEFAULTS_8
                 .into_iter()
                 .filter(|_| options.version > Version::V5_7),
+        );
+        let defaults = defaults.chain(
+            DEFAULTS_REPOSITORIES
+                .into_iter()
+                .filter(|_| options.version < Version::V8_4),
         );
         let defaults = defaults.chain(
             DEFAULTS_SEMI_SYNC
