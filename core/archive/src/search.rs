@@ -69,10 +69,11 @@ impl Lookup {
 }
 
 /// Scans one file for statements that contain a text. Case, backticks and differences in white
-/// space are ignored, because the source rewrites statements such as DROP TABLE.
+/// space are ignored, because the source rewrites statements such as DROP TABLE. A table is found
+/// whether or not the text or the statement names its schema.
 #[derive(Debug)]
 pub struct TextSearch {
-    text: String,
+    pattern: Pattern,
     splitter: Splitter,
     listing: Listing,
     /// The last completed transaction.
@@ -94,12 +95,21 @@ pub struct Match {
 impl TextSearch {
     pub fn new(text: &str) -> TextSearch {
         TextSearch {
-            text: plain(text),
+            pattern: Pattern {
+                text: plain(text),
+                is_whole_words: false,
+            },
             splitter: Splitter::default(),
             listing: Listing::default(),
             last: None,
             matched: None,
         }
+    }
+
+    /// Makes `users` no longer match `users_tmp`.
+    pub fn whole_words(mut self, is_on: bool) -> TextSearch {
+        self.pattern.is_whole_words = is_on;
+        self
     }
 
     /// Consumes the next bytes and calls `found` for each match.
@@ -112,7 +122,7 @@ impl TextSearch {
                 return Ok(());
             };
             if self.matched != Some(transaction.gtid)
-                && let Some(statement) = statement_with(&self.text, piece, &mut self.listing)
+                && let Some(statement) = statement_with(&self.pattern, piece, &mut self.listing)
             {
                 self.matched = Some(transaction.gtid);
                 found(Match {
@@ -129,8 +139,57 @@ impl TextSearch {
     }
 }
 
-fn statement_with(text: &str, piece: &Piece<'_>, listing: &mut Listing) -> Option<String> {
-    let has = |statement: &String| statement != "BEGIN" && plain(statement).contains(text);
+#[derive(Debug)]
+struct Pattern {
+    text: String,
+    is_whole_words: bool,
+}
+
+impl Pattern {
+    fn matches(&self, statement: &str) -> bool {
+        let statement = plain(statement);
+        let schema = statement
+            .strip_prefix("use ")
+            .and_then(|rest| rest.split_once("; "));
+        let in_schema =
+            |(schema, _)| self.is_in(&without_qualifiers(&self.text, Some(schema)), &statement);
+        self.is_in(&self.text, &statement)
+            || statement.contains('.')
+                && self.is_in(&self.text, &without_qualifiers(&statement, None))
+            || self.text.contains('.') && schema.is_some_and(in_schema)
+    }
+
+    fn is_in(&self, text: &str, statement: &str) -> bool {
+        let joins =
+            |left: &str, right: &str| left.ends_with(is_in_name) && right.starts_with(is_in_name);
+        statement.match_indices(text).any(|(at, _)| {
+            let (before, after) = (&statement[..at], &statement[at + text.len()..]);
+            !self.is_whole_words || !joins(before, text) && !joins(text, after)
+        })
+    }
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_alphanumeric() || matches!(c, '_' | '$')
+}
+
+/// Removes `SCHEMA.` before names: this schema, or any.
+fn without_qualifiers(text: &str, schema: Option<&str>) -> String {
+    let pieces = text.split_inclusive('.').map(|piece| {
+        let Some(name) = piece.strip_suffix('.') else {
+            return piece;
+        };
+        let rest = name.trim_end_matches(is_in_name);
+        match schema.is_none_or(|schema| schema == &name[rest.len()..]) {
+            true => rest,
+            false => piece,
+        }
+    });
+    pieces.collect()
+}
+
+fn statement_with(pattern: &Pattern, piece: &Piece<'_>, listing: &mut Listing) -> Option<String> {
+    let has = |statement: &String| statement != "BEGIN" && pattern.matches(statement);
     let is_begin =
         || Query::parse(piece.bytes, piece.checksum).is_ok_and(|query| query.statement == b"BEGIN");
     match piece.head.kind {
@@ -150,4 +209,49 @@ fn statement_with(text: &str, piece: &Piece<'_>, listing: &mut Listing) -> Optio
 fn plain(text: &str) -> String {
     let text = text.replace('`', "").to_lowercase();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn table_is_matched_by_its_whole_name_with_or_without_its_schema() {
+        for (text, statement, matches) in [
+            (
+                "drop table users",
+                "DROP TABLE `shop`.`users` /* x */",
+                true,
+            ),
+            (
+                "drop table users",
+                "use `shop`; DROP TABLE `users_tmp`",
+                false,
+            ),
+            (
+                "drop table shop.users",
+                "use `shop`; DROP TABLE `users`",
+                true,
+            ),
+            (
+                "drop table shop.users",
+                "use `test`; DROP TABLE `users`",
+                false,
+            ),
+            (
+                "drop table shop.users",
+                "use `shop`; DROP TABLE `test`.`users`",
+                false,
+            ),
+            ("id = 1", "DELETE FROM t WHERE id = 12", false),
+        ] {
+            let pattern = TextSearch::new(text).whole_words(true).pattern;
+            assert_eq!(pattern.matches(statement), matches, "{text}: {statement}");
+        }
+        assert!(
+            TextSearch::new("table use")
+                .pattern
+                .matches("DROP TABLE users")
+        );
+    }
 }

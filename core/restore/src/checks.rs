@@ -6,10 +6,11 @@ use kingbus_failover::mysql::{Observation, Privilege, printable};
 use crate::server::{Server, is_of_restore, name_in};
 use crate::{Target, series};
 
-const PRIVILEGES: [Privilege; 4] = [
+const PRIVILEGES: [Privilege; 5] = [
     Privilege::ReplicationClient,
     Privilege::ReplicationSlaveAdmin,
     Privilege::Reload,
+    Privilege::Event,
     Privilege::SystemVariablesAdmin,
 ];
 
@@ -80,9 +81,9 @@ fn backup_blockers(
         ));
     }
     let missing = target.expected.minus(executed).minus(&target.available);
-    if server.has_tables && !executed.intersects(&target.known) && !allows_local_changes {
+    if server.has_databases && !executed.intersects(&target.known) && !allows_local_changes {
         all.push(
-            "The server has tables but none of the source's GTIDs, so it is not known where the backup \
+            "The server has databases but none of the source's GTIDs, so it is not known where the backup \
              ends. Set gtid_purged to the backup's GTID set (mysqldump does with --set-gtid-purged=ON)."
                 .to_owned(),
         );

@@ -102,12 +102,13 @@ impl<'a> Restore<'a> {
         let error = match failure {
             Failure::Applier(error) => format!(
                 "The server cannot apply a transaction, probably because its data does not match its \
-                 GTIDs: {}",
+                 GTIDs. Its error log has the details: {}",
                 self.server.worker_error().unwrap_or(error)
             ),
             Failure::Receiver(error) => format!(
                 "The server cannot read the binlog from {host}:{port}: {error}\n\
-                 Check --node and the replication account."
+                 If it cannot log in, check --node and the replication account. If binlog is missing, \
+                 run `kingbus verify`."
             ),
             Failure::Stopped => "Another client has stopped replication on the server.".to_owned(),
         };

@@ -13,7 +13,8 @@ pub type Connection<'a> = &'a mut dyn FnMut(&str) -> Result<Reply, String>;
 const SESSION: &str =
     "SET SESSION autocommit = 1, wait_timeout = 60, sql_mode = 'NO_BACKSLASH_ESCAPES'";
 
-const ANY_TABLE: &str = "SELECT TABLE_NAME FROM information_schema.tables WHERE TABLE_SCHEMA NOT IN \
+/// Unlike tables, all schemas and events are visible with the global EVENT privilege.
+const ANY_SCHEMA: &str = "SELECT SCHEMA_NAME FROM information_schema.schemata WHERE SCHEMA_NAME NOT IN \
     ('mysql', 'sys', 'information_schema', 'performance_schema') LIMIT 1";
 
 const ANY_EVENT: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
@@ -32,7 +33,7 @@ const REPLICA_VARIABLES: Release = Release([8, 0, 26]);
 pub struct Server<'a> {
     connection: Connection<'a>,
     pub(crate) seen: Observation,
-    pub(crate) has_tables: bool,
+    pub(crate) has_databases: bool,
     /// A scheduled event that can run.
     pub(crate) enabled_event: Option<String>,
 }
@@ -43,7 +44,7 @@ impl<'a> Server<'a> {
         let mut server = Server {
             connection,
             seen: Observation::default(),
-            has_tables: false,
+            has_databases: false,
             enabled_event: None,
         };
         server.execute(SESSION)?;
@@ -57,7 +58,7 @@ impl<'a> Server<'a> {
         Question::Variables.record(&mut server.seen, variables)?;
         server.ask(Question::Grants)?;
         server.refresh()?;
-        server.has_tables = server.value(ANY_TABLE)?.is_some();
+        server.has_databases = server.value(ANY_SCHEMA)?.is_some();
         if server.seen.is_on("event_scheduler") {
             server.enabled_event = server.value(ANY_EVENT)?.map(|name| printable(&name));
         }

@@ -83,13 +83,13 @@ impl FindArgs {
 
     fn search(&self, client: &Client, text: &str) -> Result<(), String> {
         let (own, count) = (RemoteFile::own(client)?, usize::from(self.count));
-        let mut found = search_statements(client, &own, text, count)?;
+        let mut found = search_statements(client, &own, (text, false), count)?;
         if found.len() < count {
             let older = RemoteFile::older(client, &own)?;
             found.extend(search_statements(
                 client,
                 &older,
-                text,
+                (text, false),
                 count - found.len(),
             )?);
         }
@@ -143,7 +143,7 @@ impl FoundStatement {
 pub(super) fn search_statements(
     client: &Client,
     files: &[RemoteFile],
-    text: &str,
+    (text, is_whole_words): (&str, bool),
     count: usize,
 ) -> Result<Vec<FoundStatement>, String> {
     if text.trim().is_empty() {
@@ -161,7 +161,10 @@ pub(super) fn search_statements(
                 file.gap
             ));
         }
-        let (mut search, mut newest) = (TextSearch::new(text), VecDeque::new());
+        let (mut search, mut newest) = (
+            TextSearch::new(text).whole_words(is_whole_words),
+            VecDeque::new(),
+        );
         file.read(client, |bytes| {
             progress.add(&file.name, bytes.len());
             search.take(bytes, |one| {

@@ -105,8 +105,12 @@ async fn before(
         Boundary::End(status) => (status.executed, status.scn.number(), None),
         Boundary::Before(next) if next.found.is_first => {
             let text = format!(
-                "The binlog from just before then is purged, missing from the archive, or was never \
+                "The binlog from just before {} is purged, missing from the archive, or was never \
                  stored. The next available transaction is {}, committed {}.",
+                match position {
+                    Position::Time(us) => timestamp::text(*us),
+                    _ => "that position".to_owned(),
+                },
                 next.found.gtid,
                 timestamp::text(next.found.committed_us)
             );

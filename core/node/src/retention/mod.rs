@@ -352,7 +352,7 @@ impl RetentionHandler<'_> {
         if file.first > self.first_pinned() {
             let text = format!(
                 "cannot purge: a reader or node still needs the binlog before {} ({}). Wait until it has \
-                 caught up, or stop or remove it",
+                 caught up, or remove a reader that is no longer needed",
                 file.name,
                 self.holders_before(file.first)
             );

@@ -1,6 +1,7 @@
 //! Determines which readers and nodes still pin old binlog.
 
 use kingbus_base::types::Index;
+use kingbus_log::state::consumers::ARCHIVE;
 
 use super::{Limit, RetentionHandler};
 use crate::config::CONTACT_LOST_MS;
@@ -65,10 +66,13 @@ impl RetentionHandler<'_> {
         });
         let consumers = self.node.applied.catalog.consumers.iter();
         let consumers = consumers.map(|consumer| {
-            let text = format!(
-                "consumer {} is still at SCN {}",
-                consumer.name, consumer.scn
-            );
+            let text = match consumer.name == ARCHIVE {
+                true => "it is not archived yet; see `kingbus status`".to_owned(),
+                false => format!(
+                    "consumer {} is still at SCN {}",
+                    consumer.name, consumer.scn
+                ),
+            };
             (consumer.entry, Some(text))
         });
         let others = self

@@ -49,7 +49,7 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "N", default_value_t = 16)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1024))]
     workers: u16,
-    /// Accept a server with transactions or tables that did not come from this binlog
+    /// Accept a server with transactions or databases that did not come from this binlog
     #[arg(long)]
     allow_local_changes: bool,
     #[command(flatten)]
@@ -104,6 +104,10 @@ impl RestoreArgs {
         let began = Instant::now();
         let applied = session(&server, &keys, |server, _| {
             let mut restore = Restore::start(server, &target, &settings)?;
+            note(
+                "If this command is interrupted, the server continues up to the target. Run it \
+                 again to verify the result.",
+            );
             follow(&mut restore).map_err(|error| match &point.last {
                 Some(last) => format!(
                     "{error}\nTo resume, restore again with --through {}.",
@@ -114,7 +118,8 @@ impl RestoreArgs {
             restore.finish()
         })?;
         let text = format!(
-            "Applied {applied} transactions in {}. Verified: the server is exactly at the target.",
+            "Applied {} in {}. Verified: the server's GTIDs are exactly those of the target.",
+            transactions(applied),
             clock_time(began.elapsed().as_secs())
         );
         done(
@@ -154,7 +159,7 @@ impl PointArgs {
 /// Finds the one transaction with this text that a server has not applied.
 fn only_statement(client: &Client, text: &str, executed: &GtidSet) -> Result<Position, String> {
     let files = target::files_after(client, executed)?;
-    let mut found = search_statements(client, &files, text, MATCHES_SHOWN_MAX)?;
+    let mut found = search_statements(client, &files, (text, true), MATCHES_SHOWN_MAX)?;
     found.retain(|one| !executed.contains(&one.gtid));
     match found.as_slice() {
         [only] => {
@@ -162,8 +167,8 @@ fn only_statement(client: &Client, text: &str, executed: &GtidSet) -> Result<Pos
             Ok(Position::Gtid(only.gtid))
         }
         [] => Err(format!(
-            "No statement since the backup contains `{text}`. Check with `kingbus find --text` that the \
-             backup is older than the statement."
+            "No statement since the backup contains `{text}`. Look for it with `kingbus find --text`, \
+             and check that the backup is older."
         )),
         all => Err(all.iter().fold(
             format!(
@@ -204,15 +209,15 @@ fn plan(
     };
     format!(
         "Server:          {}:{}\n\
-         To apply:        {} transactions from {}:{}, with {} workers\n{}{}",
+         To apply:        {} from {}:{}, with {} workers\n{}{}",
         server.host,
         server.port,
-        needed.count(),
+        transactions(needed.count()),
         settings.account.host,
         settings.account.port,
         settings.workers,
-        line("Last applied:    ", &point.last),
-        line("First left out:  ", &point.next),
+        line("Stop after:      ", &point.last),
+        line("Stop before:     ", &point.next),
     )
 }
 
@@ -254,4 +259,8 @@ fn clock_time(seconds: u64) -> String {
         seconds / 60 % 60,
         seconds % 60
     )
+}
+
+fn transactions(count: u64) -> String {
+    format!("{count} transaction{}", if count == 1 { "" } else { "s" })
 }

@@ -112,7 +112,9 @@ impl ChannelArgs {
     ) -> Result<StoreAccount, String> {
         let (host, port) = match &self.address {
             Some(address) => {
-                user_input::server(address, point.port).map_err(|text| format!("--node: {text}"))?
+                let (host, port) =
+                    user_input::host(address).map_err(|text| format!("--node: {text}"))?;
+                (host, port.unwrap_or(point.port))
             }
             None if is_loopback(admin_address) => (local.to_string(), point.port),
             None => (user_input::host(admin_address)?.0, point.port),
