@@ -75,13 +75,12 @@ use crate::cli::schema::SchemaCommand;
 use crate::config::{Config, Log, Record};
 use crate::serve::{self, logging};
 
-/// A distributed store for MySQL binlogs. kingbus replicates from a source, keeps the binlog in a Raft
-/// log, and serves it to replicas and CDC consumers.
+/// A distributed store that replicates a MySQL binlog and serves it to replicas and CDC consumers
 #[derive(Debug, Parser)]
 #[command(version, max_term_width = 100)]
 pub struct Cli {
     /// Print the result as JSON
-    #[arg(long, global = true)]
+    #[arg(long, global = true, display_order = 100)]
     json: bool,
     #[command(subcommand)]
     command: Command,
