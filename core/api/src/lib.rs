@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod alert;
+mod alert_texts;
 pub mod completeness;
 pub mod dump;
 pub mod dump_errors;

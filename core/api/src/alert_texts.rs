@@ -1,0 +1,291 @@
+//! Holds the name, the severity and the texts of each kind of alert.
+
+use crate::alert::{Kind, Severity};
+
+impl Kind {
+    /// Returns the name, the severity, the impact and the recommended action.
+    pub(crate) fn texts(self) -> (&'static str, Severity, &'static str, &'static str) {
+        use Severity::{Critical, Notice, Warning};
+        match self {
+            Kind::NoLeader => (
+                "no-leader",
+                Critical,
+                "Without a quorum, ingest has stopped and replicas are disconnected.",
+                "Start the voters that are down, or repair the network between them. If a quorum is \
+                 permanently lost, run `kingbus recover` on a surviving node.",
+            ),
+            Kind::NodeUnreachable => (
+                "node-unreachable",
+                Warning,
+                "The cluster has less redundancy. It stops when it no longer has a quorum of voters.",
+                "Check that the host and `kingbus serve` are running, and that the other nodes can reach \
+                 its address. If the node is permanently lost, replace it with `kingbus members replace`.",
+            ),
+            Kind::CommitsBlocked => (
+                "commits-blocked",
+                Critical,
+                "Applications hang in COMMIT until the semi-sync timeout expires, unless another replica \
+                 acknowledges.",
+                "Restore the acknowledgements: bring back a quorum or run `kingbus recover`, run `kingbus \
+                 source resume`, or fix the other alerts. To let commits continue unprotected, run `SET \
+                 GLOBAL rpl_semi_sync_source_enabled = OFF` on the source (`rpl_semi_sync_master_enabled` \
+                 with the older plugin).",
+            ),
+            Kind::StoodDown => (
+                "stood-down",
+                Critical,
+                "This cluster does not replicate, acknowledge, fail over or serve replicas. The other one \
+                 is not affected.",
+                "Stop these nodes. To add one to the other cluster, empty its data directory and start it \
+                 with `join = true`. If this is the cluster to keep, stop the other one and run `kingbus \
+                 source resume`.",
+            ),
+            Kind::NoLease => (
+                "no-lease",
+                Notice,
+                "Replication works, but a copy of this cluster could displace it at the source and \
+                 acknowledge commits.",
+                "Allow the replication account a second connection and `GET_LOCK()` on the source. If the \
+                 source is another kingbus, which has no locks, make sure that no copy of this cluster runs.",
+            ),
+            Kind::DiskCorrupt => (
+                "disk-damaged",
+                Warning,
+                "The node neither votes nor serves replicas.",
+                "Check the disk and the kernel log. If the other nodes have quorum, move the data \
+                 directory aside, start the node, and run `kingbus members rejoin` on it. Otherwise keep \
+                 the directory, because it may hold the only copy.",
+            ),
+            Kind::DiskFull => (
+                "disk-full",
+                Critical,
+                "The node cannot store new binlog.",
+                "Free up disk space. Writing resumes automatically.",
+            ),
+            Kind::DiskNearlyFull => (
+                "disk-nearly-full",
+                Warning,
+                "Ingest pauses when too few nodes have free space to form a quorum.",
+                "Run `kingbus purge`, lower the limits with `kingbus retention set`, or add disk space.",
+            ),
+            Kind::SourceLost => (
+                "source-lost",
+                Critical,
+                "Ingest has stopped, so replicas receive no new transactions. kingbus keeps trying to \
+                 reconnect.",
+                "Fix the reported error. If the source is dead, check `kingbus candidates` and run \
+                 `kingbus switchover`. Without candidates, configure a new source with `kingbus source \
+                 set`.",
+            ),
+            Kind::SourceRefused => (
+                "source-refused",
+                Critical,
+                "Ingest has stopped, so replicas receive no new transactions. kingbus does not reconnect \
+                 to this source.",
+                "Use `kingbus source set` to configure a source that has every stored transaction.",
+            ),
+            Kind::SourcePaused => (
+                "source-paused",
+                Notice,
+                "Replicas receive no new transactions, and the source must keep its binlog until \
+                 replication resumes.",
+                "Run `kingbus source resume`.",
+            ),
+            Kind::NoSource => (
+                "no-source",
+                Notice,
+                "The cluster receives no binlog.",
+                "Configure a source with `kingbus source set`.",
+            ),
+            Kind::NotServing => (
+                "not-serving",
+                Warning,
+                "Replicas must connect to another node.",
+                "Wait for the node to catch up. If it does not, check its server log and its network \
+                 connection to the leader.",
+            ),
+            Kind::ErrantGtids => (
+                "replica-ahead",
+                Warning,
+                "A client wrote to the replica, or the source lost these transactions. The replica cannot \
+                 safely be promoted.",
+                "Commit empty transactions with these GTIDs on the source, or rebuild the replica from a \
+                 backup.",
+            ),
+            Kind::ReplicaDisconnected => (
+                "replica-disconnected",
+                Warning,
+                "The replica receives no new transactions, and the binlog that it needs may be purged.",
+                "Check `SHOW REPLICA STATUS` on the replica. If it was removed on purpose, run `kingbus \
+                 replicas forget SERVER_ID`.",
+            ),
+            Kind::PurgeBlocked => (
+                "purge-hindered",
+                Warning,
+                "Disk usage is growing. Binlog that a lagging reader or node needs is kept up to the grace \
+                 limits, and then purged anyway.",
+                "Let the reader or node named in the alert catch up, or stop it.",
+            ),
+            Kind::AmbiguousSetting => (
+                "ambiguous-setting",
+                Warning,
+                "This retention limit is not enforced, so the disk may fill up.",
+                "Run `kingbus check-config` on the node to see both interpretations. Write the one you \
+                 mean, and reload the configuration with SIGHUP.",
+            ),
+            Kind::ClusterMismatch => (
+                "stranger",
+                Warning,
+                "Messages between the two clusters are ignored, so their data cannot mix. The node does \
+                 not take part in this cluster.",
+                "Restart the node with `join = true` and an empty data directory, or remove it with \
+                 `kingbus members remove`.",
+            ),
+            Kind::IdentityMismatch => (
+                "impostor",
+                Critical,
+                "Its messages were discarded. Either a certificate was copied to another node, or the \
+                 cluster secret is compromised.",
+                "Identify the host. If it is not one of yours, rotate the cluster secret.",
+            ),
+            Kind::MalformedMessage => (
+                "malformed-message",
+                Critical,
+                "The receiver's data is intact, but it cannot replicate past that message.",
+                "Run `kingbus verify` on the sending node and check its memory. If it is the leader, stop \
+                 it so that another node takes over.",
+            ),
+            Kind::OlderVersion => (
+                "older-program",
+                Notice,
+                "Features of the newer version stay disabled until all nodes are upgraded.",
+                "Complete the rolling upgrade.",
+            ),
+            Kind::SourceLag => (
+                "source-behind",
+                Warning,
+                "The newest transactions exist only on the source, and are lost if it dies. Replicas lag \
+                 as well.",
+                "Check the network to the source and the nodes' disk latency. A quorum must write as fast \
+                 as the source commits.",
+            ),
+            Kind::SourceDoesNotWait => (
+                "source-does-not-wait",
+                Warning,
+                "Commits return before kingbus has stored them, so they can be lost if the source dies.",
+                "Check `SHOW VARIABLES LIKE 'rpl_semi_sync%'` on the source. After a semi-sync timeout, \
+                 MySQL replicates asynchronously until kingbus has caught up.",
+            ),
+            Kind::NotAMember => (
+                "not-a-member",
+                Warning,
+                "The node receives no binlog and serves no replicas.",
+                "If the node is new, add it with `kingbus members add`. If it was removed, stop it. It can \
+                 be added again with a new node ID and an empty data directory.",
+            ),
+            Kind::FailoverBlocked => (
+                "no-successor",
+                Critical,
+                "The source must be replaced, but the failover cannot start or complete, so applications \
+                 may be unable to write. It continues as soon as the cause is fixed.",
+                "Run `kingbus candidates` and fix the cause. To override a blocker or accept the loss of \
+                 transactions, run `kingbus switchover --force`.",
+            ),
+            Kind::CandidateDiverged => (
+                "candidate-diverged",
+                Warning,
+                "The candidate has transactions that are not in the stored binlog, because it was the \
+                 source or a client wrote to it. It is never promoted automatically.",
+                "Recover these transactions from its binlog if you need them. Then rebuild the server from \
+                 a backup.",
+            ),
+            Kind::DuplicateNode => (
+                "node-doubled",
+                Critical,
+                "The two processes have different data, so neither counts toward quorum until 10 s after \
+                 one of them has stopped.",
+                "Stop the duplicate. Restore a node from a copy of its disk only if the original is \
+                 permanently gone.",
+            ),
+            Kind::DataCorrupt => (
+                "data-damaged",
+                Warning,
+                "The node still votes, and serves everything except the corrupt range. It repairs the \
+                 range from another node or from the archive.",
+                "If the alert persists, start the nodes that are down or free up disk space. Replace the \
+                 disk if corruption recurs.",
+            ),
+            Kind::DataLost => (
+                "data-lost",
+                Critical,
+                "Neither a node nor the archive has an intact copy. Replicas that need this range get \
+                 error 1236, and a new node cannot catch up past it.",
+                "Restore the segment from a backup, or purge up to the next binlog file. Rebuild the \
+                 replicas that are missing these transactions.",
+            ),
+            Kind::NoUsableCandidate => (
+                "no-usable-candidate",
+                Warning,
+                "If the source fails now, no candidate replaces it.",
+                "Run `kingbus candidates` and fix the blockers, or add a candidate with `kingbus \
+                 candidates add`.",
+            ),
+            Kind::MultipleWritable => (
+                "multiple-writable-servers",
+                Critical,
+                "Writes to a server other than the source are not replicated, and the servers diverge.",
+                "Run `SET GLOBAL super_read_only = ON` on every server except the source. With `kingbus \
+                 failover enable --promote`, kingbus does this itself.",
+            ),
+            Kind::NoWritable => (
+                "no-writable-server",
+                Critical,
+                "Applications cannot write to the source.",
+                "Make the source writable with `SET GLOBAL read_only = OFF`, or replace it with `kingbus \
+                 switchover`.",
+            ),
+            Kind::SemiSyncLost => (
+                "semi-sync-lost",
+                Warning,
+                "Commits no longer wait for a quorum, so a failover can lose acknowledged transactions.",
+                "Load and enable the semi-sync plugin on the source. To replicate asynchronously from \
+                 now on, run `kingbus source set` with `--no-semi-sync`.",
+            ),
+            Kind::HookFailed => (
+                "hook-failed",
+                Critical,
+                "The operation is incomplete, and applications may still use the old source. The hook is \
+                 retried.",
+                "Fix the hook, or do its work by hand and run `kingbus failover skip-hook`.",
+            ),
+            Kind::SourceLeftGroup => (
+                "source-left-group",
+                Critical,
+                "The source no longer receives the group's transactions, so replicas get nothing new.",
+                "Run `START GROUP_REPLICATION` on it, or move to another member with `kingbus switchover`.",
+            ),
+            Kind::EventsDisabled => (
+                "events-disabled",
+                Warning,
+                "MySQL disables replicated events, and they stay disabled after a promotion.",
+                "Run `ALTER EVENT ... ENABLE` on the source for each event that should run, and `ALTER \
+                 EVENT ... DISABLE` for the others.",
+            ),
+            Kind::ArchiveCorrupt => (
+                "archive-corrupt",
+                Warning,
+                "A restore from the archive cannot get past this file. If the nodes still have it, the \
+                 leader uploads it again and the alert clears.",
+                "Run `kingbus verify` against the leader. If no node has the file, restore the object from \
+                 the bucket's versions, or take a new backup and delete the file's remaining objects.",
+            ),
+            Kind::NotArchived => (
+                "not-archived",
+                Warning,
+                "Unarchived binlog is not purged, so disk usage grows. Without `archive.required`, it is \
+                 purged anyway at the grace limits, which leaves a gap in the archive.",
+                "Fix the reported error. The upload is retried within a minute.",
+            ),
+        }
+    }
+}
