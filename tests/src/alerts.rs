@@ -45,6 +45,7 @@ pub fn wait_raised(scratch: &Scratch, node: &Node, name: &str) -> String {
     };
     said("the command", &|severity, text| {
         let (all, done) = node.command(&["status"], None);
+        let text = text.trim_end_matches('.');
         done && all.contains(text) && all.contains(&severity.to_uppercase())
     });
     said("the metrics", &|severity, text| {
@@ -69,7 +70,7 @@ pub fn wait_cleared(scratch: &Scratch, node: &Node, name: &str, text: &str) {
         });
     };
     let status = || node.command(&["status"], None).0;
-    said("the command", &status, text);
+    said("the command", &status, text.trim_end_matches('.'));
     let label = format!("name=\"{name}\"");
     said("the metrics", &|| metrics(node), &label);
     said("the page", &|| page(scratch, node), text);

@@ -56,8 +56,10 @@ fn every_command_prints_one_json_document() {
         run("purge --before binlog.000002 --dry-run")["dry_run"],
         true
     );
+    let purged = run("purge --before binlog.000002");
+    assert_eq!(purged["first_file"], "binlog.000002");
     assert_eq!(run("retention set --age 7d")["seconds"], 7 * 86_400);
-    assert_eq!(run("consumers set cache scn:2")["scn"], 2);
+    assert_eq!(run("consumers set cache scn:3")["scn"], 3);
     assert!(run("users add cdc --privileges replicate")["password"].is_string());
     let second = format!("localhost:{}", source.port());
     for line in [
@@ -71,7 +73,6 @@ fn every_command_prints_one_json_document() {
         "failover disable",
         "schema snapshot",
         "users set-password cdc",
-        "purge --before binlog.000002",
     ] {
         assert!(run(line)["message"].is_string(), "{line}");
     }
