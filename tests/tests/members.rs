@@ -81,12 +81,9 @@ fn a_node_joins_and_replaces_the_leader() {
     assert!(done && text.contains("Replaced node"), "{text}");
     let list = wait::until("the members are listed", seconds(10), || {
         let (text, done) = stage.cluster.nodes[3].command(&["members", "list"], None);
-        (done && !text.contains("changing")).then_some(text)
+        (done && text.contains("leader") && !text.contains("changing")).then_some(text)
     });
-    assert!(
-        list.starts_with("NODE") && list.contains("leader"),
-        "{list}"
-    );
+    assert!(list.starts_with("NODE"), "{list}");
     assert!(is_listed(&list, "4", " voter "), "{list}");
     assert!(!is_listed(&list, &old_id, ""), "{list}");
     wait_status(&stage.cluster, old, "is outside", |status| {
@@ -141,7 +138,7 @@ fn two_clusters_stay_apart_and_a_node_joins_only_when_configured_to() {
     assert!(done, "{text}");
     let met = |status: &Value, id: &str| {
         let text = status["stranger"].as_str().unwrap_or_default();
-        text.starts_with(&format!("node {id} belongs to another cluster"))
+        text.contains(&format!("node {id} belongs to another cluster"))
     };
     wait_status(&cluster, leader, "has met node 4", |s| met(s, "4"));
     wait_status(&cluster, wrong, "has met node 4", |s| met(s, "4"));

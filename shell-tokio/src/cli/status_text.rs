@@ -126,12 +126,9 @@ pub(super) fn nodes(status: &Status) -> String {
         let is_silent = !is_own && silent_ms > UNREACHABLE_MS_SHOWN;
         let role = match report {
             _ if is_silent => format!("unreachable for {}", span(silent_ms / 1_000)),
-            // The report predates the last election.
-            Some(report)
-                if report.role == NodeRole::Leader && status.leader != Some(member.node) =>
-            {
-                "?".to_owned()
-            }
+            // A report may predate the last election.
+            _ if status.leader == Some(member.node) => "leader".to_owned(),
+            Some(report) if report.role == NodeRole::Leader => "?".to_owned(),
             Some(report) => role(report.role).to_owned(),
             None => "?".to_owned(),
         };
