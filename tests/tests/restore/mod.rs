@@ -200,6 +200,13 @@ fn restore_refuses_an_unfit_server_and_stops_before_the_statement() {
     assert!(plan.contains("52 transactions"), "{plan}");
     assert!(state(&server) == untouched && !has_channel(&server));
 
+    let tunnel = [&before[..], &["--node", "localhost:1", "--dry-run"]].concat();
+    assert!(
+        restore(node, &server, &tunnel)
+            .expect("a plan")
+            .contains("localhost:1,")
+    );
+
     // The backup does not match its GTIDs.
     unlogged("INSERT INTO shop.t VALUES (20, 0)");
     // The tests' MySQL 5.7 has no Performance Schema, and so tells only its error log why.
