@@ -208,6 +208,7 @@ pub const EXPECTED: [&str; 194] = [
 
 /// Situations that some seed or scenario reaches, but that the seeds of `ci/test` need not.
 const RARER: [&str; 26] = [
+    "applied_first_at_a_start",
     "archive_file_expired",
     "archive_hangs",
     "archive_object_corrupted",
@@ -221,7 +222,6 @@ const RARER: [&str; 26] = [
     "archive_stopped_a_purge",
     "archive_upload_garbled",
     "archive_verified",
-    "applied_first_at_a_start",
     "chunk_void",
     "dump_refused_by_the_source",
     "emptied_node_votes",
