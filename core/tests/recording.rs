@@ -157,6 +157,7 @@ fn every_input() -> Vec<Input> {
         clock: false,
         over_holes: false,
         only: None,
+        name: None,
     };
     let envelope = Envelope {
         from: NodeId(2),

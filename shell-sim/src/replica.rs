@@ -222,6 +222,7 @@ impl Replica {
             clock: false,
             over_holes: false,
             only: None,
+            name: None,
         }
     }
 

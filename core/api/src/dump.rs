@@ -38,6 +38,8 @@ pub struct DumpRequest {
     pub server_id: u32,
     /// User and address, for the status: `repl@10.0.0.7:40112`.
     pub client: String,
+    /// `report_host:report_port`, if the client has registered with a host.
+    pub name: Option<String>,
     /// `BINLOG_DUMP_NON_BLOCK`: end the dump at the end of the binlog.
     pub non_block: bool,
     /// Idle time after which a heartbeat is sent, in milliseconds; 0 for none.
@@ -89,6 +91,7 @@ impl DumpRequest {
             clock: false,
             over_holes: true,
             only: None,
+            name: None,
         }
     }
 }

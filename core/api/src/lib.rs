@@ -6,6 +6,7 @@
 pub mod alert;
 mod alert_texts;
 pub mod completeness;
+pub mod doctor;
 pub mod dump;
 pub mod dump_errors;
 pub mod facts;
@@ -19,3 +20,4 @@ pub mod search;
 pub mod states;
 pub mod status;
 mod string_enum;
+pub mod timeline;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::alert::{Alert, Kind};
 use crate::states::{DiskState, NodeRole, ReplicaState};
-use crate::status::SourceStatus;
+use crate::status::{SourceStatus, json_only};
 
 /// A node's health report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,6 +102,10 @@ pub struct ReplicaReport {
     /// GTIDs that the node has but has not sent to the client. Null if the client started from a
     /// binlog position and is lagging.
     pub lacks: Option<GtidSet>,
+    /// The replica's `report_host:report_port`, if it has set `report_host`.
+    #[serde(default, with = "json_only")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub name: Option<String>,
 }
 
 /// A member, as seen by this node.

@@ -159,10 +159,10 @@ pub struct SourceStatus {
 
 /// Omits a field from binary formats, where an older node could not skip it. A health report carries
 /// such fields in its trailer.
-mod json_only {
+pub(crate) mod json_only {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    pub(super) fn serialize<T: Serialize, S: Serializer>(
+    pub(crate) fn serialize<T: Serialize, S: Serializer>(
         value: &T,
         to: S,
     ) -> Result<S::Ok, S::Error> {
@@ -172,7 +172,7 @@ mod json_only {
         }
     }
 
-    pub(super) fn deserialize<'de, T, D>(from: D) -> Result<T, D::Error>
+    pub(crate) fn deserialize<'de, T, D>(from: D) -> Result<T, D::Error>
     where
         T: Default + Deserialize<'de>,
         D: Deserializer<'de>,
@@ -238,6 +238,9 @@ pub struct DisconnectedReplica {
     pub uuid: String,
     /// User and address of its last connection.
     pub client: String,
+    /// Its `report_host:report_port`, if this node has seen it set.
+    #[serde(default)]
+    pub name: Option<String>,
     /// ID of the node that it was last connected to.
     pub node: u64,
     /// Seconds since it was last seen.

@@ -177,6 +177,7 @@ impl Model {
                 clock: false,
                 over_holes: false,
                 only: None,
+                name: None,
             },
         })
     }

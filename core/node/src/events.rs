@@ -9,7 +9,8 @@ use std::collections::VecDeque;
 
 use kingbus_api::states::{DiskState, NodeRole, SourceState};
 use kingbus_api::status::CorruptionStatus;
-use kingbus_base::types::{Index, TICK_MS, Tick};
+use kingbus_api::timeline::TimelineMessage;
+use kingbus_base::types::{Index, NodeId, TICK_MS, Tick};
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::applied::Applied;
 use kingbus_log::state::consumers::ARCHIVE;
@@ -82,6 +83,11 @@ pub enum Event {
     Corrupt(Box<CorruptionStatus>),
     /// A corrupt range was repaired.
     Repaired(Box<CorruptionStatus>),
+    /// Another member has sent a message to this node's timeline.
+    Timeline {
+        from: NodeId,
+        message: TimelineMessage,
+    },
 }
 
 /// The state that an input may have changed.

@@ -15,6 +15,7 @@ mod admin;
 pub mod config;
 mod consensus;
 mod disk_reads;
+pub mod doctor;
 mod events;
 mod failover;
 mod health;
@@ -30,6 +31,7 @@ pub mod recording;
 mod retention;
 mod state;
 mod status;
+pub mod timeline;
 
 pub use self::config::Config;
 pub use self::consensus::{envelope, force_new_cluster};

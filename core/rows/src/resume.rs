@@ -80,5 +80,6 @@ pub fn request(client: &str, executed: GtidSet, non_block: bool) -> DumpRequest 
         clock: true,
         over_holes: false,
         only: None,
+        name: None,
     }
 }

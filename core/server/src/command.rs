@@ -18,6 +18,13 @@ pub struct Registration {
     pub port: u16,
 }
 
+impl Registration {
+    /// Returns `HOST:PORT`, unless the host is empty.
+    pub fn name(&self) -> Option<String> {
+        (!self.host.is_empty()).then(|| format!("{}:{}", self.host, self.port))
+    }
+}
+
 /// Longest packet of a client that has not logged in.
 pub(super) const LOGIN_BYTES_MAX: usize = 64 << 10;
 /// Longest command other than a dump.

@@ -49,6 +49,7 @@ impl Dump {
                 clock: false,
                 over_holes: false,
                 only: None,
+                name: None,
             },
         }));
         while !dump.ended {

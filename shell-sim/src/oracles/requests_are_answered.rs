@@ -38,6 +38,7 @@ impl Requests {
             | AdminInput::Archive { .. }
             | AdminInput::ArchiveCorruption(_)
             | AdminInput::ArchiveVerified { .. }
+            | AdminInput::Timeline { .. }
             | AdminInput::RepairCopies { .. } => return,
             AdminInput::Files { token, .. }
             | AdminInput::Purge { token, .. }

@@ -41,6 +41,9 @@ kingbus completions bash > /etc/bash_completion.d/kingbus
 kingbus status --watch
 kingbus status --check --admin kb2.example.com --token-file admin.token
 kingbus health
+kingbus doctor
+kingbus events --since '1 hour ago'
+kingbus events --kind operator,failover --follow
 kingbus replicas
 kingbus replicas forget 102
 kingbus source

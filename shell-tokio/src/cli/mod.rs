@@ -7,7 +7,9 @@ mod changes;
 mod client;
 mod confirm;
 mod consumers;
+mod doctor;
 mod dump;
+mod events;
 mod failover;
 mod failover_text;
 mod file_order;
@@ -127,6 +129,13 @@ enum Command {
     Status(StatusArgs),
     /// Exit with an error unless the node serves replicas, for container probes
     Health(NodeArgs),
+    /// Check the cluster and its MySQL servers against the production checklist
+    ///
+    /// Exits with 0 if no check fails, 1 if one does, and 2 if the node does not answer. Warnings do not
+    /// affect the exit code. Tokens, TLS and certificates are checked only on the node that is asked.
+    Doctor(NodeArgs),
+    /// Show the timeline of elections, failovers, alerts and operators' actions
+    Events(events::EventsArgs),
     /// List the replicas and other binlog clients, with their lag
     Replicas(Resource<ReplicasCommand>),
     /// Manage the replication source
@@ -231,6 +240,8 @@ impl Cli {
                 output::response(help::completions(shell).into(), |script: String| script)
             }
             Command::Status(status) => return status.run(),
+            Command::Doctor(node) => return doctor::run(&node),
+            Command::Events(events) => events.run(),
             Command::Health(node) => status::health(&node.client()?),
             Command::Replicas(replicas) => replicas.or(ReplicasCommand::List).run(),
             Command::Source(source) => source.or(SourceCommand::Show).run(),

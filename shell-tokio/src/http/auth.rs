@@ -3,11 +3,12 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
+use axum::{Extension, Json};
+use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
@@ -17,6 +18,7 @@ use super::connections::ConnectionInfo;
 use super::tokens::{self, Denial, DenialLog};
 use super::{cross_site, error, ui};
 use crate::config::{ChangeReader, Config};
+use crate::node::audit;
 use crate::secret::Secret;
 use crate::tls::{self, Authority};
 
@@ -27,6 +29,9 @@ const WARNING_PAUSE: Duration = Duration::from_secs(3600);
 pub fn is_open(path: &str) -> bool {
     ["/livez", "/readyz", "/healthz", "/writer"].contains(&path) || path.starts_with("/writer/")
 }
+
+/// The header in which a client names its user for the timeline. The name is not verified.
+pub const USER_HEADER: &str = "kingbus-user";
 
 /// The `Upgrade` header of a 426 response (RFC 9110, 15.5.22).
 const UPGRADE_HEADER: HeaderValue = HeaderValue::from_static("TLS/1.2, HTTP/1.1");
@@ -94,6 +99,10 @@ enum Holder<'a> {
     Monitor,
     Reader(&'a ChangeReader),
 }
+
+/// Marks a request that carries the monitoring token.
+#[derive(Clone)]
+pub(super) struct ReadOnly;
 
 /// Admits requests according to the current policy.
 #[derive(Clone)]
@@ -175,23 +184,58 @@ async fn admitted(
     if let Some(text) = cross_site::refusal(request.headers(), cross_site::is_this_machine, open) {
         return error(StatusCode::FORBIDDEN, text);
     }
-    if open || is_open(request.uri().path()) {
+    if is_open(request.uri().path()) {
         return next.run(request).await;
     }
-    match terms.authorize(&request) {
-        Ok(Holder::Admin) => admission.warn_if_unencrypted(arrival),
-        Ok(Holder::Monitor) => {}
+    let credential = match terms.authorize(&request) {
+        _ if open => "no token".to_owned(),
+        Ok(Holder::Admin) => {
+            admission.warn_if_unencrypted(arrival);
+            "admin token".to_owned()
+        }
+        Ok(Holder::Monitor) => {
+            request.extensions_mut().insert(ReadOnly);
+            "monitoring token".to_owned()
+        }
         Ok(Holder::Reader(reader)) => {
             request.extensions_mut().insert(reader.tables.clone());
             let name = super::limits::ReaderName(reader.name.clone());
             request.extensions_mut().insert(name);
+            format!("token '{}'", reader.name)
         }
         Err(denial) => {
             admission.denials.record(&denial, arrival.from, &request);
             return denial.response();
         }
-    }
-    next.run(request).await
+    };
+    let actor = actor(&request, &credential, arrival);
+    audit::on_behalf_of(Some(actor), next.run(request)).await
+}
+
+/// Describes the sender of a request for the timeline.
+fn actor(request: &Request, credential: &str, arrival: ConnectionInfo) -> String {
+    let from = arrival
+        .from
+        .map_or("localhost".to_owned(), |ip| ip.to_string());
+    let name = request.headers().get(USER_HEADER);
+    let name = name.map(|name| String::from_utf8_lossy(name.as_bytes()));
+    // Anybody can claim any name, so it must not be able to pose as the part in parentheses.
+    let name = name.unwrap_or_default().replace(['(', ')'], "");
+    let name = Some(name.trim()).filter(|name| !name.is_empty());
+    format!("{:.64} ({credential}, {from})", name.unwrap_or("anonymous"))
+}
+
+/// What the request's token permits.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Permissions {
+    /// Whether it is the monitoring token, which can change nothing and read no data.
+    read_only: bool,
+}
+
+pub(super) async fn permissions(read_only: Option<Extension<ReadOnly>>) -> Json<Permissions> {
+    let read_only = read_only.is_some();
+    Json(Permissions { read_only })
 }
 
 #[cfg(test)]
@@ -313,6 +357,17 @@ pub mod tests {
                 "{request}"
             );
         }
+    }
+
+    #[test]
+    fn claimed_name_cannot_hide_the_address() {
+        let request = Request::builder().header(USER_HEADER, "zoë (SQL, 10.0.0.9)");
+        let request = request.body(Default::default()).expect("a request");
+        let (encrypted, from) = (true, Some(IpAddr::from([10, 0, 0, 1])));
+        assert_eq!(
+            actor(&request, "admin token", ConnectionInfo { encrypted, from }),
+            "zoë SQL, 10.0.0.9 (admin token, 10.0.0.1)"
+        );
     }
 
     #[test]

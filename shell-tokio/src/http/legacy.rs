@@ -26,7 +26,7 @@ use super::errors::implied_code;
 use super::source::{leaders_source, source_after};
 use super::{Port, cross_site};
 use crate::config::new_source::{NewSource, without_values};
-use crate::node::source_settings;
+use crate::node::{audit, source_settings};
 use crate::os::TcpListener;
 
 /// Shown where kingbus 0.8 showed a password.
@@ -64,7 +64,7 @@ pub async fn listen(port: Port, listener: TcpListener) {
 async fn reject_cross_site(request: Request, next: Next) -> Response {
     match cross_site::refusal(request.headers(), cross_site::is_this_machine, true) {
         Some(text) => ApiError::new(StatusCode::FORBIDDEN, text).into_response(),
-        None => next.run(request).await,
+        None => audit::on_behalf_of(Some("0.8 API".to_owned()), next.run(request)).await,
     }
 }
 

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 
 use super::signature::Reply;
 use super::{Port, error};
+use crate::node::audit;
 use crate::os::{self, timestamp};
 
 /// Maximum number of operations that a node remembers. The oldest finished one is evicted first.
@@ -86,6 +87,7 @@ impl Operations {
             operation
         };
         let (this, id) = (self.clone(), operation.id.clone());
+        let work = audit::on_behalf_of(audit::actor(), work);
         tokio::spawn(async move {
             let result = work.await;
             this.end(&id, result);

@@ -9,8 +9,8 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 
 use super::signature::{JsonDocument, Signature};
 use super::{
-    Port, binlogs, changes, consumers, databus, failover, files, members, operations, replicas,
-    restore_point, retention, schema, source, status, ui, users, writer,
+    Port, auth, binlogs, changes, consumers, databus, doctor, events, failover, files, members,
+    operations, replicas, restore_point, retention, schema, source, status, ui, users, writer,
 };
 
 /// One endpoint.
@@ -369,6 +369,21 @@ fn v1_routes() -> Vec<Route> {
             "GET /v1/history",
             status::history,
             "Returns samples from the last hour, for the charts of the web UI",
+        ),
+        route(
+            "GET /v1/events",
+            events::events,
+            "Lists elections, failovers, alerts and operators' actions, oldest first",
+        ),
+        route(
+            "GET /v1/doctor",
+            doctor::doctor,
+            "Checks the cluster, its source and its candidates against the production checklist",
+        ),
+        route(
+            "GET /v1/permissions",
+            auth::permissions,
+            "Returns whether the request's token is read-only",
         ),
         route(
             "GET /v1/operations",

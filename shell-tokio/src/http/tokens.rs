@@ -37,6 +37,8 @@ const MONITORING_PATHS: &[&str] = &[
     "/v1/binlogs",
     "/v1/archive",
     "/v1/history",
+    "/v1/events",
+    "/v1/permissions",
 ];
 
 /// A client is logged at most once per interval for each reason.

@@ -70,6 +70,7 @@ pub fn write(event: &Event) {
         | Event::Applied(_)
         | Event::FileStarted(_)
         | Event::ArchivePosition(_)
+        | Event::Timeline { .. }
         | Event::SchemaHistoryDue => {}
     }
 }

@@ -25,7 +25,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::metrics::history::History;
+use crate::node::audit::PendingAction;
 use crate::node::inbox::Inbox;
+use crate::node::journal::Journal;
 use crate::node::rejoin::RejoinedId;
 use crate::node::sampler::StatusCache;
 use crate::node::subscriptions::Subscriptions;
@@ -68,6 +70,8 @@ pub struct NodeHandle {
     /// Recent status samples.
     pub history: History,
     pub status_cache: StatusCache,
+    /// The timeline of events.
+    pub journal: Journal,
     /// Wakes tasks on the node's events.
     pub events: Subscriptions,
     /// The node's latest request for repair copies from the archive.
@@ -86,6 +90,7 @@ impl NodeHandle {
             waiting: Mutex::default(),
             history: History::default(),
             status_cache: StatusCache::default(),
+            journal: Journal::default(),
             events: Subscriptions::default(),
             wanted: watch::Sender::default(),
             purge_check: watch::Sender::default(),
@@ -339,12 +344,23 @@ impl NodeHandle {
         self.request(|token| AdminInput::Rejoin { token }).await
     }
 
+    /// Requests a change, and records it in the timeline if it is an operator's.
     async fn request(&self, request: impl FnOnce(u64) -> AdminInput) -> Result<(), Refusal> {
-        match self.ask(request).await {
+        let mut pending = None;
+        let answer = self.ask(|token| {
+            let input = request(token);
+            pending = PendingAction::of(&input, &self.journal);
+            input
+        });
+        let result = match answer.await {
             Some(Answer::Done) => Ok(()),
             Some(Answer::Refused(refusal)) => Err(refusal),
-            Some(_) | None => Err(Refusal::unavailable(NODE_UNRESPONSIVE)),
+            Some(_) | None => return Err(Refusal::unavailable(NODE_UNRESPONSIVE)),
+        };
+        if let Some(pending) = &mut pending {
+            pending.result = Some(result.clone());
         }
+        result
     }
 
     async fn ask(&self, question: impl FnOnce(u64) -> AdminInput) -> Option<Answer> {

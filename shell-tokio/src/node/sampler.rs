@@ -1,4 +1,4 @@
-//! Samples the node's status for the web UI's charts, and caches it for metrics scrapes.
+//! Samples the node's status for the web UI's charts and the timeline, and caches it for metrics scrapes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -52,6 +52,7 @@ impl StatusCache {
 pub async fn run(node: Arc<NodeHandle>) {
     while let Some(status) = node.next_status().await {
         let is_sampled = node.history.sample(&status);
+        node.journal.observe_alerts(&status);
         node.status_cache.set(status.into());
         sleep(if is_sampled {
             INTERVAL

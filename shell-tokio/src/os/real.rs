@@ -278,6 +278,13 @@ pub fn unix_time() -> u64 {
         .map_or(0, |since| since.as_secs())
 }
 
+/// Returns the Unix time in microseconds.
+pub fn unix_time_us() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |since| since.as_micros() as u64)
+}
+
 /// Returns a cryptographically secure random value.
 pub fn random<T>() -> T
 where

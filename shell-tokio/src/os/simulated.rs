@@ -259,6 +259,11 @@ pub fn unix_time() -> u64 {
     turmoil::since_epoch().map_or(0, |since| since.as_secs())
 }
 
+/// Returns the simulated Unix time in microseconds.
+pub fn unix_time_us() -> u64 {
+    turmoil::since_epoch().map_or(0, |since| since.as_micros() as u64)
+}
+
 /// Returns a random value derived from the seed.
 pub fn random<T>() -> T
 where

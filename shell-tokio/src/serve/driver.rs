@@ -213,6 +213,7 @@ impl Driver {
             Effect::Accounts(all) => self.outlets.accounts.set(all),
             Effect::Event(event) => {
                 event_log::write(&event);
+                self.outlets.requests.journal.observe(&event);
                 self.outlets.requests.events.publish(&event);
             }
         }

@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kingbus_core::api::alert::{Alert, AlertStatus, Kind};
+use kingbus_core::api::alert::{Alert, AlertStatus, Kind, Severity};
 use kingbus_core::api::retention::Limits;
 use kingbus_core::api::states::{DiskState, NodeRole, SourceState};
 use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
+use kingbus_core::api::timeline::{EventKind, NewEvent};
 use kingbus_core::base::types::NodeId;
 use kingbus_core::base::version::Version;
 use kingbus_core::log::Corruption;
@@ -87,6 +88,8 @@ struct Startup<'a> {
     encryption: Arc<Encryption>,
     /// Holds the fingerprint of `[source]` at the previous start.
     source_before: StateFile,
+    /// Holds the timeline.
+    events: StateFile,
     ports: Ports,
     inbox: Inbox,
     peers: Option<TcpListener>,
@@ -133,6 +136,7 @@ pub async fn serve(
         encryption: Arc::new(peer_tls(config, &keys)),
         keys,
         source_before: directory.note("source.last"),
+        events: directory.note("events.jsonl"),
         inbox,
         peers,
         heard: Arc::default(),
@@ -167,6 +171,7 @@ impl Startup<'_> {
         let cache = Arc::new(Cache::new(disk::CACHE_BYTES_MAX));
         let reader = Reader::new(opened.storage.files.clone(), cache, answers.clone());
         let requests = Arc::new(NodeHandle::new(self.inbox.clone()));
+        self.start_journal(&requests).await;
         self.ports.attach_node(reader.clone(), requests.clone());
         let outlets = EffectSinks {
             peers: self.peers(&reader),
@@ -223,12 +228,15 @@ impl Startup<'_> {
             }),
         };
         if result.is_ok() {
+            let text = format!("Node {} is shutting down.", config.node());
+            requests.journal.record(lifecycle_event(text));
             transfer_leadership(&requests).await;
         }
         self.ports.close().await;
         if let Some(task) = own_source {
             task.abort();
         }
+        let _ = timeout(STOP_TIMEOUT, requests.journal.save()).await;
         // The send fails if the node has already stopped.
         let _ = stop_node.send(());
         if timeout(STOP_TIMEOUT, thread.ended()).await.is_err() {
@@ -239,6 +247,14 @@ impl Startup<'_> {
             os::blocking(|| writing.finish()).await;
         }
         result?.map_or(Ok(()), |number| number.take_over(&config.data))
+    }
+
+    async fn start_journal(&self, requests: &Arc<NodeHandle>) {
+        let (node, requests, inbox) = (self.config.node(), requests.clone(), self.inbox.clone());
+        requests.journal.load(node, self.events.clone()).await;
+        let text = format!("Node {node} started kingbus {}.", env!("CARGO_PKG_VERSION"));
+        requests.journal.record(lifecycle_event(text));
+        tokio::spawn(async move { requests.journal.run(inbox).await });
     }
 
     /// Reports the corruption on all ports, without voting or serving.
@@ -321,6 +337,10 @@ impl Startup<'_> {
             encryption: self.encryption.clone(),
         }
     }
+}
+
+fn lifecycle_event(text: String) -> NewEvent {
+    NewEvent::new(EventKind::Cluster, Severity::Notice, text)
 }
 
 fn peer_tls(config: &Config, keys: &Keys) -> Encryption {

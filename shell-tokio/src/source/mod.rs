@@ -35,6 +35,7 @@ use tracing::warn;
 use self::queries::fetch_facts;
 pub use self::queries::{query, test_connection};
 use self::tasks::{ConfigHandle, Tasks};
+pub use self::visit::inspect;
 use crate::metrics::counters::SOURCES;
 use crate::metrics::gauge::CountGuard;
 use crate::metrics::histogram;

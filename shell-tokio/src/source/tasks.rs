@@ -55,7 +55,7 @@ impl Tasks {
             };
             let result = match task {
                 Task::Visit(server, visit) => TaskResult::Visited(
-                    visit::run(&identity, &config, &server, &visit, &mut permit).await,
+                    visit::run(&identity, &config, &server, &visit, Some(&mut permit)).await,
                 ),
                 Task::Resolve(name) => {
                     TaskResult::Resolved(srv::resolve(&name, &config.name_servers).await)

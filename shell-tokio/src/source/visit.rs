@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use kingbus_core::failover::mysql::{Conversation, Next, StoreAccount, Visit, VisitResult};
+use kingbus_core::failover::mysql::{
+    Conversation, Next, Observation, StoreAccount, Visit, VisitResult,
+};
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::source::{Client, ClientOutput};
 use tokio::io::AsyncReadExt;
@@ -21,9 +23,24 @@ struct Visitor<'a> {
     identity: &'a Identity,
     config: &'a Config,
     visit: &'a Visit,
-    permit: &'a mut Permit,
+    /// `None` for an inspection, which changes nothing.
+    permit: Option<&'a mut Permit>,
     /// Whether the server has sent anything.
     answered: bool,
+}
+
+/// Observes a server and its settings without changing anything.
+pub async fn inspect(
+    identity: &Identity,
+    config: &Config,
+    server: &SourceDefinition,
+) -> Result<Observation, String> {
+    let visit = Visit {
+        change: None,
+        with_sessions: false,
+    };
+    let result = run(identity, config, server, &visit, None).await;
+    result.observed.map_err(|unobserved| unobserved.text)
 }
 
 pub(super) async fn run(
@@ -31,7 +48,7 @@ pub(super) async fn run(
     config: &Config,
     server: &SourceDefinition,
     visit: &Visit,
-    permit: &mut Permit,
+    permit: Option<&mut Permit>,
 ) -> Box<VisitResult> {
     let mut visitor = Visitor {
         identity,
@@ -65,6 +82,9 @@ impl Visitor<'_> {
         let settings = settings(self.identity, server).inspect_err(|_| self.answered = true)?;
         let mut client = Client::new(settings);
         let mut conversation = Conversation::new(self.visit, &self.store_account(local));
+        if self.permit.is_none() {
+            conversation.include_settings();
+        }
         let mut wire = SourceStream {
             stream: Stream::Plain(stream),
             definition: server,
@@ -106,7 +126,10 @@ impl Visitor<'_> {
     ) -> Option<Box<VisitResult>> {
         loop {
             match conversation.advance() {
-                Next::AwaitPermit => conversation.permit(self.permit.request().await),
+                Next::AwaitPermit => conversation.permit(match &mut self.permit {
+                    Some(permit) => permit.request().await,
+                    None => false,
+                }),
                 Next::Query(statement) => {
                     client.query(&statement);
                     return None;

@@ -150,6 +150,11 @@ impl Conversation {
         }
     }
 
+    /// Adds the durability and expiry settings to the observation.
+    pub fn include_settings(&mut self) {
+        self.steps.push_back(Step::Ask(Question::Settings));
+    }
+
     /// Returns what to do next.
     pub fn advance(&mut self) -> Next {
         while let Ok(seen) = &self.seen

@@ -9,7 +9,7 @@ mod questions;
 
 pub use action::{Action, Dialect, StoreAccount, Threads};
 pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
-pub use observation::{Channel, Group, Observation, Session};
+pub use observation::{Channel, FOREVER_MS, Group, Observation, Session};
 pub use privileges::Privilege;
 pub use questions::Question;
 

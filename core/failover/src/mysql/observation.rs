@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::action::Dialect;
 
 /// A semi-sync timeout from this value on outlasts any failover.
-const FOREVER_MS: u64 = 3_600_000;
+pub const FOREVER_MS: u64 = 3_600_000;
 
 const ENABLED: &str = "rpl_semi_sync_source_enabled";
 const TIMEOUT: &str = "rpl_semi_sync_source_timeout";

@@ -35,6 +35,10 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_sem
     'replica_skip_errors', 'slave_skip_errors', 'tls_version', 'persisted_globals_load', \
     'group_replication_group_name', 'master_info_repository', 'relay_log_info_repository')";
 
+const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('sync_binlog', \
+    'innodb_flush_log_at_trx_commit', 'binlog_expire_logs_seconds', 'binlog_expire_logs_auto_purge', \
+    'expire_logs_days')";
+
 const STATUS: &str =
     "SHOW GLOBAL STATUS WHERE Variable_name LIKE 'Rpl_semi_sync_%' OR Variable_name IN ('Uptime')";
 
@@ -80,6 +84,8 @@ pub enum Question {
     Membership,
     Sessions,
     BinlogFilters,
+    /// The variables that only `kingbus doctor` needs.
+    Settings,
 }
 
 impl Question {
@@ -113,6 +119,7 @@ impl Question {
                 ));
             }
             Question::Variables => VARIABLES,
+            Question::Settings => SETTINGS,
             Question::Status => STATUS,
             Question::Persisted if can_persist => PERSISTED,
             Question::SetAtRuntime if can_persist && seen.semi_sync().is_some() => SET_AT_RUNTIME,
@@ -191,6 +198,7 @@ impl Question {
                     is_online: None,
                 });
             }
+            Question::Settings => seen.variables.extend(pairs(rows)?),
             Question::Status => {
                 seen.status = pairs(rows)?;
                 seen.boot = seen.status.get("uptime")?.parse::<i128>().ok()? as i64;

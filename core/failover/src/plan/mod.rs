@@ -170,9 +170,10 @@ impl<'a> Planner<'a> {
             return;
         }
         match (&step.1, &self.state.progress.step.1, &step.0) {
-            (Some((id, to, step)), _, _) => {
-                self.log(false, format!("Operation {id}, to {to}: {step}"))
-            }
+            (Some((id, to, step)), _, _) => self.log(
+                false,
+                format!("Changing the source to {to} (operation {id}): {step}"),
+            ),
             (None, Some((id, ..)), Some(source)) => {
                 self.log(
                     false,

@@ -46,7 +46,7 @@ const ALERT_DELAY_MS: u64 = 2_000;
 /// The fields of the source's status that cluster version 2 does not have. They follow the report,
 /// where an older node ignores them.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct SourceTrailer {
+struct SourceTrailer {
     failover: Option<FailoverStatus>,
     commits: Commits,
     semi_sync_enabled: Option<bool>,
@@ -66,10 +66,38 @@ impl SourceTrailer {
         }
     }
 
-    pub(crate) fn complete(self, source: &mut SourceStatus) {
+    fn complete(self, source: &mut SourceStatus) {
         source.failover_state = self.failover.or(source.failover_state.take());
         (source.commits, source.semi_sync_enabled) = (self.commits, self.semi_sync_enabled);
         source.confirmed_ms = self.confirmed_ms;
+    }
+}
+
+/// Encodes the fields of a report that cluster version 2 does not have: the [`SourceTrailer`], and then
+/// the replicas' names. Empty parts at the end are omitted.
+fn trailer(report: &Report) -> Vec<u8> {
+    let source = report.source.as_ref().map(SourceTrailer::of);
+    let source = source.unwrap_or_default();
+    let names: Vec<_> = report.replicas.iter().map(|one| &one.name).collect();
+    let encoded = match names.iter().any(|name| name.is_some()) {
+        true => postcard::to_stdvec(&(source, names)),
+        false if source != SourceTrailer::default() => postcard::to_stdvec(&source),
+        false => Ok(Vec::new()),
+    };
+    encoded.expect("a report can be encoded")
+}
+
+/// Completes a received report with the fields in its [`trailer`].
+pub(crate) fn apply_trailer(report: &mut Report, trailer: &[u8]) {
+    let Ok((fields, names)) = postcard::take_from_bytes::<SourceTrailer>(trailer) else {
+        return;
+    };
+    if let Some(source) = &mut report.source {
+        fields.complete(source);
+    }
+    let names: Vec<Option<String>> = postcard::from_bytes(names).unwrap_or_default();
+    for (replica, name) in report.replicas.iter_mut().zip(names) {
+        replica.name = name;
     }
 }
 
@@ -213,13 +241,11 @@ impl Health {
         report
             .alerts
             .retain(|alert| alert.kind.version() <= node.applied.cluster_version);
-        let trailer = report.source.as_ref().map(SourceTrailer::of);
+        let trailer = trailer(&report);
         let mut payload = ControlMessage::Report(Box::new(report), self.ping(node))
             .encode()
             .to_vec();
-        if let Some(trailer) = trailer.filter(|one| *one != SourceTrailer::default()) {
-            payload = postcard::to_extend(&trailer, payload).expect("a status can be encoded");
-        }
+        payload.extend(trailer);
         let members = node.members().iter().map(|member| member.id);
         peers.send_encoded(
             node,
@@ -384,5 +410,34 @@ impl Health {
     /// Returns the number of members whose reports are tracked.
     pub(crate) fn reports_tracked(&self) -> usize {
         self.reports.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_api::states::ReplicaState;
+
+    use super::*;
+
+    #[test]
+    fn names_of_replicas_travel_in_the_trailer() {
+        let mut sent = Report::for_corrupt_node(NodeId(1), "");
+        let names = [None, Some("db2:3306".to_owned())];
+        sent.replicas.extend(names.map(|name| ReplicaReport {
+            client: String::new(),
+            server_id: 2,
+            uuid: None,
+            state: ReplicaState::Waiting,
+            behind_ms: 0,
+            sent: None,
+            acknowledged: None,
+            lacks: None,
+            name,
+        }));
+        let bytes = postcard::to_stdvec(&sent).expect("encoded");
+        let mut received: Report = postcard::from_bytes(&bytes).expect("decoded");
+        assert!(trailer(&received).is_empty(), "the report has no names");
+        apply_trailer(&mut received, &trailer(&sent));
+        assert_eq!(received, sent);
     }
 }

@@ -42,6 +42,9 @@ pub(crate) struct RosterEntry {
     server_id: u32,
     uuid: String,
     client: String,
+    /// Each node has this from the health reports.
+    #[serde(skip)]
+    name: Option<String>,
     node: u64,
     connected_s: u64,
     /// Zero while it is connected.
@@ -77,6 +80,7 @@ impl ReplicaRoster {
                     server_id,
                     uuid,
                     client: client.client.clone(),
+                    name: client.name.clone(),
                     node: *node,
                     connected_s: known.map_or(0, |known| known.connected_s.saturating_add(1)),
                     disconnected_s: 0,
@@ -105,7 +109,11 @@ impl ReplicaRoster {
     }
 
     /// Replaces the disconnected replicas with those that the leader announced.
-    pub(crate) fn adopt(&mut self, announced: Vec<RosterEntry>) {
+    pub(crate) fn adopt(&mut self, mut announced: Vec<RosterEntry>) {
+        for entry in &mut announced {
+            let known = self.entries.get(&entry.server_id);
+            entry.name = known.and_then(|known| known.name.clone());
+        }
         self.entries
             .retain(|_, entry| entry.disconnected_s <= LEADER_DELAY_S);
         announced.into_iter().for_each(|entry| self.insert(entry));
@@ -122,6 +130,7 @@ impl ReplicaRoster {
             server_id: entry.server_id,
             uuid: entry.uuid.clone(),
             client: entry.client.clone(),
+            name: entry.name.clone(),
             node: entry.node,
             disconnected_s: entry.disconnected_s,
         });
@@ -181,6 +190,7 @@ mod tests {
             sent: None,
             acknowledged: None,
             lacks: None,
+            name: None,
         }
     }
 
@@ -253,5 +263,20 @@ mod tests {
         let mut roster = knowing(&[replica(1)]);
         pass(&mut roster, FORGOTTEN_AFTER_S, &census(&[]));
         assert_eq!(roster.count(), 0);
+    }
+
+    #[test]
+    fn name_survives_an_announcement() {
+        let mut roster = ReplicaRoster::default();
+        let name = Some("db2:3306".to_owned());
+        let named = [ReplicaReport {
+            name: name.clone(),
+            ..replica(2)
+        }];
+        (0..=ESTABLISHED_AFTER_S).for_each(|_| roster.update(&census(&named)));
+        roster.update(&census(&[]));
+        let sent = postcard::to_stdvec(&roster.announcement().expect("news")).expect("encoded");
+        roster.adopt(postcard::from_bytes(&sent).expect("decoded"));
+        assert_eq!(roster.disconnected()[0].name, name);
     }
 }

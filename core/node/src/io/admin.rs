@@ -4,6 +4,7 @@ use kingbus_api::refusal::Refusal;
 use kingbus_api::retention::Limits;
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
+use kingbus_api::timeline::TimelineMessage;
 use kingbus_base::types::{Index, NodeId};
 use kingbus_failover::Request;
 use kingbus_log::RepairCopy;
@@ -129,6 +130,12 @@ pub enum AdminInput {
     },
     /// Transfer leadership to this voter.
     TransferLeadershipTo { token: u64, to: NodeId },
+    /// Send a message to the timeline of another member. There is no response.
+    Timeline {
+        /// `None` for all other members.
+        to: Option<NodeId>,
+        message: TimelineMessage,
+    },
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.

@@ -4,6 +4,7 @@
 //! order in which they are returned. None of them blocks the node; results come back as inputs.
 
 mod admin;
+mod audit;
 
 use bytes::Bytes;
 use kingbus_api::dump::DumpRequest;
@@ -25,6 +26,7 @@ pub use kingbus_source::{Failure, StoredFile};
 use serde::{Deserialize, Serialize};
 
 pub use self::admin::{AdminEffect, AdminInput};
+pub use self::audit::Action;
 use crate::consensus::envelope::Envelope;
 pub use crate::events::Event;
 

@@ -91,6 +91,7 @@ impl Node {
             AdminInput::ArchiveVerified { before, error } => {
                 self.retention_handler().archive_verified(before, error);
             }
+            AdminInput::Timeline { to, message } => self.send_to_timeline(to, message),
             AdminInput::PurgeBefore { token, unix_s } => {
                 self.execute_or_forward(token, LeaderRequest::PurgeBefore(unix_s));
             }

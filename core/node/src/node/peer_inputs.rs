@@ -1,10 +1,14 @@
 //! Routes Raft messages and control messages from other nodes.
 
 use kingbus_api::states::DiskState;
+use kingbus_api::timeline::TimelineMessage;
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
 
 use super::Node;
 use crate::consensus::envelope::Envelope;
-use crate::health::SourceTrailer;
+use crate::health::apply_trailer;
+use crate::io::{Effect, Event};
 use crate::peers::Rejection;
 use crate::peers::control_message::ControlMessage;
 
@@ -73,6 +77,17 @@ impl Node {
             .check_acknowledged_entries(&self.consensus, envelope)
     }
 
+    pub(super) fn send_to_timeline(&mut self, to: Option<NodeId>, message: TimelineMessage) {
+        if self.state.applied.cluster_version < Version::THIRD {
+            return;
+        }
+        let members = self.state.members().iter().map(|member| member.id);
+        let to = members.filter(|id| *id != self.state.config.id && to.is_none_or(|to| to == *id));
+        let message = ControlMessage::Timeline(message);
+        self.peers
+            .send_control(&self.state, &self.consensus, &mut self.out, &message, to);
+    }
+
     fn control_message(&mut self, envelope: &Envelope) {
         if self
             .peers
@@ -86,10 +101,8 @@ impl Node {
         let from = envelope.from;
         match message {
             ControlMessage::Report(mut report, ping) => {
-                if let Some(source) = &mut report.source {
-                    if let Ok(trailer) = postcard::from_bytes::<SourceTrailer>(trailer) {
-                        trailer.complete(source);
-                    }
+                apply_trailer(&mut report, trailer);
+                if let Some(source) = &report.source {
                     if self.consensus.leader() == Some(from) && report.term == self.consensus.term()
                     {
                         self.ingest.leader_reported(source);
@@ -124,6 +137,9 @@ impl Node {
                     self.health.roster.adopt(entries);
                 }
             }
+            ControlMessage::Timeline(message) => self
+                .out
+                .push_back(Effect::Event(Event::Timeline { from, message })),
             ControlMessage::TryReach => self.ingest_handler().probe_for_leader(from, false),
             ControlMessage::Measure => self.ingest_handler().probe_for_leader(from, true),
             ControlMessage::Measured(ms) => self.ingest_handler().voter_reported_latency(from, ms),

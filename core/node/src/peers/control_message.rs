@@ -13,6 +13,7 @@
 
 use bytes::Bytes;
 use kingbus_api::report::Report;
+use kingbus_api::timeline::TimelineMessage;
 use kingbus_base::types::{DiskId, Index, NodeId};
 use kingbus_log::RepairCopy;
 use serde::{Deserialize, Serialize};
@@ -70,6 +71,8 @@ pub(crate) enum ControlMessage {
     SourceAnswered,
     /// The replicas that the leader knows to be disconnected.
     DisconnectedReplicas(Vec<RosterEntry>),
+    /// A message between the timelines, which the shells keep.
+    Timeline(TimelineMessage),
 }
 
 impl ControlMessage {

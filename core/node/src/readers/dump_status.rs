@@ -34,6 +34,7 @@ impl Replicas {
             }),
             acknowledged: cursor.acknowledged.clone(),
             lacks: cursor.missing_gtids(&view),
+            name: cursor.request.name.clone(),
         });
         reports.collect()
     }

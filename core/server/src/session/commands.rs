@@ -204,6 +204,7 @@ impl Session {
             clock: false,
             over_holes: false,
             only: None,
+            name: self.registration.as_ref().and_then(|own| own.name()),
         };
         let semi_sync = variables.number(["rpl_semi_sync_replica", "rpl_semi_sync_slave"]) != 0;
         self.framer = match semi_sync {

@@ -17,6 +17,7 @@ use serde_json::Value;
 use tokio::net::lookup_host;
 use tokio::runtime::Runtime;
 
+use crate::http::auth::USER_HEADER;
 use crate::http::cross_site;
 use crate::os::http_error;
 use crate::secret::Secret;
@@ -301,6 +302,9 @@ impl Client {
         if let Some(token) = token {
             request = request.header(AUTHORIZATION, token);
         }
+        if let Some(user) = login_name() {
+            request = request.header(USER_HEADER, user);
+        }
         let mut request = request.build()?;
         use_resolved_port(&mut request);
         // `execute` starts the timer, so it has to be called inside the runtime.
@@ -340,6 +344,15 @@ impl Client {
         };
         format!("cannot verify {address}, so no request was sent: {text}")
     }
+}
+
+/// Returns the name of the person who runs this command, for the timeline.
+fn login_name() -> Option<HeaderValue> {
+    let names = ["KINGBUS_OPERATOR", "SUDO_USER", "USER", "LOGNAME"];
+    let name = names
+        .into_iter()
+        .find_map(|name| std::env::var(name).ok())?;
+    HeaderValue::from_bytes(name.as_bytes()).ok()
 }
 
 /// Moves the port of a host name from the URL to the `Host` header. In the URL it would override

@@ -476,6 +476,7 @@ mod tests {
             clock: false,
             over_holes: false,
             only: None,
+            name: None,
         };
         assert!(connection.begin(&mut line, request).is_ok());
         (connection, end)

@@ -8,6 +8,7 @@ use tracing::{Instrument as _, info_span};
 
 use super::super::client_writer::ClientWriter;
 use super::{CloseReason, Connection};
+use crate::node::audit;
 use crate::os;
 
 /// Read size while a statement waits. Clients rarely send anything then but COM_QUIT.
@@ -30,6 +31,8 @@ impl Connection<'_> {
                 reply = self.port.answer(request, &user, &share) => reply,
             }
         };
+        let actor = format!("{user} (SQL, {})", self.address.ip());
+        let reply = audit::on_behalf_of(Some(actor), reply);
         // Include the client address in log lines about the query.
         let mut reply = pin!(reply.instrument(info_span!("client", at = %self.address)));
         let mut input = [0; READ_BYTES];

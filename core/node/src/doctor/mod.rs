@@ -1,0 +1,120 @@
+//! Checks a cluster, its source and its candidates against the production checklist. The shell gathers
+//! the [`Evidence`].
+
+mod cluster;
+mod servers;
+
+use kingbus_api::doctor::{Diagnosis, Verdict};
+use kingbus_api::status::{SourceStatus, Status};
+use kingbus_failover::mysql::Observation;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::failover_state::Server;
+
+/// Everything that the checks look at.
+#[derive(Debug)]
+pub struct Evidence<'a> {
+    pub status: &'a Status,
+    /// The source's status as the leader reports it.
+    pub replication: &'a SourceStatus,
+    pub settings: NodeSettings,
+    /// `None` if no source is configured.
+    pub source: Option<SourceEvidence>,
+    /// The candidates other than the source, or why they could not be observed.
+    pub candidates: Vec<(Server, Result<Observation, String>)>,
+}
+
+/// The relevant parts of one node's configuration.
+#[derive(Debug, Default)]
+pub struct NodeSettings {
+    pub has_admin_token: bool,
+    pub has_monitor_token: bool,
+    /// Whether other hosts can use the admin port without TLS.
+    pub admin_allows_plaintext: bool,
+    /// The same for the MySQL port.
+    pub replicas_allow_plaintext: bool,
+    pub has_archive: bool,
+    /// Describes each certificate that is invalid or expires soon.
+    pub certificate_warnings: Vec<String>,
+}
+
+/// What this node has found out about the source.
+#[derive(Debug)]
+pub struct SourceEvidence {
+    pub definition: SourceDefinition,
+    /// The result of the connection test. An error includes its remedy.
+    pub connection: Result<(), String>,
+    pub observed: Result<Observation, String>,
+}
+
+/// Runs all checks.
+pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
+    let mut report = Report::default();
+    report.subject("cluster");
+    cluster::check_cluster(&mut report, evidence.status, &evidence.settings);
+    report.subject(format!("node {}", evidence.status.node));
+    cluster::check_node(&mut report, &evidence.settings);
+    let Some(source) = &evidence.source else {
+        report.subject("source");
+        let fix = "Run `kingbus source set`.";
+        report.fail("connection", "No source is configured.", fix);
+        return report.all;
+    };
+    report.subject(format!("source {}", source.definition.server()));
+    servers::check_source(&mut report, source, evidence.replication);
+    report.subject("failover");
+    let failover = evidence.replication.failover_state.as_ref();
+    servers::check_failover(&mut report, failover, evidence.candidates.len());
+    for (server, observed) in &evidence.candidates {
+        report.subject(format!("candidate {server}"));
+        let mut all = failover.into_iter().flat_map(|status| &status.candidates);
+        let status = all.find(|one| one.host == server.host && one.port == server.port);
+        servers::check_candidate(&mut report, status, observed);
+    }
+    report.all
+}
+
+/// Collects the results. An empty `fix` means that the text includes it.
+#[derive(Default)]
+struct Report {
+    subject: String,
+    all: Vec<Diagnosis>,
+}
+
+impl Report {
+    fn subject(&mut self, subject: impl Into<String>) {
+        self.subject = subject.into();
+    }
+
+    fn warn(&mut self, check: &str, text: impl Into<String>, fix: &str) {
+        self.add(check, Verdict::Warning, text, fix);
+    }
+
+    fn fail(&mut self, check: &str, text: impl Into<String>, fix: &str) {
+        self.add(check, Verdict::Failed, text, fix);
+    }
+
+    fn skip(&mut self, check: &str, text: impl Into<String>) {
+        self.add(check, Verdict::Skipped, text, "");
+    }
+
+    /// Ends a check, which has passed unless it has just added a result.
+    fn otherwise_ok(&mut self, check: &str, text: impl Into<String>) {
+        let is_same = |last: &Diagnosis| last.subject == self.subject && last.check == check;
+        if !self.all.last().is_some_and(is_same) {
+            self.add(check, Verdict::Ok, text, "");
+        }
+    }
+
+    fn add(&mut self, check: &str, verdict: Verdict, text: impl Into<String>, fix: &str) {
+        self.all.push(Diagnosis {
+            subject: self.subject.clone(),
+            check: check.to_owned(),
+            verdict,
+            text: text.into(),
+            fix: (!fix.is_empty()).then(|| fix.to_owned()),
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests;

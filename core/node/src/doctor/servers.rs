@@ -1,0 +1,226 @@
+//! Checks the settings of the source and the candidates, and whether a failover would be safe.
+
+use kingbus_api::doctor::Verdict;
+use kingbus_api::failover::{CandidateStatus, FailoverStatus, Fence};
+use kingbus_api::status::SourceStatus;
+use kingbus_failover::mysql::{FOREVER_MS, Observation};
+use kingbus_protocol::encryption::SslMode;
+
+use super::{Report, SourceEvidence};
+
+const DAY_S: u64 = 86_400;
+
+/// Long enough for an outage over a weekend.
+const BINLOG_DAYS_MIN: u64 = 3;
+
+const NO_LEADER: &str = "Only the leader checks the candidates, and it has not reported.";
+
+pub(super) fn check_source(report: &mut Report, source: &SourceEvidence, status: &SourceStatus) {
+    if let Err(error) = &source.connection {
+        report.fail("connection", error, "");
+    }
+    report.otherwise_ok("connection", "This node can log in and read the binlog.");
+
+    let mode = source.definition.encryption.mode;
+    if mode < SslMode::VerifyCa {
+        let text = format!("ssl_mode is {mode}, so the source's certificate is not verified.");
+        let fix = "Run `kingbus source set --ssl-mode verify_identity --ssl-ca FILE`.";
+        report.warn("tls", text, fix);
+    }
+    report.otherwise_ok("tls", "The source's certificate is verified.");
+
+    let Some(seen) = check_binlog(report, &source.observed) else {
+        return;
+    };
+    let format = seen.variable("binlog_format");
+    if format != "ROW" {
+        let text = format!("binlog_format is {format}, so consumers do not get row changes.");
+        report.warn("binlog-format", text, &set(seen, "binlog_format", "'ROW'"));
+    }
+    report.otherwise_ok("binlog-format", "binlog_format is ROW.");
+
+    match source.definition.semi_sync {
+        true => semi_sync(report, seen, status),
+        false => report.warn(
+            "semi-sync",
+            "kingbus does not acknowledge commits, so the latest ones are lost if the source fails.",
+            "Run `kingbus source set --semi-sync`.",
+        ),
+    }
+    report.otherwise_ok("semi-sync", "Commits wait until a quorum has them on disk.");
+}
+
+fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {
+    let is_old = match seen.has_semi_sync_plugin() {
+        true => seen.has_old_semi_sync,
+        false => seen.release().0 < [8, 0, 26],
+    };
+    let (source, replica) = match is_old {
+        true => ("master", "slave"),
+        false => ("source", "replica"),
+    };
+    let change =
+        |name: &str, value: &str| set(seen, &format!("rpl_semi_sync_{source}_{name}"), value);
+    let Some(settings) = seen.semi_sync() else {
+        let mut fix = change("enabled", "ON");
+        if !seen.has_semi_sync_plugin() {
+            let plugin = format!("rpl_semi_sync_{source} SONAME 'semisync_{source}.so'");
+            fix = format!("Load the plugin with `INSTALL PLUGIN {plugin}`. {fix}");
+        }
+        let text = "Semi-sync is disabled, so the latest commits are lost if the source fails.";
+        return report.fail("semi-sync", text, &fix);
+    };
+    if settings.timeout_ms < FOREVER_MS {
+        let text = format!(
+            "Commits stop waiting for kingbus after {} ms, and can then be lost.",
+            settings.timeout_ms
+        );
+        report.warn(
+            "semi-sync",
+            text,
+            &change("timeout", &FOREVER_MS.to_string()),
+        );
+    }
+    if !settings.waits_without_replica {
+        let text = "Commits do not wait while kingbus is disconnected.";
+        report.warn(
+            "semi-sync",
+            text,
+            &change(&format!("wait_no_{replica}"), "ON"),
+        );
+    }
+    if settings.after_commit {
+        let text = "Other sessions can see a commit before kingbus has it.";
+        report.warn("semi-sync", text, &change("wait_point", "'AFTER_SYNC'"));
+    }
+    let needed = seen.variable("rpl_semi_sync_source_wait_for_replica_count");
+    let others = seen
+        .semi_sync_clients()
+        .saturating_sub(status.semi_sync.into());
+    if others >= needed.parse().unwrap_or(1) {
+        let text = "Other semi-sync replicas can acknowledge a commit before kingbus has it.";
+        let fix = "Disable semi-sync on them, or let them replicate from kingbus.";
+        report.warn("semi-sync", text, fix);
+    }
+    if seen.persisted.is_some() && !seen.semi_sync_survives_restart() {
+        let text = "The semi-sync settings would be lost when the source restarts.";
+        report.warn("semi-sync", text, "Set them again with SET PERSIST.");
+    }
+    if !status.semi_sync {
+        let text = "kingbus is not connected as a semi-sync replica.";
+        report.fail("semi-sync", text, "See `kingbus status` for the reason.");
+    }
+}
+
+/// Runs the checks that apply to every server that is or may become the source.
+fn check_binlog<'a>(
+    report: &mut Report,
+    observed: &'a Result<Observation, String>,
+) -> Option<&'a Observation> {
+    let unreadable = |error| report.skip("settings", format!("Cannot read the settings: {error}"));
+    let seen = observed.as_ref().map_err(unreadable).ok()?;
+    for name in ["sync_binlog", "innodb_flush_log_at_trx_commit"] {
+        let value = seen.variable(name);
+        if value != "1" {
+            let text = format!(
+                "{name} is {value}, so a power failure can lose transactions that kingbus has stored."
+            );
+            report.fail("durability", text, &set(seen, name, "1"));
+        }
+    }
+    report.otherwise_ok("durability", "Every commit is flushed to disk.");
+
+    let number = |name| seen.variable(name).parse::<u64>().ok();
+    let seconds = number("binlog_expire_logs_seconds");
+    let expiry_s = seconds.unwrap_or(0) + number("expire_logs_days").unwrap_or(0) * DAY_S;
+    let expires = seen.variable("binlog_expire_logs_auto_purge") != "OFF";
+    if expires && (1..BINLOG_DAYS_MIN * DAY_S).contains(&expiry_s) {
+        let text = format!(
+            "The binlog expires after {expiry_s} s. A longer outage of kingbus leaves a gap in its binlog."
+        );
+        let fix = match seconds {
+            Some(_) => set(
+                seen,
+                "binlog_expire_logs_seconds",
+                &(BINLOG_DAYS_MIN * DAY_S).to_string(),
+            ),
+            None => set(seen, "expire_logs_days", &BINLOG_DAYS_MIN.to_string()),
+        };
+        report.warn("binlog-expiry", text, &fix);
+    }
+    let text = format!("The binlog is kept for at least {BINLOG_DAYS_MIN} days.");
+    report.otherwise_ok("binlog-expiry", text);
+    Some(seen)
+}
+
+pub(super) fn check_failover(
+    report: &mut Report,
+    status: Option<&FailoverStatus>,
+    candidates: usize,
+) {
+    if candidates == 0 {
+        let text = "No candidate can replace the source.";
+        return report.warn("candidates", text, "Add one with `kingbus candidates add`.");
+    }
+    report.otherwise_ok("candidates", format!("Candidates: {candidates}."));
+    let Some(status) = status else {
+        return report.skip("automatic", NO_LEADER);
+    };
+    if status.after_ms.is_none() {
+        let fix = "Run `kingbus failover enable --after 5s --promote`.";
+        report.warn("automatic", "Automatic failover is disabled.", fix);
+    }
+    report.otherwise_ok("automatic", "Automatic failover is enabled.");
+
+    if status.failover_fence == Fence::None {
+        let verdict = status
+            .after_ms
+            .map_or(Verdict::Warning, |_| Verdict::Failed);
+        let risk = status.fence_risk.as_deref();
+        let text = risk.unwrap_or("An unreachable source would not be fenced.");
+        let fix = "Use semi-sync with a persisted timeout of at least one hour, or configure a fence hook.";
+        report.add("fence", verdict, text, fix);
+    }
+    let fence = status.failover_fence.as_str();
+    report.otherwise_ok(
+        "fence",
+        format!("An unreachable source would be fenced ({fence})."),
+    );
+
+    for blocker in &status.source_blockers {
+        report.fail("switchover", &blocker.text, "");
+    }
+    report.otherwise_ok("switchover", "Nothing on the source blocks a switchover.");
+}
+
+pub(super) fn check_candidate(
+    report: &mut Report,
+    status: Option<&CandidateStatus>,
+    observed: &Result<Observation, String>,
+) {
+    match status {
+        None => report.skip("promotion", NO_LEADER),
+        Some(status) => {
+            for blocker in &status.blockers {
+                report.fail("promotion", &blocker.text, "");
+            }
+            for warning in &status.warnings {
+                report.warn("promotion", &warning.text, "");
+            }
+            if status.blockers.is_empty() && !status.ready {
+                let fix = "Check its replication threads with SHOW REPLICA STATUS.";
+                report.warn("promotion", "Has not caught up with the cluster.", fix);
+            }
+        }
+    }
+    report.otherwise_ok("promotion", "Can be promoted.");
+    check_binlog(report, observed);
+}
+
+/// Says how to change a global variable permanently.
+fn set(seen: &Observation, name: &str, value: &str) -> String {
+    match seen.release().0 >= [8, 0, 0] {
+        true => format!("Run `SET PERSIST {name} = {value}`."),
+        false => format!("Run `SET GLOBAL {name} = {value}`, and add it to my.cnf."),
+    }
+}

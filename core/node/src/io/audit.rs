@@ -1,0 +1,184 @@
+//! Describes operators' requests for the timeline. A description never contains a secret.
+
+use kingbus_api::alert::Severity;
+use kingbus_api::input::time;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::timeline::{EventKind, NewEvent};
+use kingbus_failover::Request;
+use kingbus_log::state::consumers::ConsumerChange;
+use kingbus_log::state::failover_state::{FailoverChange, Policy};
+
+use super::AdminInput;
+
+/// The infinitive and the past tense.
+type Verb = (&'static str, &'static str);
+
+const CHANGE: Verb = ("change", "Changed");
+const PURGE: Verb = ("purge", "Purged");
+const REMOVE: Verb = ("remove", "Removed");
+const SET: Verb = ("set", "Set");
+const START: Verb = ("start", "Started");
+const TRANSFER: Verb = ("transfer", "Transferred");
+
+/// A change that an operator has requested.
+#[derive(Debug)]
+pub struct Action {
+    verb: Verb,
+    object: String,
+}
+
+impl Action {
+    /// Describes a request. Returns `None` if it changes nothing, or is routine.
+    pub fn of(input: &AdminInput) -> Option<Action> {
+        let (verb, object) = match input {
+            AdminInput::SetSource { definition, .. } => match definition {
+                Some(source) => (SET, format!("the source to {}", source.server())),
+                None => (REMOVE, "the source".to_owned()),
+            },
+            AdminInput::UpdateSource { .. } => (CHANGE, "the settings of the source".to_owned()),
+            AdminInput::Follow { follow, .. } => {
+                let verb = match follow {
+                    true => ("resume", "Resumed"),
+                    false => ("pause", "Paused"),
+                };
+                (verb, "replication from the source".to_owned())
+            }
+            AdminInput::ChangeAccount { change, .. } => {
+                let statement = change.what.statement();
+                (("run", "Ran"), format!("{statement} for '{}'", change.name))
+            }
+            AdminInput::ChangeMembers { changes, .. } => {
+                let changes: Vec<_> = changes.iter().map(ToString::to_string).collect();
+                (CHANGE, format!("the members ({})", changes.join(", ")))
+            }
+            AdminInput::Purge { to, .. } => (PURGE, format!("the binlog before {to}")),
+            AdminInput::PurgeBefore { unix_s, .. } => {
+                let time = time::format(unix_s.saturating_mul(1_000_000));
+                (PURGE, format!("the binlog before {time}"))
+            }
+            AdminInput::TransferLeadership { .. } => (TRANSFER, "leadership".to_owned()),
+            AdminInput::TransferLeadershipTo { to, .. } => {
+                (TRANSFER, format!("leadership to node {to}"))
+            }
+            AdminInput::ChangeFailover { change, .. } => failover_change(change)?,
+            AdminInput::Failover { request, .. } => match request {
+                Request::Switchover(switchover) if switchover.is_dry_run => return None,
+                Request::Switchover(switchover) => {
+                    let to = switchover.to.as_ref().map(ToString::to_string);
+                    let to = to.as_deref().unwrap_or("the best candidate");
+                    let forced = if switchover.force { "forced " } else { "" };
+                    (START, format!("a {forced}switchover to {to}"))
+                }
+                Request::SkipHook => (("skip", "Skipped"), "the failing hook".to_owned()),
+            },
+            AdminInput::SetLimits { limits, .. } => match limits {
+                Some(limits) => (SET, format!("the retention to {limits}")),
+                None => (REMOVE, "the cluster-wide retention limits".to_owned()),
+            },
+            AdminInput::SetSchemas { new, .. } => match new {
+                Some(_) => (("take", "Took"), "a schema snapshot".to_owned()),
+                None => (REMOVE, "the schema history".to_owned()),
+            },
+            AdminInput::Consume { change, .. } => match change {
+                ConsumerChange::Is(_) => return None,
+                ConsumerChange::Remove(name) => (REMOVE, format!("the consumer '{name}'")),
+            },
+            AdminInput::Rejoin { .. } => (START, "a rejoin under a new node ID".to_owned()),
+            AdminInput::ForgetReplica { server_id, .. } => {
+                let replica = format!("the replica with server ID {server_id}");
+                (("forget", "Forgot"), replica)
+            }
+            AdminInput::Status { .. }
+            | AdminInput::Catalog { .. }
+            | AdminInput::Files { .. }
+            | AdminInput::Find { .. }
+            | AdminInput::Schemas { .. }
+            | AdminInput::Configured { .. }
+            | AdminInput::StepDown { .. }
+            | AdminInput::Archive { .. }
+            | AdminInput::ArchiveCorruption(_)
+            | AdminInput::ArchiveVerified { .. }
+            | AdminInput::RepairCopies { .. }
+            | AdminInput::Timeline { .. } => return None,
+        };
+        Some(Action { verb, object })
+    }
+
+    /// Returns the event for the request's result, which is `None` if no answer was received.
+    pub fn event(&self, actor: &str, result: Option<&Result<(), Refusal>>) -> NewEvent {
+        let ((infinitive, past), object) = (self.verb, &self.object);
+        let (severity, text) = match result {
+            Some(Ok(())) => (Severity::Notice, format!("{past} {object}.")),
+            Some(Err(refusal)) if refusal.code != ErrorCode::Timeout => {
+                let text = format!("Failed to {infinitive} {object}: {}", refusal.text);
+                (Severity::Warning, text)
+            }
+            Some(Err(_)) | None => {
+                let text = format!("Tried to {infinitive} {object}. The outcome is unknown.");
+                (Severity::Warning, text)
+            }
+        };
+        NewEvent {
+            actor: Some(actor.to_owned()),
+            ..NewEvent::new(EventKind::Operator, severity, text)
+        }
+    }
+}
+
+fn failover_change(change: &FailoverChange) -> Option<(Verb, String)> {
+    Some(match change {
+        FailoverChange::Add(candidate) => {
+            let (server, priority) = (candidate.definition.server(), candidate.priority);
+            let object = format!("the candidate {server} with priority {priority}");
+            (("add", "Added"), object)
+        }
+        FailoverChange::Remove(server) => (REMOVE, format!("the candidate {server}")),
+        FailoverChange::Policy(Policy { after_ms, .. }) => match after_ms {
+            Some(ms) => {
+                let object = format!("automatic failover after {} s", *ms as f64 / 1e3);
+                (("enable", "Enabled"), object)
+            }
+            None => (("disable", "Disabled"), "automatic failover".to_owned()),
+        },
+        FailoverChange::Switch(_) | FailoverChange::Resolved(..) => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_failover::Switchover;
+
+    use super::*;
+
+    #[test]
+    fn event_distinguishes_failure_from_an_unknown_outcome() {
+        let (token, to) = (0, "binlog.000007".to_owned());
+        let action = Action::of(&AdminInput::Purge { token, to }).expect("a change");
+        let text = |result: Option<_>| action.event("ann", result.as_ref()).text;
+        let refused = |code| Some(Err(Refusal::new(code, "No.")));
+        assert_eq!(
+            [Some(Ok(())), refused(ErrorCode::NoLeader)].map(text),
+            [
+                "Purged the binlog before binlog.000007.",
+                "Failed to purge the binlog before binlog.000007: No."
+            ]
+        );
+        for result in [refused(ErrorCode::Timeout), None] {
+            assert!(text(result).ends_with("The outcome is unknown."));
+        }
+    }
+
+    #[test]
+    fn dry_run_is_not_an_action() {
+        let is_action = |is_dry_run| {
+            let request = Request::Switchover(Switchover {
+                to: None,
+                force: false,
+                attaches: false,
+                is_dry_run,
+            });
+            Action::of(&AdminInput::Failover { token: 0, request }).is_some()
+        };
+        assert_eq!([true, false].map(is_action), [false, true]);
+    }
+}

@@ -1,0 +1,70 @@
+//! Gathers the evidence for the production checks, and serves their results.
+
+use axum::Json;
+use axum::extract::State;
+use axum::response::Response;
+use futures_util::future::join_all;
+use kingbus_core::api::doctor::Diagnosis;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::node::doctor::{Evidence, NodeSettings, SourceEvidence, diagnose};
+
+use super::source::leaders_source;
+use super::{Port, cross_site};
+use crate::config::Config;
+use crate::os;
+use crate::source::{Identity, check, inspect};
+
+pub(super) async fn doctor(State(port): State<Port>) -> Result<Json<Vec<Diagnosis>>, Response> {
+    let (catalog, config) = (port.catalog().await?, port.config.borrow().clone());
+    let identity = Identity {
+        server_id: port.own.server_id,
+        server_uuid: port.own.server_uuid,
+        port: 0,
+        keys: port.keys.clone(),
+        config: None,
+    };
+    let source = async {
+        let definition = catalog.source.clone()?;
+        let (tested, observed) = tokio::join!(
+            check::check(&definition, &port.keys),
+            inspect(&identity, &config, &definition)
+        );
+        Some(SourceEvidence {
+            definition,
+            connection: tested.map(drop),
+            observed,
+        })
+    };
+    let current = catalog.source.as_ref().map(SourceDefinition::server);
+    let candidates = catalog.failover_state.candidates.iter();
+    let candidates = candidates
+        .map(|candidate| &candidate.definition)
+        .filter(|one| !one.server().is_service() && Some(one.server()) != current)
+        .map(|one| async { (one.server(), inspect(&identity, &config, one).await) });
+    let (source, candidates) = tokio::join!(source, join_all(candidates.collect::<Vec<_>>()));
+    let status = port.status().await?;
+    Ok(Json(diagnose(&Evidence {
+        status: &status,
+        replication: leaders_source(&status),
+        settings: node_settings(&config),
+        source,
+        candidates,
+    })))
+}
+
+fn node_settings(config: &Config) -> NodeSettings {
+    let (admin, replicas) = (&config.admin, &config.replicas);
+    let certificates = config.certificates.iter();
+    NodeSettings {
+        has_admin_token: admin.token.is_some(),
+        has_monitor_token: admin.monitor_token.is_some(),
+        admin_allows_plaintext: !admin.requires_tls && !admin.listen.ip().is_loopback(),
+        replicas_allow_plaintext: !replicas.requires_tls
+            && !replicas.requires_certificate
+            && !cross_site::is_loopback(&replicas.listen),
+        has_archive: config.archive.is_some(),
+        certificate_warnings: certificates
+            .filter_map(|validity| validity.warning(os::unix_time()))
+            .collect(),
+    }
+}
