@@ -27,10 +27,17 @@ pub fn metrics(node: &Node) -> String {
     response.map_or_else(|_| String::new(), |response| response.body)
 }
 
+/// Returns the alerts of the web UI's overview, without the events that also mention them.
 fn page(scratch: &Scratch, node: &Node) -> String {
     let dom = browser::page(&scratch.directory("browser"), node.admin(), "");
-    let dom = dom.replace("&lt;", "<").replace("&gt;", ">");
-    dom.replace("&amp;", "&")
+    let alerts = dom
+        .split("<section id=\"alerts\"")
+        .nth(1)
+        .unwrap_or_default();
+    let alerts = alerts.split("</section>").next().unwrap_or_default();
+    let text = alerts.replace("<code>", "`").replace("</code>", "`");
+    let text = text.replace("&lt;", "<").replace("&gt;", ">");
+    text.replace("&amp;", "&")
 }
 
 /// Waits until the node shows the alert in the CLI, the metrics and the web UI. Returns its text.

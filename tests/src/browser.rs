@@ -3,7 +3,22 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::binaries;
+use serde_json::{Value, json};
+
+use crate::{binaries, scratch, tree};
+
+/// Plays a scenario of `tests/web/scenarios.cjs` on the web UI at `port`, and panics if it fails.
+pub fn play(scenario: &str, port: u16, facts: &Value) {
+    let mut facts = facts.clone();
+    (facts["port"], facts["browser"]) = (json!(port), json!(binaries::browser()));
+    let status = Command::new("node")
+        .arg(tree::root().join("tests/web/browser.cjs"))
+        .args([scenario, &facts.to_string()])
+        .env("NODE_PATH", scratch::cache().join("web/node_modules"))
+        .status()
+        .expect("no Node.js: run ci/web, which installs it");
+    assert!(status.success(), "the scenario {scenario} failed");
+}
 
 /// Returns the DOM of a local page after a few seconds. `profile` must be an empty directory.
 pub fn page(profile: &Path, port: u16, behind: &str) -> String {

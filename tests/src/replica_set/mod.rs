@@ -29,6 +29,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 const FLAGS: &[&str] = &[
     SEMI_SYNC,
     "--relay-log-recovery=ON",
+    "--report-host=127.0.0.1",
     "--replica-parallel-workers=2",
 ];
 

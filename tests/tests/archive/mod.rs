@@ -157,7 +157,7 @@ fn new_leader_resumes_archiving_and_errors_are_reported() {
     let page = kingbus_tests::browser::page(
         &scratch.directory("profile"),
         cluster.nodes[leader].admin(),
-        "",
+        "#/binlog",
     );
     assert!(page.contains("binlog.000005, since 20"), "{page}");
     assert!(!directory.exists());

@@ -1,51 +1,70 @@
-//! Serves the web UI: three static files embedded in the binary. They contain nothing secret and
-//! need no token, but the UI's API requests do.
+//! Serves the web UI: static files embedded in the binary, as they are written. They contain nothing
+//! secret and need no token, but the UI's API requests do. `ci/web` checks their types and lints them.
 
 use axum::Router;
 use axum::http::header;
-use axum::response::IntoResponse;
 use axum::routing::get;
 
-/// Path, content type and content of each file.
-const FILES: [(&str, &str, &str); 3] = [
-    ("/", "text/html; charset=utf-8", include_str!("index.html")),
-    (
-        "/page.css",
-        "text/css; charset=utf-8",
-        include_str!("page.css"),
-    ),
-    (
-        "/page.js",
-        "text/javascript; charset=utf-8",
-        include_str!("page.js"),
-    ),
+/// Lists the path and content of the page, and of the files that it loads.
+macro_rules! files {
+    ($($name:literal),* $(,)?) => {
+        &[("/", include_str!("index.html")), $((concat!("/ui/", $name), include_str!($name))),*]
+    };
+}
+
+const FILES: &[(&str, &str)] = files![
+    "actions.js",
+    "api.js",
+    "change-stream.js",
+    "chart.js",
+    "cluster.js",
+    "dom.js",
+    "format.js",
+    "icon.svg",
+    "main.js",
+    "pages/binlog.js",
+    "pages/changes.js",
+    "pages/checks.js",
+    "pages/events.js",
+    "pages/nodes.js",
+    "pages/overview.js",
+    "pages/replicas.js",
+    "pages/retention.js",
+    "pages/source.js",
+    "style.css",
+    "topology.js",
 ];
 
-/// The Content-Security-Policy: no external resources, no inline scripts or styles, no framing by
-/// other sites.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src \
-                      data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// The Content-Security-Policy: no external resources, no inline scripts or styles, no markup from
+/// strings, and no framing by other sites.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+                      img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+                      require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// Whether `path` is one of the web UI's static files.
 pub(super) fn has(path: &str) -> bool {
-    FILES.iter().any(|(of, ..)| *of == path)
+    FILES.iter().any(|(of, _)| *of == path)
 }
 
 /// Returns the routes that serve the static files.
 pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    FILES
-        .into_iter()
-        .fold(Router::new(), |routes, (path, kind, text)| {
-            let answer = move || async move {
-                let headers = [
-                    (header::CONTENT_TYPE, kind),
-                    (header::CONTENT_SECURITY_POLICY, POLICY),
-                    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-                    (header::REFERRER_POLICY, "no-referrer"),
-                    (header::CACHE_CONTROL, "no-cache"),
-                ];
-                (headers, text).into_response()
-            };
-            routes.route(path, get(answer))
-        })
+    FILES.iter().fold(Router::new(), |routes, &(path, text)| {
+        let headers = [
+            (header::CONTENT_TYPE, content_type(path)),
+            (header::CONTENT_SECURITY_POLICY, POLICY),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+            (header::REFERRER_POLICY, "no-referrer"),
+            (header::CACHE_CONTROL, "no-cache"),
+        ];
+        routes.route(path, get((headers, text)))
+    })
+}
+
+fn content_type(path: &str) -> &'static str {
+    match path.rsplit('.').next() {
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        Some(_) | None => "text/html; charset=utf-8",
+    }
 }

@@ -1,0 +1,118 @@
+// Reads `GET /v1/changes`, and resumes after a pause or a broken connection without gaps or duplicates.
+
+import { ApiError, describe, request, sleep } from './api.js';
+
+/**
+ * @typedef {object} Change
+ * @property {string} op
+ * @property {string | number} [scn]
+ * @property {string} [gtid]
+ * @property {string} [at]
+ * @property {string} [database]
+ * @property {string} [table]
+ * @property {string} [text]
+ * @property {boolean} [last]
+ * @property {Record<string, unknown> | null} [key]
+ * @property {Record<string, unknown> | null} [before]
+ * @property {Record<string, unknown> | null} [after]
+ */
+
+const RETRY_MS = 2000;
+
+/** Longer lines are replaced by a placeholder, which bounds the memory of the page. */
+const LINE_CHARS_MAX = 256 << 10;
+const TOO_LONG = JSON.stringify({ op: 'unreadable', text: 'Too large to show. Use kingbus changes.' });
+
+/** Matches strings and numbers. */
+const JSON_LITERAL = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+
+export class ChangeStream {
+  /** @type {'Connecting' | 'Live' | 'Reconnecting' | 'Paused' | 'Finished' | 'Failed'} */
+  state = 'Connecting';
+  /** @type {string | null} */
+  error = null;
+  #query;
+  #onChange;
+  #abort = new AbortController();
+  /** The lines after `#query.after` that have been delivered. A new connection repeats them. */
+  #delivered = 0;
+
+  /**
+   * @param {{ tables: string, after: string, until: string }} query
+   * @param {(change: Change, line: string) => void} onChange
+   */
+  constructor(query, onChange) {
+    this.#query = { ...query, errors: 'skip' };
+    this.#onChange = onChange;
+    this.resume();
+  }
+
+  get isRunning() {
+    return ['Connecting', 'Live', 'Reconnecting'].includes(this.state);
+  }
+
+  pause() {
+    this.#abort.abort();
+    this.state = 'Paused';
+    this.error = null;
+  }
+
+  async resume() {
+    this.#abort.abort();
+    const { signal } = this.#abort = new AbortController();
+    this.state = 'Connecting';
+    while (!signal.aborted && this.isRunning) {
+      try {
+        await this.#read(signal);
+        this.state = this.#query.until ? 'Finished' : 'Reconnecting';
+      } catch (error) {
+        if (signal.aborted) return;
+        this.error = describe(error);
+        this.state = error instanceof ApiError && error.status < 500 ? 'Failed' : 'Reconnecting';
+      }
+      await sleep(RETRY_MS);
+    }
+  }
+
+  /** @param {AbortSignal} signal */
+  async #read(signal) {
+    const response = await request('/v1/changes', this.#query, { signal });
+    [this.state, this.error] = ['Live', null];
+    // Until the stream has named a position, a new connection starts at the end and repeats nothing.
+    let repeated = ['', 'latest'].includes(this.#query.after) ? 0 : this.#delivered;
+    this.#delivered = repeated;
+    for await (const line of lines(response)) {
+      signal.throwIfAborted();
+      const change = parse(line);
+      if (change.op === 'error') throw new ApiError(503, change.text ?? 'The stream has ended.');
+      if (change.op !== 'heartbeat' && repeated-- <= 0) {
+        this.#delivered += 1;
+        this.#onChange(change, line);
+      }
+      if (change.last || change.op === 'heartbeat' && change.scn !== undefined) {
+        this.#query.after = String(change.scn);
+        this.#delivered = Math.max(repeated, 0);
+      }
+    }
+  }
+}
+
+/**
+ * Parses a line. Long numbers become strings, because a BIGINT does not fit in a JavaScript number.
+ * @param {string} line
+ * @returns {Change}
+ */
+function parse(line) {
+  return JSON.parse(line.replace(JSON_LITERAL, (it) => (it[0] !== '"' && it.length > 15 ? `"${it}"` : it)));
+}
+
+/** @param {Response} response */
+async function* lines({ body }) {
+  const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+  let partial = '';
+  for (let chunk = await reader?.read(); chunk && !chunk.done; chunk = await reader?.read()) {
+    const all = (partial + chunk.value).split('\n');
+    partial = (all.pop() ?? '').slice(0, LINE_CHARS_MAX + 1);
+    yield* all.filter(Boolean).map((line) => (line.length > LINE_CHARS_MAX ? TOO_LONG : line));
+  }
+}

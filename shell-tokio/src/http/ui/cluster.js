@@ -1,0 +1,192 @@
+// Interprets a node's status. Every page takes its terms and their tones from here.
+
+import { capitalize, duration } from './format.js';
+
+/** @import { Schema } from './api.js' */
+/** @import { Tone } from './dom.js' */
+/** @typedef {Schema<'NodeStatus'>} Status */
+/** @typedef {[tone: Tone, label: string]} State */
+/** @typedef {Schema<'ReplicaReport'> & { node: number }} Replica */
+
+/** The time after which the nodes also consider a member unreachable. */
+const UNREACHABLE_MS = 4000;
+
+/** A follower hears from the leader only so often, so less than this is not lag. */
+const NODE_LAG_MS = 2000;
+
+const REPLICA_LAG_MS = 10_000;
+
+/** @type {Record<string, [Tone, string, string]>} */
+const COMMITS = {
+  quorum: ['ok', 'Semi-sync', 'Commits wait for a quorum'],
+  asynchronous: ['notice', 'Asynchronous', 'Commits do not wait for kingbus'],
+  other_replicas: ['warning', 'Other replicas', 'Commits wait for other semi-sync replicas'],
+  blocked: ['critical', 'Blocked', 'Commits wait, and nothing acknowledges them'],
+  may_be_blocked: ['critical', 'May be blocked', 'kingbus is not acknowledging commits'],
+};
+
+/** @type {Record<string, State>} */
+const SOURCE_STATES = {
+  streaming: ['ok', 'Streaming'],
+  connecting: ['warning', 'Connecting'],
+  paused: ['warning', 'Paused'],
+  failed: ['critical', 'Failed'],
+  none: ['notice', 'Not configured'],
+};
+
+/** @type {Record<string, State>} */
+const FENCES = {
+  none: ['warning', 'Not fenced'],
+  'semi-sync': ['ok', 'Fenced by semi-sync'],
+  hook: ['ok', 'Fenced by hook'],
+  'read-only': ['ok', 'Fenced by read-only'],
+};
+
+/**
+ * Returns a node's health report, unless it is outdated.
+ * @param {Schema<'NodeReport'>} node
+ */
+export function currentReport(node) {
+  return node.silent_ms > UNREACHABLE_MS ? null : node.report;
+}
+
+/**
+ * Returns the source's status as the leader reports it, or else as this node knows it.
+ * @param {Status} status
+ */
+export function sourceOf(status) {
+  return status.nodes.find((node) => node.node === status.leader)?.report?.source ?? status.source;
+}
+
+/** @param {{ host: string | null, port: number | null }} server */
+export function address(server) {
+  return server.host === null ? '' : `${server.host}:${server.port}`;
+}
+
+/**
+ * @param {Status} status
+ * @returns {State}
+ */
+export function health(status) {
+  if (status.findings.some((alert) => alert.urgency === 'critical')) return ['critical', 'Critical'];
+  if (status.findings.some((alert) => alert.urgency === 'warning')) return ['warning', 'Warning'];
+  // Alerts are delayed by a few seconds.
+  if (status.leader === null) return ['warning', 'No leader'];
+  return sourceOf(status).succession?.operation ? ['active', 'Changing source'] : ['ok', 'Healthy'];
+}
+
+/** @param {Status} status */
+export function quorum(status) {
+  const voters = status.members.filter((member) => member.role === 'voter');
+  const up = voters.filter((voter) => status.nodes.some((node) => {
+    const report = node.node === voter.node && currentReport(node);
+    return report && report.disk !== 'damaged';
+  }));
+  return { up: up.length, voters: voters.length, needed: Math.floor(voters.length / 2) + 1 };
+}
+
+/**
+ * @param {Status} status
+ * @returns {State}
+ */
+export function sourceState(status) {
+  const source = sourceOf(status);
+  if (status.leader === null && source.host !== null) return ['critical', 'Not replicating'];
+  if (source.refused) return ['critical', 'Refused'];
+  return SOURCE_STATES[source.state] ?? ['notice', 'Unknown'];
+}
+
+/**
+ * @param {Status} status
+ * @returns {[tone: Tone, label: string, detail: string]}
+ */
+export function commitState(status) {
+  return COMMITS[sourceOf(status).commits] ?? ['notice', 'Unknown', 'No current information'];
+}
+
+/**
+ * @param {string} fence
+ * @returns {State}
+ */
+export function fenceState(fence) {
+  return FENCES[fence] ?? ['notice', fence];
+}
+
+/**
+ * @param {Schema<'NodeReport'>} node
+ * @returns {State}
+ */
+export function nodeState(node) {
+  const report = currentReport(node);
+  if (!report) return ['critical', 'Unreachable'];
+  if (report.disk === 'damaged') return ['critical', 'Corrupt'];
+  if (report.role === 'candidate') return ['warning', 'Electing'];
+  if (report.role === 'leader') return ['active', 'Leader'];
+  return [report.serving ? 'ok' : 'warning', capitalize(report.role)];
+}
+
+/** @param {Schema<'Report'>} report */
+export function nodeLag(report) {
+  return report.behind_ms > NODE_LAG_MS ? duration(report.behind_ms / 1000) : 'none';
+}
+
+/**
+ * @param {Schema<'CandidateStatus'>} candidate
+ * @param {Schema<'SuccessionStatus'>} failover
+ * @returns {State}
+ */
+export function candidateState(candidate, failover) {
+  if (address(candidate) === failover.operation?.to) return ['active', 'Being promoted'];
+  if (candidate.blockers.some((check) => check.code === 'unreachable')) return ['critical', 'Unreachable'];
+  if (candidate.blockers.length > 0) return ['critical', 'Blocked'];
+  if (candidate.ready) return ['ok', 'Ready'];
+  // An SRV name is listed like a server, but is never checked.
+  return candidate.version === null ? ['notice', 'Not checked'] : ['warning', 'Lagging'];
+}
+
+/**
+ * A former source that was never added as a candidate has the largest priority.
+ * @param {Schema<'CandidateStatus'>} candidate
+ */
+export function priority(candidate) {
+  return candidate.priority === 2 ** 32 - 1 ? 'last' : candidate.priority;
+}
+
+/**
+ * Returns the candidates other than the source, the preferred one first.
+ * @param {Status} status
+ */
+export function candidatesOf(status) {
+  const source = sourceOf(status);
+  const others = source.succession?.candidates.filter((one) => address(one) !== address(source)) ?? [];
+  return others.sort((a, b) => a.priority - b.priority);
+}
+
+/**
+ * Returns the clients of all reachable nodes, by name.
+ * @param {Status} status
+ * @returns {Replica[]}
+ */
+export function replicasOf(status) {
+  const all = status.nodes.flatMap((node) =>
+    currentReport(node)?.replicas.map((replica) => ({ ...replica, node: node.node })) ?? []);
+  return all.sort((a, b) => replicaName(a).localeCompare(replicaName(b)) || a.server_id - b.server_id);
+}
+
+/**
+ * Returns a replica's `report_host`, or else its account without the ephemeral port.
+ * @param {{ name: string | null, client: string }} replica
+ */
+export function replicaName(replica) {
+  return replica.name ?? replica.client.replace(/:\d+$/, '');
+}
+
+/**
+ * @param {Replica} replica
+ * @returns {State}
+ */
+export function replicaState(replica) {
+  if (replica.behind_ms > REPLICA_LAG_MS) return ['warning', 'Lagging'];
+  if (replica.state === 'locating') return ['notice', 'Locating'];
+  return ['ok', 'Streaming'];
+}

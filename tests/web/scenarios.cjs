@@ -1,0 +1,244 @@
+// The scenarios of the browser tests. Each one gets the console of browser.cjs and the test's facts.
+
+const assert = require('node:assert/strict');
+const fs = require('node:fs');
+
+/** One node without a token. `hostile` is markup, and names an account, a consumer, a table and a value. */
+async function hostileNames(ui, { hostile, gtid }) {
+  const { page } = ui;
+  const seesAsText = async (elements, ...texts) => {
+    await ui.sees(elements, ...texts);
+    assert.equal(await page.locator('main img').count(), 0);
+  };
+  await seesAsText(ui.region('Topology'), `${hostile}@127.0.0.1`, 'Consumer');
+  await ui.open('Replicas');
+  await seesAsText(ui.region('Connected'), hostile);
+  await seesAsText(ui.region('Consumers'), hostile);
+  await ui.open('Events');
+  await seesAsText(ui.row(`CREATE USER for '${hostile}'`), 'no token, localhost');
+  await seesAsText(ui.row("CREATE USER for 'cdc'"), `${hostile} (SQL, 127.0.0.1)`);
+  for (const [title, text] of [
+    ['Source', 'Streaming'], ['Nodes', 'Leader'], ['Retention', 'No limit'], ['Checks', 'fewer than 3'],
+  ]) {
+    await ui.open(title);
+    await ui.sees(page.getByRole('main'), text);
+  }
+
+  await page.goto(`${page.url().split('#')[0]}#${gtid}`);
+  await ui.sees(ui.region('Find a transaction'), gtid, 'binlog.00000');
+  await page.getByRole('link', { name: 'Show its row changes' }).click();
+  await seesAsText(ui.row('insert'), `d.${hostile}`, '=18446744073709551615', `=${hostile}\\u202e`);
+  await ui.sees(page.getByRole('main'), 'Finished');
+  assert.equal(await ui.row('insert').count(), 1);
+}
+
+async function healthy(ui, { admin, source, candidates, replica }) {
+  const { page } = ui;
+  await ui.signIn('wrong');
+  await ui.sees(page.getByRole('alert'), 'does not accept');
+  await ui.screenshot('sign-in');
+  await ui.signIn(admin);
+  await ui.sees(page.getByRole('banner'), 'Healthy');
+  await ui.sees(ui.card(source), 'Streaming', 'Commits: semi-sync', 'Failover fence: hook');
+  await ui.sees(ui.card(candidates[0]), 'Ready', 'read-only', 'via node', 'Next in line');
+  await ui.sees(ui.card(replica), 'Streaming', 'send lag');
+  await ui.sees(ui.card('search-index'), 'lag');
+
+  await ui.open('Source');
+  await ui.sees(ui.region('Failover'), 'Enabled', candidates[0]);
+  await ui.look('source');
+  await ui.open('Nodes');
+  await ui.sees(ui.region('Members'), '3 of 3 voters');
+  await ui.look('nodes');
+  await ui.open('Replicas');
+  await ui.sees(ui.row(replica), 'Streaming');
+  await ui.look('replicas');
+  await ui.open('Retention');
+  await ui.sees(ui.region('Limits'), '7 days');
+  await ui.sees(ui.row('was purged'), 'binlog');
+  await ui.look('retention');
+  await ui.open('Checks');
+  await ui.sees(ui.row('placement'), 'Failed');
+  await ui.sees(ui.row('semi-sync'), 'OK', 'quorum');
+  await ui.look('checks');
+  await binlog(ui);
+  await rowChanges(ui);
+  await charts(ui);
+  await ui.look('overview');
+
+  await page.getByRole('button', { name: 'Theme: auto' }).click();
+  await page.getByRole('button', { name: 'Theme: light' }).click();
+  await ui.sees(page.locator('html[data-theme=dark]'));
+  await ui.screenshot('overview-dark');
+  await page.context().setOffline(true);
+  await ui.sees(page.getByRole('alert'), 'No response from this node', 'shows the state at');
+  await page.context().setOffline(false);
+  await ui.sees(page.getByRole('banner'), 'Healthy');
+}
+
+async function binlog(ui) {
+  await ui.open('Binlog');
+  await ui.sees(ui.region('Recoverable range'), 'Archive', 'Nodes');
+  const [input, search] = [ui.page.getByLabel('Position'), ui.region('Find a transaction')];
+  await input.fill('nonsense');
+  await input.press('Enter');
+  await ui.sees(search, 'nonsense');
+  await input.fill('earliest');
+  await input.press('Enter');
+  await ui.sees(search, 'GTID', 'Committed');
+  await ui.look('binlog');
+}
+
+async function rowChanges(ui) {
+  const { page } = ui;
+  const main = page.getByRole('main');
+  await ui.open('Row changes');
+  await ui.sees(ui.row('shop.stock'), 'update');
+  await page.getByLabel('Tables').fill('shop.writes');
+  await page.getByRole('button', { name: 'Apply' }).click();
+  await ui.row('shop.writes').nth(2).waitFor();
+  assert.equal(await ui.row('shop.stock').count(), 0);
+
+  // A pause loses and repeats nothing. Each transaction inserts one row.
+  await page.getByRole('button', { name: 'Pause' }).click();
+  await ui.sees(main, 'Paused');
+  const before = await ui.row('shop.writes').count();
+  await page.waitForTimeout(1000);
+  assert.equal(await ui.row('shop.writes').count(), before);
+  await page.getByRole('button', { name: 'Resume' }).click();
+  await ui.row('shop.writes').nth(Math.min(before + 5, 199)).waitFor();
+  const gtids = await page.locator('td a').allInnerTexts();
+  const numbers = gtids.map((gtid) => Number(gtid.split(':')[1]));
+  assert.deepEqual(numbers, numbers.map((_, index) => numbers[0] - index));
+
+  await page.getByLabel('Tables').fill('');
+  await page.getByLabel('Operation').selectOption('update');
+  await page.getByRole('button', { name: 'Apply' }).click();
+  await ui.row('shop.stock').nth(5).waitFor();
+  await page.getByRole('button', { name: 'Pause' }).click();
+  assert.equal(await ui.row('shop.writes').count(), 0);
+  await ui.look('changes');
+  await page.getByLabel('After').fill('nonsense');
+  await page.getByRole('button', { name: 'Apply' }).click();
+  await ui.sees(main, 'Failed', 'nonsense');
+}
+
+async function charts(ui) {
+  await ui.open('Overview');
+  const chart = ui.page.getByRole('figure', { name: 'Transactions' });
+  const [caption, plot] = [chart.locator('figcaption'), chart.getByRole('img')];
+  await ui.sees(caption, /[1-9].*\/s/);
+  await ui.sees(plot.locator('text'), /^\d\d:\d\d$/);
+  await plot.press('ArrowLeft');
+  await ui.sees(caption, /\d\d:\d\d:\d\d .*\/s/);
+  await plot.blur();
+  await ui.sees(caption, /^Transactions[\d.,]+\/s$/);
+  await plot.hover();
+  await ui.sees(caption, /\d\d:\d\d:\d\d .*\/s/);
+}
+
+async function readOnly(ui, { monitor }) {
+  const { page } = ui;
+  await ui.signIn(monitor);
+  await ui.sees(page.getByRole('banner'), 'read-only');
+  const pages = {
+    Overview: 'operator', Source: 'Ready', Nodes: 'Follower', Replicas: 'Streaming', Binlog: 'at least',
+    Retention: 'was purged', Events: 'elected',
+  };
+  assert.deepEqual(await page.getByRole('navigation').getByRole('link').allInnerTexts(), Object.keys(pages));
+  for (const [title, text] of Object.entries(pages)) {
+    await ui.open(title);
+    await ui.sees(page.getByRole('main'), text);
+    assert.equal(await page.locator('main :is(button, .load-error *)').count(), 0, title);
+  }
+  await page.goto(`${page.url().split('#')[0]}#/changes`);
+  await ui.sees(page.getByRole('main'), 'needs the admin token');
+  await page.getByRole('button', { name: 'Sign out' }).click();
+  await page.getByRole('heading', { name: 'Sign in' }).waitFor();
+}
+
+/** The second candidate has a blocker. */
+async function actions(ui, { admin, candidates: [ready, blocked], follower }) {
+  const { page, dialog } = ui;
+  await ui.signIn(admin, 'Zoë');
+  await ui.open('Nodes');
+  const node = ui.row(new RegExp(`^${follower}`));
+  await node.getByRole('button', { name: 'Make leader' }).press('Enter');
+  await ui.confirm('Transfer leadership', `Node ${follower} is now the leader`);
+  await ui.sees(node, /Leader/);
+
+  await ui.open('Source');
+  await page.getByRole('button', { name: 'Pause' }).press('Enter');
+  await ui.sees(dialog, 'commits on the source are blocked');
+  // The focus is on Cancel.
+  await page.keyboard.press('Enter');
+  await dialog.waitFor({ state: 'detached' });
+  await page.getByRole('button', { name: 'Pause' }).press('Enter');
+  await ui.confirm('Pause', 'is paused');
+  await page.getByRole('button', { name: 'Resume' }).press('Enter');
+  await ui.confirm('Resume', 'has resumed');
+  await ui.sees(ui.region('Replication'), 'Streaming');
+
+  await ui.sees(ui.row(blocked), 'Blocked', 'offline_mode');
+  await ui.row(blocked).getByRole('button').click();
+  await ui.sees(dialog.locator('.critical'), 'offline_mode');
+  assert.ok(await dialog.getByRole('button', { name: 'Switch over' }).isDisabled());
+  await ui.screenshot('switchover-refused');
+  await dialog.getByLabel('Force').check();
+  await ui.sees(dialog, 'would be accepted', 'Overridden');
+  await dialog.getByRole('button', { name: 'Cancel' }).click();
+
+  await ui.sees(ui.row(ready), 'Ready');
+  await ui.row(ready).getByRole('button').click();
+  await dialog.getByLabel('Attach the old source').check();
+  await ui.sees(dialog, 'would be accepted');
+  await ui.look('switchover');
+  await ui.confirm('Switch over', `source is now ${ready}`);
+
+  await ui.open('Events');
+  await ui.sees(ui.row('elected'), `Node ${follower} was`);
+  await ui.look('events');
+  await page.getByLabel('Kind').selectOption('operator');
+  await page.getByLabel('Search').fill('zoë');
+  await ui.sees(ui.region('Timeline'), '4 events');
+  const expected = [`Started a switchover to ${ready}`, 'Resumed', 'Paused', 'Transferred'];
+  for (const [index, text] of expected.entries()) {
+    await ui.sees(ui.row('Zoë (admin token, localhost)').nth(index), text);
+  }
+}
+
+/** The source has been killed, and the fence hook waits for the file `release`. */
+async function failover(ui, { admin, source, release }) {
+  await ui.signIn(admin);
+  const progress = ui.region('Source change in progress');
+  await ui.sees(progress, source, 'fence');
+  await ui.sees(ui.region('Topology'), 'Being promoted');
+  await ui.sees(ui.region('Recent events'), 'failover');
+  await ui.look('failover');
+  await ui.open('Source');
+  await ui.screenshot('failover-source');
+  fs.writeFileSync(release, '');
+  await progress.waitFor({ state: 'detached' });
+  await ui.sees(ui.region('Replication'), 'Streaming');
+  await ui.sees(ui.row(source), 'Unreachable');
+  await ui.sees(ui.region('Failover'), 'Former source', 'Fenced by hook');
+}
+
+/** The other two nodes have been killed. */
+async function noQuorum(ui, { admin, replica }) {
+  await ui.signIn(admin);
+  await ui.sees(ui.page.getByRole('banner'), 'Critical');
+  await ui.sees(ui.region('Quorum'), '1 of 3 voters', 'No leader');
+  await ui.sees(ui.region('Replication'), 'Not replicating');
+  await ui.sees(ui.region('Commits'), /blocked/i);
+  await ui.sees(ui.region('Recent events'), 'no-leader');
+  await ui.sees(ui.card(replica), 'Disconnected');
+  assert.equal(await ui.page.locator('.edges path').count(), 0);
+  await ui.look('no-quorum');
+  for (const title of ['Source', 'Nodes']) {
+    await ui.open(title);
+    assert.equal(await ui.page.locator('main button').count(), 0, title);
+  }
+}
+
+module.exports = { hostileNames, healthy, readOnly, actions, failover, noQuorum };
