@@ -1,9 +1,9 @@
 //! Decides which changes of a node's state appear in the timeline. What every node sees is recorded by
-//! only one of them.
+//! the leader, if there is one.
 
 use std::collections::BTreeMap;
 
-use kingbus_api::alert::{AlertStatus, Kind, Severity};
+use kingbus_api::alert::{AlertStatus, Severity};
 use kingbus_api::states::{NodeRole, SourceState};
 use kingbus_api::status::Status;
 use kingbus_api::timeline::{EventKind, NewEvent};
@@ -70,14 +70,8 @@ impl Observer {
 
     /// Returns the entries for the alerts that were raised or have cleared since the last status.
     pub fn status(&mut self, status: &Status) -> Vec<NewEvent> {
-        let unreachable = Kind::NodeUnreachable.name();
-        let is_unreachable = |node| {
-            let mut alerts = status.alerts.iter();
-            alerts.any(|alert| alert.name == unreachable && alert.node == Some(node))
-        };
-        let members = status.members.iter().map(|member| member.node);
-        let first_reachable = members.filter(|node| !is_unreachable(*node)).min();
-        let records = status.leader.or(first_reachable) == Some(status.node);
+        // Without a leader, a node cannot know that another one is there to record them.
+        let records = status.leader.is_none_or(|leader| leader == status.node);
         self.alerts(&status.alerts, records)
     }
 
@@ -109,7 +103,7 @@ impl Observer {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_api::alert::Alert;
+    use kingbus_api::alert::{Alert, Kind};
 
     use super::*;
 
