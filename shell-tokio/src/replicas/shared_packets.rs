@@ -206,13 +206,24 @@ mod tests {
 
     #[tokio::test]
     async fn what_a_slow_client_does_not_take_is_gathered_for_it() {
+        // The kernel's buffers may fill up so near the end of a batch that the rest fits the outbox.
+        for batch in [4000, 3700, 3400, 3100] {
+            if send_until_blocked(batch).await % batch != 0 {
+                return;
+            }
+        }
+        panic!("no batch was cut short");
+    }
+
+    /// Sends batches of events until the client blocks, checks what it receives, and returns the count.
+    async fn send_until_blocked(batch: usize) -> usize {
         let shared = Shared::default();
         let (mut stream, mut client) = connection().await;
         let mut out = Outbox::for_client_count(100);
         let mut packets = 0;
         // Send until the socket buffers are full.
         for at in 0.. {
-            let (slice, events) = events(at, EVENT_LEN, 4000);
+            let (slice, events) = events(at, EVENT_LEN, batch);
             let sending = shared.send(
                 (slice, &events),
                 packets as u8,
@@ -225,7 +236,6 @@ mod tests {
                 break;
             }
         }
-        assert!(packets % 4000 != 0, "there was room for some: {packets}");
         assert_eq!(lock(&shared.thread).kept.len(), KEPT_MAX);
         let rest = async {
             while !out.is_empty() {
@@ -233,6 +243,7 @@ mod tests {
             }
         };
         tokio::join!(rest, expect(&mut client, 0, packets));
+        packets
     }
 
     #[tokio::test]
