@@ -52,19 +52,17 @@ pub(super) async fn restore_point(
     wanted: Result<Query<WantedPoint>, QueryRejection>,
 ) -> Result<Json<RestorePoint>, Response> {
     let Query(wanted) = wanted.map_err(|rejection| bad_request(rejection.body_text()))?;
-    let parse = |text| {
-        Position::parse(text, &timestamp::clock()).map_err(|error| bad_request(error.to_string()))
-    };
+    let parse = |text| Position::parse(text, &timestamp::clock());
     let node = port.node().await.map_err(node_refusal)?;
     stay.remove_deadline();
     let resolved = match (&wanted.before, &wanted.through) {
-        (Some(text), None) => match parse(text)? {
+        (Some(text), None) => match parse(text).map_err(bad_request)? {
             Position::Gtids(_) | Position::Latest => Err(invalid(
                 "Give the first transaction to leave out: one GTID, an SCN, a time or FILE:OFFSET.",
             )),
             position => before(&port, &node, &position).await,
         },
-        (None, Some(text)) => match parse(text)? {
+        (None, Some(text)) => match parse(text).map_err(bad_request)? {
             Position::Earliest | Position::Time(_) | Position::File { .. } => Err(invalid(
                 "Give the last transaction to apply: a GTID, an SCN or `latest`. A time or an offset is \
                  a position to stop before.",

@@ -32,7 +32,7 @@ fn time_is_found_among_late_stamps_and_a_target_past_the_end_needs_a_current_sto
     let moment = next_second();
     source.run(&["TRUNCATE shop.t"]);
     for _ in 0..3 {
-        let late = vec!["INSERT INTO shop.t () VALUES ()"; 10];
+        let late = ["INSERT INTO shop.t () VALUES ()"; 10];
         source.run(
             &[
                 &["SET TIMESTAMP = UNIX_TIMESTAMP() - 600000"],

@@ -102,13 +102,13 @@ impl Node {
         match message {
             ControlMessage::Report(mut report, ping) => {
                 apply_trailer(&mut report, trailer);
-                if let Some(source) = &report.source {
-                    if self.consensus.leader() == Some(from) && report.term == self.consensus.term()
-                    {
-                        self.ingest.leader_reported(source);
-                        self.failover
-                            .leader_reported(&self.state, &self.ingest, source);
-                    }
+                if let Some(source) = &report.source
+                    && self.consensus.leader() == Some(from)
+                    && report.term == self.consensus.term()
+                {
+                    self.ingest.leader_reported(source);
+                    self.failover
+                        .leader_reported(&self.state, &self.ingest, source);
                 }
                 let is_short = report.disk != DiskState::Ok;
                 if self.health.record_report(&self.state, from, *report, &ping) {
