@@ -152,8 +152,6 @@ bugs! {
     ServedUncommitted = "served-uncommitted": "Entries are served before they are committed.",
     AcknowledgementForgotten = "acknowledgement-forgotten":
         "The status shows only a replica's first ACK.",
-    ServesOnlyWithAll = "serves-only-with-all":
-        "A leader does not serve while a member is unreachable.",
     ListingKept = "listing-kept": "A finished file listing is not released.",
     AccountsToldOnce = "accounts-told-once": "The shell is not notified of account changes.",
 

@@ -6,6 +6,7 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Phase, Stage};
 
 use super::Planner;
+use super::replication::unblock_applier;
 use crate::checks::{self, gtids, matters_when_following};
 use crate::hooks::{Hook, HookEvent, HookRuns};
 use crate::mysql::{Action, Privilege};
@@ -249,7 +250,10 @@ impl Planner<'_> {
         };
         let may_rotate = operation.promotes && seen.has(Privilege::Reload);
         if may_rotate && !self.state.progress.has_rotated {
-            self.change(to, &seen, vec![Action::RotateBinlog]);
+            // A rotation waits for a blocked applier, and holds the lock that unblocking it needs.
+            let mut actions = unblock_applier(&seen);
+            actions.push(Action::RotateBinlog);
+            self.change(to, &seen, actions);
             self.state.progress.has_rotated =
                 self.watch(to).is_some_and(|watch| watch.is_changing());
             return Ok(false);

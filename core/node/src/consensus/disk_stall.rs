@@ -27,7 +27,8 @@ impl ReplicationHandler<'_> {
 
     pub(super) fn send_while_stalled(&mut self) {
         let is_sure = self.replication.hard == self.consensus.hard_state()
-            && !self.replication.is_term_pending();
+            && !self.replication.is_term_pending()
+            && !self.commits_end_of_joint_change();
         let leads = self.consensus.is_leader();
         let stall = self.replication.stall.get_or_insert(Stall {
             since: self.node.now,

@@ -49,7 +49,7 @@ struct Pending {
     ready: u64,
     /// Sequence number of the write, or of an earlier one if this `Ready` wrote nothing.
     seq: u64,
-    /// Whether it contains a new term or vote.
+    /// Whether it contains a new term or vote, or the commit index that ends a joint change.
     hard: bool,
     /// Messages to send once it is durable.
     #[serde(serialize_with = "fingerprint::messages")]
@@ -65,7 +65,8 @@ pub(crate) struct Batch {
     ready: Ready,
     /// The term and vote to write.
     hard: Option<HardState>,
-    has_new_term: bool,
+    /// Whether the leader's messages must wait for this batch too.
+    is_withheld: bool,
     /// Whether this batch or an earlier one has a term or vote that is not durable yet.
     is_term_pending: bool,
     /// Messages that must wait until the batch is durable.
@@ -138,8 +139,9 @@ impl Replication {
     }
 
     /// Whether a new term or vote is not durable yet. A sole voter becomes leader before its term
-    /// is on disk, but must not reveal a term that it could forget in a crash.
-    pub(super) fn is_term_pending(&self) -> bool {
+    /// is on disk, but must not reveal a term that it could forget in a crash. The end of a joint
+    /// change is withheld in the same way.
+    pub(crate) fn is_term_pending(&self) -> bool {
         self.pending.iter().any(|pending| pending.hard)
     }
 
@@ -199,16 +201,19 @@ impl ReplicationHandler<'_> {
     fn take_ready(&mut self) -> Batch {
         let mut ready = self.consensus.raft.ready();
         let messages = ready.take_messages();
+        let ends_joint = self.commits_end_of_joint_change();
         let hard = ready.hs().filter(|_| ready.must_sync());
         let hard = hard.map(|hs| HardState {
             term: hs.term,
             vote: hs.vote,
         });
+        let hard = hard.or(ends_joint.then(|| self.consensus.hard_state()));
         // Raft also produces a hard state for a new commit index, but no message has to wait for
         // that.
         let has_new_term =
             hard.is_some_and(|hard| std::mem::replace(&mut self.replication.hard, hard) != hard);
-        let is_term_pending = has_new_term || self.replication.is_term_pending();
+        let is_withheld = has_new_term || ends_joint;
+        let is_term_pending = is_withheld || self.replication.is_term_pending();
         let (now, deferred) = if is_term_pending {
             (Vec::new(), messages)
         } else {
@@ -227,11 +232,25 @@ impl ReplicationHandler<'_> {
         Batch {
             ready,
             hard,
-            has_new_term,
+            is_withheld,
             is_term_pending,
             deferred,
             restored,
         }
+    }
+
+    /// Whether this leader has committed the end of a joint change, and has not written that yet.
+    /// Nobody may learn of it before it is durable. The old voters may be deleted from then on, and a
+    /// restart in the joint configuration would need their votes.
+    pub(super) fn commits_end_of_joint_change(&self) -> bool {
+        let handled = self
+            .replication
+            .commit_written
+            .max(self.node.applied.index.0);
+        let unwritten = handled + 1..=self.consensus.commit().0;
+        self.consensus.is_leader()
+            && self.node.applied.members.is_joint()
+            && unwritten.contains(&self.consensus.raft.raft.pending_conf_index)
     }
 
     /// Submits a batch to the disk. Its messages wait until the write is durable.
@@ -239,7 +258,7 @@ impl ReplicationHandler<'_> {
         let Batch {
             mut ready,
             hard,
-            has_new_term,
+            is_withheld,
             is_term_pending,
             mut deferred,
             restored,
@@ -260,7 +279,7 @@ impl ReplicationHandler<'_> {
         self.replication.pending.push_back(Pending {
             ready: ready.number(),
             seq,
-            hard: has_new_term,
+            hard: is_withheld,
             messages: deferred,
             snapshot: restored.map(|base| base.applied.index.0),
             since: self.node.now,

@@ -13,7 +13,7 @@ use self::cluster_version::VersionUpgrade;
 use self::reconfigure::PendingChange;
 use crate::admin::{RequestHandler, Requests};
 use crate::consensus::envelope::Envelope;
-use crate::consensus::{Consensus, RaftRole};
+use crate::consensus::{Consensus, RaftRole, Replication};
 use crate::health::Health;
 use crate::io::Effect;
 use crate::peers::Peers;
@@ -97,6 +97,7 @@ pub(crate) struct MembershipHandler<'a> {
     pub(crate) node: &'a NodeState,
     pub(crate) consensus: &'a mut Consensus,
     pub(crate) peers: &'a Peers,
+    pub(crate) replication: &'a Replication,
     pub(crate) health: &'a Health,
     pub(crate) requests: &'a mut Requests,
     pub(crate) out: &'a mut Effects,

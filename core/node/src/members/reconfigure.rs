@@ -270,6 +270,6 @@ impl MembershipHandler<'_> {
             .voters()
             .filter(knows_commit)
             .collect();
-        self.node.applied.members.is_quorum(&know)
+        self.node.applied.members.is_quorum(&know) && !self.replication.is_term_pending()
     }
 }

@@ -92,7 +92,8 @@ impl Node {
             }
             Some(Requester::Search(search)) => self.search_handler().rows_read(search, &rows),
             Some(Requester::Listing(listing)) => self.listing_handler().rows_read(listing, &rows),
-            Some(Requester::Purge | Requester::Retention) | None => {}
+            Some(Requester::Retention) => self.retention_handler().rows_read(token, &rows),
+            Some(Requester::Purge) | None => {}
         }
     }
 

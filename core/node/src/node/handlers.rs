@@ -48,6 +48,7 @@ impl Node {
             node: &self.state,
             consensus: &mut self.consensus,
             peers: &self.peers,
+            replication: &self.replication,
             health: &self.health,
             requests: &mut self.requests,
             out: &mut self.out,
@@ -96,7 +97,6 @@ impl Node {
             peers: &self.peers,
             membership: &self.membership,
             maintenance: &self.maintenance,
-            health: &self.health,
             out: &mut self.out,
         }
     }

@@ -66,9 +66,10 @@ impl Node {
             return Err(Rejection::Drop);
         }
         self.peers.admit(&self.state, &self.consensus, envelope)?;
-        if self
-            .consensus
-            .reject_removed_node(&self.state, &self.peers, &mut self.out, envelope)
+        if !self.replication.is_term_pending()
+            && self
+                .consensus
+                .reject_removed_node(&self.state, &self.peers, &mut self.out, envelope)
         {
             return Err(Rejection::Drop);
         }

@@ -1,14 +1,12 @@
 //! Decides whether this node may serve replicas. It may only while its data is fresh, because a
 //! replica never leaves a source that is stale but still connected.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Tick};
 use kingbus_log::state::catalog::Identity;
 use serde::Serialize;
 
 use crate::config::{CONTACT_LOST_MS, LAG_MS_MAX};
 use crate::consensus::{Consensus, Replication};
-use crate::health::Health;
 use crate::io::{Effect, Serving};
 use crate::maintenance::Maintenance;
 use crate::members::Membership;
@@ -93,7 +91,6 @@ pub(crate) struct ServingHandler<'a> {
     pub(crate) peers: &'a Peers,
     pub(crate) membership: &'a Membership,
     pub(crate) maintenance: &'a Maintenance,
-    pub(crate) health: &'a Health,
     pub(crate) out: &'a mut Effects,
 }
 
@@ -165,14 +162,7 @@ impl ServingHandler<'_> {
         if self.serves_without_leader() {
             return None;
         }
-        let misses = injected(Bug::ServesOnlyWithAll)
-            && self.consensus.leads_with_all_applied()
-            && self
-                .node
-                .members()
-                .voters()
-                .any(|id| !self.health.is_reachable(self.node, id));
-        if misses || self.older_than(self.freshness.contact, CONTACT_LOST_MS) {
+        if self.older_than(self.freshness.contact, CONTACT_LOST_MS) {
             return Some("this node cannot reach a leader".to_owned());
         }
         if self.older_than(self.freshness.caught_up, LAG_MS_MAX) {

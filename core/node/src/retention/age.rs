@@ -1,5 +1,6 @@
 //! Purges binlog by age. A file was closed when the next one was started, and that time is in the
-//! next file's header.
+//! next file's header. After a source change, the next file is another server's and may be much
+//! older, so the last commit before the change is taken into account too.
 //!
 //! A clock that is years ahead would purge everything. The current time is therefore the earlier of
 //! two values: the median of the members' clocks, and the source's time, estimated as its last
@@ -8,8 +9,9 @@
 use bytes::Bytes;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
+use kingbus_base::types::Index;
 use kingbus_binlog::event::Header;
-use kingbus_log::state::index::BinlogFile;
+use kingbus_log::state::index::{BinlogFile, Row};
 use serde::Serialize;
 
 use super::{PurgeRequest, RetentionHandler, Stage};
@@ -39,6 +41,21 @@ pub(super) struct AgeSearch {
     high: usize,
     /// Whether a file would be purged if it were not pinned.
     pinned: bool,
+    /// Whether there may be more files after these.
+    has_more: bool,
+    /// The source changes whose last commit is still to be found.
+    undated: Vec<SourceChange>,
+    /// The other source changes: the new source's first entry, and the last commit before it in
+    /// Unix seconds.
+    dated: Vec<(Index, u64)>,
+}
+
+#[derive(Debug, Serialize)]
+struct SourceChange {
+    /// The first entry of the new source's first file.
+    first: Index,
+    /// There is no transaction from this entry up to `first`.
+    searched: Index,
 }
 
 impl RetentionHandler<'_> {
@@ -66,15 +83,76 @@ impl RetentionHandler<'_> {
 
     /// Starts the search for the files that are old enough to purge.
     pub(super) fn start_age_search(&mut self, request: PurgeRequest, files: Vec<BinlogFile>) {
+        let generations = &self.node.applied.generations;
+        let changes = files
+            .iter()
+            .filter(|file| generations.contains(&file.ordinal));
+        let undated = changes.map(|file| SourceChange {
+            first: file.first,
+            searched: file.first,
+        });
         let ages = AgeSearch {
             request,
             token: 0,
             low: 0,
             high: files.len(),
+            has_more: files.len() == FILES_READ_MAX,
+            undated: undated.collect(),
+            dated: Vec::new(),
             files,
             pinned: false,
         };
-        self.read_next_header(Box::new(ages));
+        self.date_next_change(Box::new(ages));
+    }
+
+    fn date_next_change(&mut self, mut ages: Box<AgeSearch>) {
+        let first = self.node.applied.first();
+        ages.undated.retain(|change| change.searched > first);
+        let Some(change) = ages.undated.last_mut() else {
+            return self.read_next_header(ages);
+        };
+        let to = change.searched;
+        let from = Index(to.0 - 1);
+        change.searched = from;
+        ages.token = self
+            .reads
+            .read_for_retention(self.out, |token| DiskEffect::ReadRows {
+                token,
+                from,
+                to,
+                rows_max: 1,
+            });
+        self.retention.stage = Stage::AgeSearch(ages);
+    }
+
+    /// Handles a row before a source change.
+    pub(crate) fn rows_read(&mut self, answered: u64, rows: &[Row]) {
+        let Some(mut ages) = self.take_age_search(answered) else {
+            return;
+        };
+        let chunk = rows.first().and_then(Row::chunk);
+        if let Some(last) = chunk.filter(|chunk| !chunk.gtids.is_empty()) {
+            let first = ages.undated.pop().expect("its row was requested").first;
+            ages.dated.push((first, last.commits.1 / 1_000_000));
+            // Before MySQL 8.0, commits carry no timestamp. The file after the new source's first
+            // one was started after the change, so the cut waits for that.
+            if last.commits.1 == 0 {
+                ages.files.retain(|file| file.first != first);
+                ages.high = ages.files.len();
+            }
+        }
+        self.date_next_change(ages);
+    }
+
+    /// Takes the search, if it is waiting for this read.
+    fn take_age_search(&mut self, answered: u64) -> Option<Box<AgeSearch>> {
+        match std::mem::take(&mut self.retention.stage) {
+            Stage::AgeSearch(ages) if ages.token == answered => Some(ages),
+            other => {
+                self.retention.stage = other;
+                None
+            }
+        }
     }
 
     fn read_next_header(&mut self, mut ages: Box<AgeSearch>) {
@@ -89,22 +167,16 @@ impl RetentionHandler<'_> {
     }
 
     pub(crate) fn header_read(&mut self, answered: u64, body: &Bytes) {
-        match &self.retention.stage {
-            Stage::AgeSearch(ages) if ages.token == answered => {}
-            Stage::Idle
-            | Stage::Files { .. }
-            | Stage::AgeSearch(_)
-            | Stage::ArchiveCheck(_)
-            | Stage::State { .. }
-            | Stage::Proposed { .. } => return,
-        }
-        let Stage::AgeSearch(mut ages) = std::mem::take(&mut self.retention.stage) else {
+        let Some(mut ages) = self.take_age_search(answered) else {
             return;
         };
         let middle = usize::midpoint(ages.low, ages.high);
         let file = &ages.files[middle];
         let head = Header::parse(file.header_in(body).0).expect("a file begins with an event");
-        let begun = u64::from(head.timestamp);
+        let changes = ages.dated.iter().filter(|(first, _)| *first <= file.first);
+        let begun = changes.fold(u64::from(head.timestamp), |begun, (_, last)| {
+            begun.max(*last)
+        });
         let is_expired = match &ages.request {
             PurgeRequest::Time { unix_s, .. } => begun <= *unix_s,
             PurgeRequest::Limit(_) | PurgeRequest::File { .. } => {
@@ -145,13 +217,12 @@ impl RetentionHandler<'_> {
         if injected(Bug::YoungFilePurged) && ages.low < ages.files.len() {
             ages.low += 1;
         }
+        let continues = ages.has_more && ages.low == ages.files.len();
         let last = ages.low.checked_sub(1).map(|at| ages.files.swap_remove(at));
         match (ages.request, last) {
             (request @ PurgeRequest::Limit(_), Some(file)) => self.purge_before(request, file),
             (PurgeRequest::Limit(limit), None) => self.record_pinned(limit, ages.pinned),
-            (PurgeRequest::Time { token, unix_s, .. }, Some(file))
-                if ages.low == FILES_READ_MAX =>
-            {
+            (PurgeRequest::Time { token, unix_s, .. }, Some(file)) if continues => {
                 let (from, last) = (file.first.next(), Some(Box::new(file)));
                 self.read_files(
                     from,

@@ -1,6 +1,7 @@
 //! Determines which readers and nodes still pin old binlog.
 
-use kingbus_base::types::Index;
+use kingbus_api::states::NodeRole;
+use kingbus_base::types::{Index, NodeId};
 use kingbus_log::state::consumers::ARCHIVE;
 
 use super::{Limit, RetentionHandler};
@@ -55,6 +56,17 @@ impl RetentionHandler<'_> {
         };
     }
 
+    /// Whether a node that has not told this leader its needs may be about to. Either the leader is
+    /// new, or the node is a reachable follower that cannot answer until the new term is on its disk.
+    fn may_report_soon(&self, id: NodeId) -> bool {
+        let follows = |role| matches!(role, NodeRole::Follower | NodeRole::Learner);
+        let report = self.health.report_of(id);
+        self.retention.led_since.after_ms(CONTACT_LOST_MS) >= self.node.now
+            || self.health.is_reachable(self.node, id)
+                && report.is_some_and(|report| follows(report.role))
+                && !self.node.is_excluded_for_space(id)
+    }
+
     /// Lists everything that pins the log, on this node and on the others, as the first entry
     /// needed and a description of the holder. The description is `None` for a node that has not
     /// reported its needs yet.
@@ -80,12 +92,9 @@ impl RetentionHandler<'_> {
             .all_progress()
             .filter(move |(id, _)| *id != own);
         let others = others.flat_map(|(id, progress)| {
-            // A node that has not reported to this new leader yet may be about to.
             let (replicas, known) = match self.peers.recent_needs(self.node, id) {
                 Some(needs) => (needs, true),
-                None if self.retention.led_since.after_ms(CONTACT_LOST_MS) >= self.node.now => {
-                    (Index(0), false)
-                }
+                None if self.may_report_soon(id) => (Index(0), false),
                 None => return [None, None],
             };
             let reads = known.then(|| format!("a replica on node {id} is still reading it"));
