@@ -98,7 +98,7 @@ enum Command {
         /// Injects this bug into the models.
         #[arg(long)]
         plant: Option<ModelBug>,
-        /// Fails if a probe that is expected of the seeds of `ci/test` was never hit.
+        /// Fails if fewer than 0.2% of the seeds reach one of the expected probes.
         #[arg(long)]
         all_probes: bool,
         /// Writes the summary to this file too.
@@ -398,10 +398,17 @@ fn summarise(summary: &Summary, all_probes: bool, json: Option<PathBuf>) -> Resu
         let text = serde_json::to_string(&summary.report()).expect("a summary is always encodable");
         fs::write(&file, text + "\n").map_err(|e| format!("{}: {e}", file.display()))?;
     }
-    let missed = summary.probes.missed();
-    if all_probes && summary.failed == 0 && !missed.is_empty() {
-        say(format_args!("never happened: {}", missed.join(", ")));
-        return Ok(FailureKind::Expectation.exit_code());
+    let rare = Some(summary.probes.too_rare(summary.seeds)).filter(|_| all_probes);
+    let excused = summary.probes.too_often_excused(summary.seeds);
+    let mut code = summary.exit_code();
+    for (what, names) in [
+        ("too rare", rare.unwrap_or_default()),
+        ("excused too often", excused),
+    ] {
+        if summary.failed == 0 && !names.is_empty() {
+            say(format_args!("{what}: {}", names.join(", ")));
+            code = FailureKind::Expectation.exit_code();
+        }
     }
-    Ok(summary.exit_code())
+    Ok(code)
 }

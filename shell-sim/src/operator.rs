@@ -149,7 +149,7 @@ impl SourceSetup {
 }
 
 /// Returns the source definition for the current primary.
-fn definition(
+pub fn definition(
     settings: &Settings,
     sources: &Sources,
     history: &mut OneHistory,
@@ -236,6 +236,24 @@ impl PendingMemberChanges {
         let changes = self.steps.front()?.clone();
         let token = MEMBERS_TOKENS + self.asked + 1;
         Some(AdminInput::ChangeMembers { token, changes })
+    }
+
+    /// Returns the nodes that the current step removes and that no later step mentions.
+    pub fn leaving_for_good(&self) -> Vec<usize> {
+        let is_needed = |id: NodeId| {
+            self.steps
+                .iter()
+                .skip(1)
+                .flatten()
+                .any(|later| later.id() == id)
+        };
+        let leaves =
+            |change: &&MemberChange| matches!(change, MemberChange::Remove(id) if !is_needed(*id));
+        let current = self.steps.front().into_iter().flatten();
+        current
+            .filter(leaves)
+            .map(|change| change.id().0 as usize - 1)
+            .collect()
     }
 
     /// Records that the request was sent to a node.

@@ -7,9 +7,14 @@ use kingbus_core::api::alert::Kind;
 
 use crate::schedule::{CorruptionKind, Structure};
 
-/// Situations that the seeds of `ci/test` must each reach at least once. A probe that is no longer
-/// hit means that the simulator has lost coverage.
-pub const EXPECTED: [&str; 194] = [
+/// The share of the seeds that must reach each expected probe, in parts per million.
+const EXPECTED_PPM: u64 = 1_000;
+
+/// Fewer seeds than this say too little about the rate of an excuse.
+const EXCUSES_SEEDS_MIN: u64 = 300;
+
+/// Situations that the seeds must reach regularly. If one becomes rare, the simulator has lost coverage.
+const EXPECTED: &[&str] = &[
     "account_of_the_log_used",
     "acknowledged_before_it_was_applied",
     "acknowledged_by_passing_over",
@@ -61,7 +66,9 @@ pub const EXPECTED: [&str; 194] = [
     "files_listed",
     "follower_clock_jumped",
     "follower_found_a_commit",
+    "former_leader_stopped",
     "found_by_time",
+    "garbled_event_noticed",
     "gtid_committed_late",
     "gtids_never_sent",
     "handed_over",
@@ -93,11 +100,13 @@ pub const EXPECTED: [&str; 194] = [
     "leaders_disk_emptied",
     "leads_with_damage",
     "learner_serves",
+    "lease_awaited",
     "led_by_who_reaches_the_source",
     "left_unsynced",
     "log_lost_its_end",
     "log_tail_replaced",
     "log_tail_replaced_before_it_was_durable",
+    "login_refused_by_the_source",
     "lone_voter_got_company",
     "lone_voter_has_a_learner",
     "long_body_padded",
@@ -115,25 +124,30 @@ pub const EXPECTED: [&str; 194] = [
     "nobody_runs",
     "node_far_behind",
     "node_renumbered",
-    "node_renumbered_again",
+    "non_blocking_dump_ended",
     "operator_refused",
     "outside_node_asks_for_votes",
     "outside_node_is_told",
     "part_applied",
     "patched_with_a_copy",
     "patched_without_a_copy",
+    "position_refused",
     "pre_vote_refused",
     "program_exchanged",
     "promoted_by_itself",
     "promoted_source_lags_behind_the_store",
+    "promotion_checked",
+    "purge_checked_against_pins",
     "purge_done",
     "purge_waits_for_a_reader",
     "purged",
+    "purged_after_the_grace",
     "purged_by_age",
     "read_from_a_position",
     "recovered",
     "recovery_interrupted",
     "refusal_logged",
+    "removed_node_deleted",
     "replica_came_again",
     "replica_credit_used_up",
     "replica_finds_no_service",
@@ -141,12 +155,15 @@ pub const EXPECTED: [&str; 194] = [
     "replica_left_inside_a_transaction",
     "replica_refused",
     "replica_refused_by_a_purge",
-    "replica_refused_for_more_than_the_source_has",
     "replica_resumed",
+    "replica_resumed_by_position",
     "replica_sent_away",
     "replica_sent_away_by_a_purge",
     "replica_with_transactions_of_its_own",
+    "reply_lost",
     "request_passed_on",
+    "rival_stood_down",
+    "rival_took_the_source",
     "rot",
     "rotated_while_nobody_reads",
     "rows_read",
@@ -161,6 +178,7 @@ pub const EXPECTED: [&str; 194] = [
     "snapshot_restored",
     "snapshot_sent",
     "source_acknowledged_to_itself",
+    "source_answered_late",
     "source_caught_up",
     "source_cut_inside_a_transaction",
     "source_named_again",
@@ -176,6 +194,7 @@ pub const EXPECTED: [&str; 194] = [
     "source_refused_for_what_it_purged",
     "source_replaced",
     "source_reset",
+    "source_reset_under_a_dump",
     "source_restored_from_a_copy",
     "source_resumed",
     "source_switched",
@@ -190,6 +209,7 @@ pub const EXPECTED: [&str; 194] = [
     "started_with_nothing_applied",
     "started_with_uncommitted_entries",
     "started_without_a_checkpoint",
+    "stood_down_for_a_rival",
     "stopped_serving",
     "torn_tail_cut",
     "transaction_across_segments",
@@ -206,8 +226,8 @@ pub const EXPECTED: [&str; 194] = [
     "write_waits_for_space",
 ];
 
-/// Situations that some seed or scenario reaches, but that the seeds of `ci/test` need not.
-const RARER: [&str; 26] = [
+/// Situations that only a scenario or an occasional seed reaches.
+const RARER: &[&str] = &[
     "applied_first_at_a_start",
     "archive_file_expired",
     "archive_hangs",
@@ -225,25 +245,42 @@ const RARER: [&str; 26] = [
     "chunk_void",
     "dump_refused_by_the_source",
     "emptied_node_votes",
-    "last_copy_put_back",
     "learner_paced",
+    "lease_missing",
     "lost_tail_noticed_in_the_file",
     "no_copy_is_left",
+    "node_renumbered_again",
     "program_went_back",
     "purged_while_it_was_read",
     "recovered_inside_a_change",
     "replaced_entry_came_back",
+    "replica_refused_for_more_than_the_source_has",
     "replica_told_of_a_loss",
+];
+
+/// Runs that pass only because of a documented limit, each with the share of the seeds that may, in parts
+/// per million. A higher rate means that the limit has widened, or that the excuse hides a bug.
+const EXCUSES: [(&str, u64); 5] = [
+    ("excused_divergence_that_the_operator_accepted", 40_000),
+    ("excused_last_copy_put_back", 10_000),
+    ("excused_position_on_a_lagging_node", 10_000),
+    ("excused_source_rebuilt_from_a_replica", 180_000),
+    ("excused_undetectable_divergence", 10_000),
 ];
 
 /// Returns all probe names. Each alert kind is also a probe.
 pub fn known() -> impl Iterator<Item = &'static str> {
-    expected().chain(RARER).chain(Kind::ALL.map(Kind::name))
+    let excuses = EXCUSES.map(|(name, _)| name);
+    expected()
+        .chain(RARER.iter().copied())
+        .chain(excuses)
+        .chain(Kind::ALL.map(Kind::name))
 }
 
 fn expected() -> impl Iterator<Item = &'static str> {
     EXPECTED
-        .into_iter()
+        .iter()
+        .copied()
         .chain(FAULT_MATRIX.iter().flatten().map(String::as_str))
 }
 
@@ -287,10 +324,22 @@ impl Probes {
         self.0.get(name).copied().unwrap_or(0)
     }
 
-    /// Returns the expected probes that were never hit.
-    pub fn missed(&self) -> Vec<&'static str> {
-        let missed = expected().filter(|name| self.count(name) == 0);
-        missed.collect()
+    /// Given how many of `seeds` runs reached each probe, returns the expected probes that too few did.
+    pub fn too_rare(&self, seeds: u64) -> Vec<&'static str> {
+        let is_rare = |name: &&str| self.count(name) * 1_000_000 < seeds * EXPECTED_PPM;
+        expected().filter(is_rare).collect()
+    }
+
+    /// Given how many of `seeds` runs reached each probe, returns the excuses that too many needed.
+    pub fn too_often_excused(&self, seeds: u64) -> Vec<&'static str> {
+        let is_common = |(name, ppm): &(&str, u64)| {
+            seeds >= EXCUSES_SEEDS_MIN && self.count(name) * 1_000_000 > seeds * ppm
+        };
+        EXCUSES
+            .into_iter()
+            .filter(is_common)
+            .map(|(name, _)| name)
+            .collect()
     }
 
     /// Returns all counts, sorted by name.
@@ -298,11 +347,9 @@ impl Probes {
         self.0.iter().map(|(name, count)| (*name, *count))
     }
 
-    /// Adds the counts of another run.
-    pub fn add(&mut self, other: &Probes) {
-        for (name, count) in other.list() {
-            *self.0.entry(name).or_default() += count;
-        }
+    /// Counts one hit for each probe that a run has reached.
+    pub fn add_run(&mut self, run: &Probes) {
+        run.list().for_each(|(name, _)| self.hit(name));
     }
 }
 
@@ -356,11 +403,20 @@ mod tests {
     }
 
     #[test]
-    fn probes_without_hits_are_reported() {
-        let mut probes = Probes::default();
-        assert_eq!(probes.missed().len(), expected().count());
-        probes.hit(EXPECTED[3]);
-        assert!(!probes.missed().contains(&EXPECTED[3]));
-        assert_eq!(probes.missed().len(), expected().count() - 1);
+    fn a_probe_must_be_reached_by_enough_seeds() {
+        let (mut run, mut seeds) = (Probes::default(), Probes::default());
+        (0..100).for_each(|_| run.hit(EXPECTED[3]));
+        seeds.add_run(&run);
+        assert!(!seeds.too_rare(1_000).contains(&EXPECTED[3]));
+        assert!(seeds.too_rare(1_001).contains(&EXPECTED[3]));
+    }
+
+    #[test]
+    fn an_excuse_must_stay_rare() {
+        let ((name, ppm), mut seeds) = (EXCUSES[0], Probes::default());
+        (0..ppm / 1_000).for_each(|_| seeds.hit(name));
+        assert_eq!(seeds.too_often_excused(1_000), [""; 0]);
+        seeds.hit(name);
+        assert_eq!(seeds.too_often_excused(1_000), [name]);
     }
 }

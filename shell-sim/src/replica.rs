@@ -2,7 +2,7 @@
 //! missing, and verifies what it receives.
 
 use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::base::types::{Coordinate, ReplicaId};
+use kingbus_core::base::types::{Coordinate, Index, ReplicaId};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 use crate::mysql::client::{Client, REPLICA, Reply};
@@ -24,6 +24,10 @@ pub struct Replica {
     /// The transactions that it has.
     pub have: ReplicaProgress,
     pub conn: Option<Conn>,
+    /// The position at which its last connection ended.
+    pub position: Option<Coordinate>,
+    /// The last entry that any node had applied at that time.
+    pub position_entry: Index,
     /// The node it tries next.
     pub next_node: usize,
     /// The number of connections so far.
@@ -46,6 +50,14 @@ pub struct Conn {
     pub id: ReplicaId,
     /// Verifies the received events.
     pub stream: ReplicaStream,
+    /// When the dump request arrived at the node.
+    pub requested_us: Option<u64>,
+    /// The node's tick at that time.
+    pub requested_tick: u64,
+    /// The requested position, unless the dump is by GTID.
+    pub by_position: Option<Coordinate>,
+    /// For a non-blocking dump, the first entry that the node had not applied at that time.
+    pub ends_at: Option<Index>,
     /// When data last arrived.
     pub heard_us: u64,
     /// When the last byte in flight arrives.
@@ -128,6 +140,8 @@ impl Replica {
             number,
             have: ReplicaProgress::default(),
             conn: None,
+            position: None,
+            position_entry: Index(0),
             next_node: number as usize,
             conns: 0,
             slow_us: 0,
@@ -189,6 +203,22 @@ impl Replica {
             }
         }
         self.have.executed = executed;
+    }
+
+    /// Returns its position, if it has exactly the stored transactions that precede it.
+    pub fn resume_position(&self, history: &OneHistory) -> Option<Coordinate> {
+        let Coordinate { file, position } = self.position.clone()?;
+        let at = (history.files.ordinal_of(&file)?, position.max(4));
+        let executed = &self.have.executed;
+        let mut stored = history.transactions().iter();
+        let is_exact =
+            stored.all(|one| executed.contains(&one.recipe.gtid) == ((one.file, one.start) < at));
+        let ahead = executed.minus(history.executed());
+        let is_ahead = ahead.tsids().any(|tsid| tsid != self.own().tsid);
+        (is_exact && !is_ahead).then_some(Coordinate {
+            file,
+            position: at.1,
+        })
     }
 
     /// Whether it acknowledges transactions.

@@ -38,7 +38,7 @@ pub struct Summary {
     pub failed: u64,
     /// The first failures found, sorted by seed.
     pub failures: Vec<(u64, Failure)>,
-    /// Hit counts of rare situations.
+    /// How many runs reached each probe.
     pub probes: Probes,
 }
 
@@ -212,7 +212,7 @@ impl Summary {
     fn add(&mut self, seed: u64, outcome: Outcome) {
         self.seeds += 1;
         self.steps += outcome.steps;
-        self.probes.add(&outcome.probes);
+        self.probes.add_run(&outcome.probes);
         if let Some(failure) = outcome.failure {
             self.failed += 1;
             if self.failures.len() < FAILURES_MAX {

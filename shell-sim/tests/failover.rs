@@ -19,6 +19,7 @@ fn fixed_seeds_keep_the_guarantees_and_promote_often() {
     assert!(counts.promoted >= SEEDS / 3, "{counts}");
     assert!(counts.promoted_twice >= SEEDS / 20, "{counts}");
     assert!(counts.impossible <= SEEDS / 10, "{counts}");
+    assert!(counts.excused <= SEEDS / 7, "{counts}");
 }
 
 #[test]
@@ -84,6 +85,14 @@ fn seeds_that_once_failed_pass() {
         (
             312_012,
             "a commit that precedes the fence is acknowledged after it",
+        ),
+        (
+            500_292,
+            "the target's applier waits for a semi-sync acknowledgement before the rotation",
+        ),
+        (
+            502_678,
+            "the cluster stores a transaction of a server that is not the primary",
         ),
     ] {
         let failure = run(seed, false).failure.map(|failure| failure.text);

@@ -15,5 +15,5 @@ fn seeds_that_miss_an_expected_probe_fail() {
     let missed = soak(&["--all-probes"]);
     assert_eq!(missed.status.code(), Some(13));
     let text = String::from_utf8(missed.stdout).expect("it prints text");
-    assert!(text.contains("never happened: "), "{text}");
+    assert!(text.contains("too rare: "), "{text}");
 }

@@ -188,8 +188,8 @@ impl World {
                 self.ask_purge(keep);
                 None
             }
-            // A new cluster is never forced.
-            What::Recover { .. } => None,
+            // Only the core simulation models these.
+            What::Recover { .. } | What::Misbehavior(_) => None,
             What::Members { changes } => {
                 self.queue_member_change(&changes);
                 None

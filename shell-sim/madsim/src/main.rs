@@ -109,7 +109,7 @@ impl Arguments {
         let nodes = self.nodes;
         let said = nodes.map_or_else(String::new, |nodes| format!(" --nodes {nodes}"));
         let order = |seed| RunRequest {
-            schedule: Schedule::generate(seed, nodes),
+            schedule: Schedule::mixed(seed, nodes),
             plant,
             again: format!("ci/madsim --seed {seed}{said}{injected}"),
         };

@@ -169,7 +169,11 @@ impl World {
             self.sources.restore_beginning(&self.schedule.settings);
             self.reconfigure_source();
         }
-        if self.sources.cannot_be_followed(&self.oracles.history) {
+        let (sources, history) = (&self.sources, &self.oracles.history);
+        if sources.primary().lost
+            || sources.has_diverged(history)
+            || sources.has_purged_too_much(history)
+        {
             if self.oracles.history.files.is_empty() {
                 self.promote(0, 0, false);
             } else {

@@ -32,6 +32,8 @@ pub struct Counts {
     /// The writes that were acknowledged, and those of them that a documented risk has cost.
     pub writes: u64,
     pub excused_writes: u64,
+    /// The runs that lost such a write.
+    pub excused: u64,
     pub simulated_ms: u64,
 }
 
@@ -61,6 +63,7 @@ pub fn run(seed: u64, tells_story: bool) -> Outcome {
             failed: failure.is_some().into(),
             promoted: (counts.promotions >= 1).into(),
             promoted_twice: (counts.promotions >= 2).into(),
+            excused: (counts.excused_writes > 0).into(),
             simulated_ms: world.now_ms,
             ..counts
         },
@@ -104,6 +107,7 @@ impl Counts {
         self.interventions += other.interventions;
         self.writes += other.writes;
         self.excused_writes += other.excused_writes;
+        self.excused += other.excused;
         self.simulated_ms += other.simulated_ms;
     }
 }
@@ -120,6 +124,7 @@ impl fmt::Display for Counts {
             interventions,
             writes,
             excused_writes,
+            excused,
             simulated_ms,
         } = self;
         writeln!(
@@ -132,7 +137,8 @@ impl fmt::Display for Counts {
         )?;
         writeln!(
             f,
-            "{writes} acknowledged writes, {excused_writes} of them lost to a documented risk"
+            "{writes} acknowledged writes, {excused_writes} of them lost to a documented risk in \
+             {excused} seeds"
         )?;
         write!(
             f,

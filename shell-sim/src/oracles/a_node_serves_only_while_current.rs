@@ -1,6 +1,8 @@
 //! Checks that a node serves only while it is up to date (docs/internals/readers.md, "When a node
 //! serves"), because a replica never disconnects from a stale source on its own.
 
+use kingbus_core::base::types::{Index, TICK_MS};
+
 use super::Violation;
 
 /// An isolated leader steps down within 1 s and a leaderless node serves for another 2 s, both on a
@@ -16,4 +18,35 @@ pub fn check_serves_while_fresh(node: usize, now_us: u64, heard_us: u64) -> Resu
     let ms = silence_us / 1_000;
     let text = format!("node {} serves after {ms} ms without a message", node + 1);
     Err(Violation::new("a_node_serves_only_while_current", text))
+}
+
+/// A follower stops serving after 10 s of lag. It may have heard from a deposed leader before that.
+const LAG_TICKS_MAX: u64 = 17_000 / TICK_MS;
+
+/// An entry that another node had applied, and the tick since which this node has been missing it.
+#[derive(Debug, Default)]
+pub struct Lag(Index, u64);
+
+impl Lag {
+    /// Checks a node's lag at `tick`. `applied` and `furthest` are its applied index and the highest one.
+    pub fn check(
+        &mut self,
+        node: usize,
+        tick: u64,
+        (applied, furthest): (Index, Index),
+        serves_as_follower: bool,
+    ) -> Result<(), Violation> {
+        if applied >= self.0 || !serves_as_follower {
+            *self = Lag(furthest, tick);
+        }
+        if tick - self.1 <= LAG_TICKS_MAX {
+            return Ok(());
+        }
+        let text = format!(
+            "node {} serves, although it has long been missing entry {}",
+            node + 1,
+            self.0
+        );
+        Err(Violation::new("a_node_serves_only_while_current", text))
+    }
 }

@@ -61,8 +61,8 @@ pub struct Oracles {
     pub purges: Purges,
     /// The settings that operators have made.
     pub commands: Commands,
-    /// The total size of all applied entries.
-    pub log_bytes: u64,
+    /// For each applied entry, the total size of the log up to it.
+    log_bytes: Vec<u64>,
 }
 
 impl Oracles {
@@ -83,7 +83,7 @@ impl Oracles {
             executed: Executed::default(),
             purges: Purges::new(nodes),
             commands: Commands::default(),
-            log_bytes: 0,
+            log_bytes: vec![0],
         }
     }
 
@@ -133,6 +133,14 @@ impl Oracles {
     /// Returns the index of the last entry that a node has written.
     pub fn last_written(&self, node: usize) -> u64 {
         self.logs.of(node).written.terms.len() as u64
+    }
+
+    /// Returns the total size of the applied entries after `entry`.
+    pub fn bytes_after(&self, entry: Index) -> u64 {
+        let all = self.log_bytes[self.log_bytes.len() - 1];
+        self.log_bytes
+            .get(entry.0 as usize)
+            .map_or(0, |before| all - before)
     }
 
     /// Whether a node ever belonged to the cluster.
@@ -186,7 +194,12 @@ impl Oracles {
     /// Checks a node's append response to the leader of `term`, which acknowledges entries up to
     /// `index`.
     pub fn answers(&self, node: usize, index: Index, term: u64) -> Result<(), Violation> {
-        answers_are_durable(node, index, term, &self.logs)
+        answers_are_durable(
+            node,
+            index,
+            (term, self.elections.leader_of(term)),
+            &self.logs,
+        )
     }
 
     /// Checks a message that a node sends as leader of `term`. Returns whether it is the first.
@@ -231,7 +244,8 @@ impl Oracles {
         if self.state.applied(node, row, body)? {
             self.history.applied(row, body, sources)?;
             self.logs.committed(row.term.0);
-            self.log_bytes += u64::from(row.span.len);
+            self.log_bytes
+                .push(self.bytes_after(Index(0)) + u64::from(row.span.len));
             if row.content == Content::Command {
                 let command = Command::decode(body, Version::LAST);
                 self.commands

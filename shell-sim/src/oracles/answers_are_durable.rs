@@ -1,5 +1,5 @@
-//! Checks that a follower acknowledges only entries that are durable on its disk (Raft, section 5.3
-//! and figure 2).
+//! Checks that votes, and the entries that a follower acknowledges, are durable when the message is sent
+//! (Raft, section 5.3 and figure 2).
 
 use kingbus_core::base::types::Index;
 
@@ -12,16 +12,41 @@ use super::{Violation, number};
 pub(super) fn answers_are_durable(
     node: usize,
     index: Index,
-    term: u64,
+    (term, leader): (u64, Option<usize>),
     logs: &Logs,
 ) -> Result<(), Violation> {
     let disk = &logs.of(node).durable;
-    let durable = disk.terms.len() as u64;
-    if index.0 <= durable || term < disk.term {
+    let (own, of_leader) = (
+        disk.term_at(index.0),
+        leader.map(|leader| &logs.of(leader).written),
+    );
+    // The leader's log is the reference only while it is still in that term.
+    let due = of_leader
+        .filter(|log| log.term == term)
+        .and_then(|log| log.term_at(index.0));
+    if own.is_some() && due.is_none_or(|due| own == Some(due)) || term < disk.term {
         return Ok(());
     }
     let text = format!(
-        "node {} answers for entry {index}, and has {durable} on its disk",
+        "node {} acknowledges entry {index} of term {due:?}, and has {own:?} on its disk",
+        number(node)
+    );
+    Err(Violation::new("answers_are_durable", text))
+}
+
+/// Checks a message in which a node votes for `candidate`, who may be the node itself.
+pub fn vote_is_durable(
+    node: usize,
+    term: u64,
+    candidate: u64,
+    logs: &Logs,
+) -> Result<(), Violation> {
+    let disk = &logs.of(node).durable;
+    if term < disk.term || (term, candidate) == (disk.term, disk.vote) {
+        return Ok(());
+    }
+    let text = format!(
+        "node {} votes for node {candidate} in term {term} before that is durable",
         number(node)
     );
     Err(Violation::new("answers_are_durable", text))

@@ -124,6 +124,12 @@ impl Configurations {
         last.unwrap_or(&self.founders)
     }
 
+    /// Whether a joint configuration is in effect just before an entry.
+    pub fn is_joint_at(&self, entry: Index) -> bool {
+        let before = self.changes.range(..entry.0).next_back();
+        before.is_some_and(|(_, members)| members.is_joint())
+    }
+
     /// Whether a node is the only voter in its own configuration.
     pub fn is_alone(&self, node: usize) -> bool {
         let members = self.of(node);

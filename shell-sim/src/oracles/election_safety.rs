@@ -29,6 +29,10 @@ impl ElectionSafety {
         self.leaders.values().next_back().copied()
     }
 
+    pub(super) fn leader_of(&self, term: u64) -> Option<usize> {
+        self.leaders.get(&term).copied()
+    }
+
     /// Returns the highest term that has a leader, and that leader.
     pub fn last(&self) -> Option<(u64, usize)> {
         let last = self.leaders.iter().next_back();

@@ -3,8 +3,8 @@
 //! of them.
 
 use bytes::Bytes;
+use kingbus_core::base::types::Index;
 use kingbus_core::binlog::event::without_created;
-use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::chunk::{Chunk, Part};
 use kingbus_core::source::{number, raised};
 
@@ -36,6 +36,10 @@ pub struct ServedFile {
     pub format: Bytes,
     /// PREVIOUS_GTIDS.
     pub previous: Bytes,
+    /// The entry that starts it.
+    pub first: Index,
+    /// Whether the source skipped part of it.
+    pub has_gap: bool,
     /// The number of its source.
     source: u64,
     raise: u64,
@@ -46,6 +50,10 @@ pub struct ServedFile {
 impl ServedFiles {
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &ServedFile> {
+        self.all.iter()
     }
 
     /// Returns the name of the newest file after skipping `but` files.
@@ -77,45 +85,24 @@ impl ServedFiles {
     }
 
     /// Whether the last file came from this source, and the source is not being treated as new.
-    fn last_is_from(&self, source: &Source) -> bool {
+    pub(super) fn last_is_from(&self, source: &Source) -> bool {
         let last = self.all.last().filter(|_| !self.is_reconfigured);
         last.is_some_and(|file| file.source == source.number)
     }
 
-    /// Whether a dump for a store with `executed` would reveal, from a file header, that the source
-    /// lost transactions.
-    pub fn shows_a_loss(&self, source: &Source, executed: &GtidSet) -> bool {
-        let mut files = source.files().iter().enumerate().rev();
-        let first = files.find(|(_, file)| executed.contains_set(&file.previous));
-        let last = self.all.last();
-        let last = last.and_then(|last| source.file_named(&original_name(&last.name, last.raise)));
-        match first {
-            // Its files are new to the store.
-            _ if !self.last_is_from(source) => false,
-            // A file that the store does not have reveals a loss only through PREVIOUS_GTIDS,
-            // regardless of its name.
-            Some((at, file)) if Some(at) > last || !self.continues_in(source) => {
-                let own = executed.of_uuid(source.uuid());
-                !own.minus(&file.previous).is_empty()
-            }
-            Some(_) | None => !self.continues_in(source),
-        }
-    }
-
-    /// Whether the last file still exists on this source, judging by its header.
-    fn continues_in(&self, source: &Source) -> bool {
-        let last = self.all.last();
-        last.is_some_and(|file| file.source == source.number && file.matches_source(source))
-    }
-
     /// Checks an applied chunk from this source.
-    pub(super) fn chunk(&mut self, chunk: &Chunk, source: &Source) -> Result<(), Violation> {
-        self.takes(chunk, source).map_err(violation)
+    pub(super) fn chunk(
+        &mut self,
+        entry: Index,
+        chunk: &Chunk,
+        source: &Source,
+    ) -> Result<(), Violation> {
+        self.takes(entry, chunk, source).map_err(violation)
     }
 
-    fn takes(&mut self, chunk: &Chunk, source: &Source) -> Result<(), String> {
+    fn takes(&mut self, entry: Index, chunk: &Chunk, source: &Source) -> Result<(), String> {
         if chunk.begins_file {
-            self.begins(chunk, source)?;
+            self.begins(entry, chunk, source)?;
         }
         let behind = self.all.len() as u64;
         let of_it = |file: &&mut ServedFile| {
@@ -139,6 +126,8 @@ impl ServedFiles {
                 file.name, file.end, chunk.start_position
             ));
         }
+        file.has_gap |=
+            matches!(chunk.part, Part::Whole | Part::First) && chunk.start_position > file.end;
         if matches!(chunk.part, Part::Whole | Part::Last) {
             file.end = chunk.end_position;
         }
@@ -157,13 +146,15 @@ impl ServedFiles {
                 format: format.clone(),
                 previous: previous.clone(),
                 source: source.number,
+                first: Index(0),
+                has_gap: false,
                 raise: 0,
                 end: 4,
             });
         }
     }
 
-    fn begins(&mut self, chunk: &Chunk, source: &Source) -> Result<(), String> {
+    fn begins(&mut self, first: Index, chunk: &Chunk, source: &Source) -> Result<(), String> {
         if chunk.file_ordinal != self.all.len() as u64 + 1 {
             return Err(format!(
                 "file {} behind {}",
@@ -204,6 +195,8 @@ impl ServedFiles {
             format: format.clone(),
             previous: previous.clone(),
             source: source.number,
+            first,
+            has_gap: false,
             raise,
             end: 4,
         });

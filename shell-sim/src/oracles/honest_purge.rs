@@ -1,6 +1,7 @@
 //! Promise 5, for replicas: checks that a replica is refused only if it needs purged GTIDs, which
 //! the error must name, or if it has errant GTIDs that neither the source nor the store has.
 
+use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::protocol::packet::ERROR_TEXT_BYTES_MAX;
 
@@ -38,6 +39,22 @@ pub(super) fn check_errant_refusal(
         return Ok(());
     }
     let text = format!("node {}, where {stored} is stored: {text}", number(node));
+    Err(Violation::new("honest_purge", text))
+}
+
+/// Fails unless the model confirms the reason for which a node refuses a replica.
+pub fn check_cause_of_refusal(
+    node: usize,
+    reason: DumpError,
+    is_true: bool,
+) -> Result<(), Violation> {
+    if is_true {
+        return Ok(());
+    }
+    let text = format!(
+        "node {} refuses a replica for no reason: {reason:?}",
+        number(node)
+    );
     Err(Violation::new("honest_purge", text))
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_core::base::types::{Index, NodeId};
-use kingbus_core::binlog::gtid::Gtid;
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 
 use super::Violation;
 use super::configurations::Configurations;
@@ -67,6 +67,27 @@ impl Acknowledged {
     /// Whether every acknowledged transaction has been applied on some node.
     pub(super) fn is_applied(&self) -> bool {
         self.unapplied.is_empty()
+    }
+}
+
+/// Checks the GTIDs that a dump request excludes. The source treats them as acknowledged, so they must be
+/// committed, unless it has `purged` them.
+pub fn check_dump_request(
+    excluded: &GtidSet,
+    purged: &GtidSet,
+    history: &OneHistory,
+) -> Result<(), Violation> {
+    match excluded
+        .minus(history.executed())
+        .minus(purged)
+        .ranges()
+        .next()
+    {
+        Some((tsid, gno, _)) => Err(wrong(
+            &Gtid { tsid, gno },
+            "by a dump request, and not committed",
+        )),
+        None => Ok(()),
     }
 }
 

@@ -2,14 +2,16 @@
 //! in order, each complete and only once, byte for byte as the source wrote them.
 
 use bytes::{Buf, BytesMut};
-use kingbus_core::base::types::Coordinate;
+use kingbus_core::base::types::{Coordinate, Index};
 use kingbus_core::binlog::event::boundary::{Boundary, Step};
 use kingbus_core::binlog::event::{
-    Checksum, HEADER_LEN, Header, Heartbeat, Rotate, checksum_ok, flags, kind, without_created,
+    Checksum, HEADER_LEN, Header, Heartbeat, Rotate, checksum_ok, flags, for_mid_file_start, kind,
+    without_created,
 };
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 
 use super::file_names_never_go_back::check_rotate;
+use super::one_history::Stored;
 use super::{OneHistory, Violation};
 
 /// The transactions that a replica has.
@@ -65,6 +67,8 @@ pub struct ReplicaStream {
     /// Whether artificial events have checksums before the first format description, which decides
     /// from then on.
     checksum: bool,
+    /// The requested position, until the header of its file has arrived.
+    resumes_at: Option<Coordinate>,
 }
 
 impl ReplicaStream {
@@ -74,6 +78,11 @@ impl ReplicaStream {
             checksum,
             ..ReplicaStream::default()
         }
+    }
+
+    /// Expects the stream to start at this position.
+    pub fn resume_at(&mut self, place: Coordinate) {
+        self.resumes_at = Some(place).filter(|place| place.position > 4);
     }
 
     /// Whether a transaction is in progress.
@@ -176,8 +185,18 @@ impl ReplicaStream {
         }
         match head.kind {
             kind::ROTATE if artificial => {
-                if self.file.replace(file_of(event, checksum)?) != self.file {
-                    self.position = 0;
+                let Rotate { file, position } =
+                    Rotate::parse(event, checksum).map_err(|e| violation(e.to_string()))?;
+                // A position at the end of its file continues in the next one.
+                self.resumes_at.take_if(|place| place.file != file);
+                let requested = self.resumes_at.as_ref().map(|place| place.position);
+                if requested.is_some_and(|requested| requested != position) {
+                    return wrong(format!(
+                        "a ROTATE to {file}:{position}, and not to {requested:?}"
+                    ));
+                }
+                if self.file.replace(file) != self.file {
+                    self.position = requested.unwrap_or(0);
                 }
                 self.next = None;
             }
@@ -248,7 +267,11 @@ impl ReplicaStream {
         let Some(file) = history.files.named(name) else {
             return wrong(format!("the store has no file {name}"));
         };
+        let is_mid_file = self.resumes_at.take().is_some();
         let is_right = match head.kind {
+            _ if is_mid_file => [&file.format[..], &without_created(&file.format)]
+                .iter()
+                .any(|format| for_mid_file_start(format) == event),
             kind::PREVIOUS_GTIDS => file.previous[..] == *event,
             // A store that resumed in the middle of this file was not notified of a restart either.
             _ if without_created(&file.format)[..] == *event => true,
@@ -269,7 +292,7 @@ impl ReplicaStream {
                 false => Checksum::None,
             });
         }
-        self.previous = (head.kind == kind::PREVIOUS_GTIDS).then(|| name.to_owned());
+        self.previous = (head.kind == kind::PREVIOUS_GTIDS || is_mid_file).then(|| name.to_owned());
         Ok(())
     }
 
@@ -338,6 +361,22 @@ impl ReplicaStream {
             return wrong(format!("{gtid} ends too early"));
         }
         Ok(at)
+    }
+}
+
+/// Checks a dump that has ended without an error. It must be non-blocking, and its client must not be
+/// `missing` a transaction from before entry `ends_at`.
+pub fn check_dump_is_complete(
+    ends_at: Option<Index>,
+    missing: Option<&Stored>,
+) -> Result<(), Violation> {
+    match (ends_at, missing) {
+        (None, _) => wrong("a blocking dump ends".to_owned()),
+        (Some(end), Some(missing)) if missing.index < end => wrong(format!(
+            "a non-blocking dump ends before {}",
+            missing.recipe.gtid
+        )),
+        (Some(_), _) => Ok(()),
     }
 }
 

@@ -31,13 +31,15 @@ impl OneClock {
         let behind = self.0.range(at..).next();
         let is_between = before.is_none_or(|(_, before)| *before <= scn)
             && behind.is_none_or(|(_, behind)| scn <= *behind);
-        if scn.number() != came || !is_between {
+        let purged = history
+            .transactions()
+            .partition_point(|one| one.index.0 < status.first) as u64;
+        let first = history.purged().count() + purged + 1;
+        if (status.first_scn.number(), scn.number()) != (first, came) || !is_between {
             let text = format!(
-                "node {} says {}/{} at entry {at}, where {came} transactions came; others said {before:?} \
-                 and {behind:?}",
-                status.node,
-                scn.generation(),
-                scn.number()
+                "node {} reports {}..={scn} at entry {at} for transactions {first}..={came}; others reported \
+                 {before:?} and {behind:?}",
+                status.node, status.first_scn
             );
             return Err(Violation::new("one_clock", text));
         }

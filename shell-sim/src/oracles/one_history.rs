@@ -7,22 +7,24 @@
 //! must still identify the same transaction on both (promise 6), unless an operator has explicitly
 //! configured a source whose history was rewritten.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kingbus_core::base::checksum::crc32c;
 use kingbus_core::base::types::Index;
 use kingbus_core::base::version::Version;
-use kingbus_core::binlog::event::{Checksum, GtidEvent, event_len};
+use kingbus_core::binlog::event::{Checksum, GtidEvent, Header, event_len};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::log::chunk::{Chunk, Part};
 use kingbus_core::log::state::catalog::Command;
 use kingbus_core::log::state::index::{Content, Row};
 use kingbus_core::protocol::accounts::AccountChange;
 
-use super::{ServedFiles, Violation};
+use super::no_silent_merge::check_divergence;
+use super::nothing_is_left_out::{check_skip, check_start};
+use super::{Excuse, ServedFiles, Violation, check_loss};
 use crate::source::transactions::Recipe;
-use crate::source::{Source, Sources, Transaction};
+use crate::source::{Source, Sources};
 
 /// The transactions in the store.
 #[derive(Debug, Default)]
@@ -35,16 +37,15 @@ pub struct OneHistory {
     purged: GtidSet,
     /// The GTID sets after which the store is allowed to start.
     beginnings: Vec<GtidSet>,
+    has_started: bool,
     /// Skipped GTIDs, with the entries that skip them.
     skipped: Vec<(Index, GtidSet)>,
-    /// The source histories that an operator configured explicitly, or whose divergence was
-    /// undetectable.
-    accepted_histories: BTreeSet<usize>,
+    /// Stored transactions that a source had lost or replaced, with the excuse for following it anyway.
+    pub excused: Vec<(GtidSet, Excuse)>,
     /// The source history that the last chunk came from.
     last: Option<usize>,
-    /// The entry from which the log records its last transaction, so that the source can be
-    /// verified against it.
-    knows_last: Option<Index>,
+    /// The entries that raised the cluster version, each with the new version.
+    versions: Vec<(Index, u8)>,
     /// Maps a chunk's checksum to the source history that it came from.
     given: BTreeMap<u32, usize>,
     /// For each source history, the index before which all its transactions are in the store.
@@ -72,13 +73,21 @@ pub struct Stored {
     /// The entry that completes it.
     pub index: Index,
     /// Whether it arrived in a single chunk.
-    whole: bool,
+    pub(super) whole: bool,
 }
 
 impl Stored {
     /// Returns the position after the transaction.
     pub fn end(&self) -> u64 {
         self.start + self.bytes.len() as u64
+    }
+
+    /// Returns when its source logged it, in seconds since the Unix epoch.
+    pub fn written_s(&self) -> u64 {
+        Header::parse(&self.bytes)
+            .expect("it starts with an event")
+            .timestamp
+            .into()
     }
 
     /// Returns the commit time in microseconds since the Unix epoch.
@@ -103,6 +112,14 @@ impl OneHistory {
         if self.transactions.is_empty() && !self.beginnings.contains(&set) {
             self.beginnings.push(set);
         }
+    }
+
+    /// Whether the store has a starting point, and a source with these GTIDs could resume from every one
+    /// that was permitted.
+    pub fn can_keep_start(&self, executed: &GtidSet, purged: &GtidSet) -> bool {
+        let can_resume =
+            |start: &GtidSet| executed.contains_set(start) && start.contains_set(purged);
+        self.has_started && self.beginnings.iter().all(can_resume)
     }
 
     /// Assumes that the store has all of this source's transactions. For simulations that see only
@@ -132,8 +149,7 @@ impl OneHistory {
         if row.content == Content::Command {
             let command = Command::decode(body, Version::LAST);
             let command = command.map_err(|what| wrong(row, &what.to_string()))?;
-            self.command(row.index, command, sources)
-                .map_err(|text| wrong(row, &text))?;
+            self.command(row.index, command, sources)?;
         }
         let chunk = match &row.content {
             Content::Chunk(chunk) if !chunk.void => chunk,
@@ -146,33 +162,34 @@ impl OneHistory {
             return Err(wrong(row, "a chunk that nobody brought"));
         };
         if self.last != Some(history) {
-            if !self.is_the_same(sources.history(history), sources)? {
-                // A divergence that is undetectable now is also undetectable on a later connection.
-                self.accepted_histories.insert(history);
-            }
+            self.check_continuity(sources.history(history))?;
             self.last = Some(history);
         }
         let events = &body[chunk.events_from as usize..chunk.events_to as usize];
-        self.files.chunk(&is, sources.history(history))?;
+        self.files.chunk(row.index, &is, sources.history(history))?;
         self.chunk(row.index, &is, events, (sources, history))
             .map_err(|text| wrong(row, &text))
     }
 
-    fn command(&mut self, entry: Index, command: Command, sources: &Sources) -> Result<(), String> {
+    fn command(
+        &mut self,
+        entry: Index,
+        command: Command,
+        sources: &Sources,
+    ) -> Result<(), Violation> {
         match command {
             Command::Begin { purged } => self.begin(purged)?,
             Command::Skip(gtids) => {
                 let lacking = gtids.minus(&self.executed);
+                check_skip(&lacking, sources)?;
                 self.executed.union(&lacking);
                 self.skipped.push((entry, lacking));
             }
-            Command::SetSource { definition, .. } => {
-                self.files.is_reconfigured = self.files.was_refused;
-                let number = definition.and_then(|source| source.host.parse().ok());
-                self.accepted_histories
-                    .extend(number.and_then(|number| sources.of_number(number)));
+            Command::SetSource { .. } => self.files.is_reconfigured = self.files.was_refused,
+            Command::Refuse(refusal) => {
+                check_loss(refusal.source, sources, self)?;
+                self.files.was_refused = true;
             }
-            Command::Refuse(_) => self.files.was_refused = true,
             Command::Account { change, .. } => self.accounts.push((entry, change)),
             Command::Identify(_)
             | Command::Purge { .. }
@@ -184,70 +201,72 @@ impl OneHistory {
             | Command::Consume { .. }
             | Command::Schemas { .. }
             | Command::SetRetention { .. } => {}
-            Command::SetClusterVersion(_) => {
-                self.knows_last.get_or_insert(entry);
-            }
+            Command::SetClusterVersion(version) => self.versions.push((entry, version.0)),
         }
         Ok(())
     }
 
-    /// Checks a source when replication from it starts. Under the store's GTIDs it must have the
-    /// same transactions, unless an operator explicitly configured a source that also differed
-    /// there. Returns false if they differ but no node could detect it.
-    fn is_the_same(&self, source: &Source, sources: &Sources) -> Result<bool, Violation> {
-        let differs = |is: &Transaction| {
-            let place = self.places.get(&is.gtid());
-            place.is_some_and(|at| self.transactions[*at].recipe != is.recipe)
-        };
-        let accepted_histories = |gtid: Gtid| {
-            let mut histories = self
-                .accepted_histories
-                .iter()
-                .map(|of| sources.history(*of));
-            histories.any(|named| {
-                let mut had = named.transactions().iter();
-                had.any(|had| had.gtid() == gtid && differs(had))
-            })
-        };
-        let mut all = source.transactions().iter();
-        let other = all.find(|is| differs(is) && !accepted_histories(is.gtid()));
-        let Some(other) = other else { return Ok(true) };
-        let noted = self.knows_last.and_then(|from| {
-            let last = self.transactions.last();
-            last.filter(|last| last.index >= from)
-        });
-        // Nothing else distinguishes the two histories.
-        let shown = noted.is_some_and(|last| self.must_prove(last, source))
-            || self.files.shows_a_loss(source, &self.executed);
-        if noted.is_none() || !shown {
-            return Ok(false);
+    /// Checks a source when replication from it starts. It must have its own stored transactions, and the
+    /// same ones as the store under all GTIDs that both have.
+    fn check_continuity(&mut self, source: &Source) -> Result<(), Violation> {
+        let mut diverged = self
+            .executed
+            .of_uuid(source.uuid())
+            .minus(source.executed());
+        diverged.subtract(&self.never_had());
+        for transaction in source.transactions() {
+            if self.places.contains_key(&transaction.gtid()) && !self.has(&transaction.recipe) {
+                diverged.add(transaction.gtid());
+            }
         }
-        let text = format!(
-            "source {} is followed, whose {} is another transaction than the store's",
-            source.number,
-            other.gtid()
-        );
-        Err(Violation::new("no_silent_merge", text))
+        self.excused
+            .iter()
+            .for_each(|(gtids, _)| diverged.subtract(gtids));
+        if !diverged.is_empty() {
+            let excuse = check_divergence(&diverged, source, self)?;
+            self.excused.push((diverged, excuse));
+        }
+        Ok(())
     }
 
-    /// Whether the source must prove that it has `last`, the store's last transaction. A
-    /// transaction that came through another server carries that server's commit time, which proves
-    /// nothing.
-    fn must_prove(&self, last: &Stored, source: &Source) -> bool {
-        let gtid = last.recipe.gtid;
-        let is_own = gtid.tsid.uuid == source.uuid() && self.files.are_of(source, last.file);
-        is_own && last.whole && !source.purged().contains(&gtid)
+    fn has(&self, recipe: &Recipe) -> bool {
+        let place = self.places.get(&recipe.gtid);
+        place.is_some_and(|at| self.transactions[*at].recipe == *recipe)
+    }
+
+    /// Whether this server has lost a transaction that the store has or starts after.
+    pub fn is_ahead_of(&self, source: &Source) -> bool {
+        let mut lost = source.lost_transactions.iter();
+        lost.any(|recipe| self.has(recipe) || self.purged.contains(&recipe.gtid))
+    }
+
+    /// Returns the cluster version at an entry.
+    pub(super) fn version_at(&self, entry: Index) -> u8 {
+        let raised = self.versions.iter().filter(|(at, _)| *at <= entry);
+        raised.map(|(_, version)| *version).max().unwrap_or(1)
+    }
+
+    /// Returns the latest time at which a source wrote anything up to the file that starts at entry
+    /// `first`, including that file's header, in seconds since the Unix epoch.
+    pub fn newest_before(&self, first: Index) -> u64 {
+        let files = self.files.iter().filter(|file| file.first <= first);
+        let started = files.filter_map(|file| Some(Header::parse(&file.format)?.timestamp.into()));
+        let stored = self.transactions.iter().take_while(|one| one.index < first);
+        stored
+            .map(Stored::written_s)
+            .chain(started)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Records that the store starts after a prefix of the source's transactions. The starting
     /// point may change until the store has a file.
-    fn begin(&mut self, purged: GtidSet) -> Result<(), String> {
+    fn begin(&mut self, purged: GtidSet) -> Result<(), Violation> {
         if !self.files.is_empty() {
             return Ok(());
         }
-        if !self.beginnings.contains(&purged) {
-            return Err(format!("the store begins after {purged}"));
-        }
+        check_start(&purged, &self.beginnings)?;
+        self.has_started = true;
         self.purged = purged.clone();
         self.executed = purged;
         Ok(())
@@ -255,7 +274,7 @@ impl OneHistory {
 
     /// Whether the cluster version is still 1.
     pub fn is_first_version(&self) -> bool {
-        self.knows_last.is_none()
+        self.versions.is_empty()
     }
 
     /// Returns the GTIDs from before the store's start.

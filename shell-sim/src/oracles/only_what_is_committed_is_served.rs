@@ -1,6 +1,8 @@
 //! Promise 2: checks that replicas receive only committed transactions.
 
-use super::{OneHistory, Violation};
+use kingbus_core::base::types::Index;
+
+use super::{OneHistory, Violation, number};
 
 /// Checks a transaction that a replica received.
 pub(super) fn only_what_is_committed_is_served(
@@ -12,5 +14,17 @@ pub(super) fn only_what_is_committed_is_served(
         return Ok(());
     }
     let text = format!("replica {} has transaction {transaction}", replica + 1);
+    Err(Violation::new("only_what_is_committed_is_served", text))
+}
+
+/// Checks that a node sends bytes of `entry` to a client. `next` is the first entry that it has not applied.
+pub fn check_sent_entry(node: usize, entry: Index, next: Index) -> Result<(), Violation> {
+    if entry < next {
+        return Ok(());
+    }
+    let text = format!(
+        "node {} serves entry {entry} before it has applied it",
+        number(node)
+    );
     Err(Violation::new("only_what_is_committed_is_served", text))
 }

@@ -1,5 +1,5 @@
 //! Checks that a purge removes only what an operator requested or what exceeds a retention limit,
-//! and keeps what a consumer needs for as long as that may be pinned (docs/internals/purge.md).
+//! and spares what a consumer has needed all along, even on an impaired leader (docs/internals/purge.md).
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use kingbus_core::binlog::event::Header;
 use kingbus_core::log::state::base::Base;
 use kingbus_core::node::io::AdminInput;
 
-use super::{OperatorSettings, Oracles, ServedFile, Violation};
+use super::{OperatorSettings, Oracles, ServedFile, Violation, young_binlog_stays};
 
 /// The purges that operators have requested so far.
 #[derive(Debug, Default)]
@@ -32,21 +32,33 @@ impl PurgeRequests {
     /// `first`.
     pub fn granted(&self, first: &ServedFile, base: &Base, all: &Oracles) -> Result<(), Violation> {
         let head = Header::parse(&first.format).expect("a file begins with an event");
-        let is_wished =
-            self.files.contains(&first.name) || u64::from(head.timestamp) <= self.unix_s;
-        judge(is_wished && !is_held(base, all), base)
+        let is_named = self.files.contains(&first.name);
+        judge(
+            (is_named || u64::from(head.timestamp) <= self.unix_s) && !is_held(base, all),
+            base,
+        )?;
+        match is_named {
+            true => Ok(()),
+            false => young_binlog_stays(base.first(), self.unix_s, &all.history),
+        }
     }
 }
 
 /// Checks an automatic purge, in the log's last entry, of everything before `base`. `configured`
 /// holds the limits from the nodes' configuration.
-pub fn is_beyond_limits(base: &Base, configured: Limits, all: &Oracles) -> Result<(), Violation> {
-    let kept = all.log_bytes - base.applied.log_bytes;
+pub fn is_beyond_limits(
+    base: &Base,
+    configured: Limits,
+    was_short_of_space: bool,
+    all: &Oracles,
+) -> Result<(), Violation> {
+    let kept = all.bytes_after(base.applied.index);
     let held = |limits: &Limits| limits.held_bytes * u64::from(is_held(base, all));
     let mut limits = known(base, all).map(|set| set.limits.unwrap_or(configured));
     let is_due = limits.any(|limits| {
-        // Age limits have their own oracle, and a disk that is filling up may purge anything.
-        limits.seconds.or(limits.free_bytes).is_some()
+        // Age limits have their own oracle.
+        limits.seconds.is_some()
+            || limits.free_bytes.is_some() && was_short_of_space
             || limits
                 .bytes
                 .is_some_and(|bytes| kept >= bytes + held(&limits))
@@ -62,7 +74,10 @@ fn known<'a>(base: &Base, all: &'a Oracles) -> impl Iterator<Item = &'a Operator
 }
 
 fn is_held(base: &Base, all: &Oracles) -> bool {
-    known(base, all).all(|set| set.holds(base.first()))
+    known(base, all).all(|set| {
+        set.consumers_need()
+            .is_some_and(|needs| needs < base.first())
+    })
 }
 
 fn judge(is_due: bool, base: &Base) -> Result<(), Violation> {

@@ -8,7 +8,7 @@ use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
 use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::consumers::{Consumer, ConsumerChange};
+use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_core::log::state::failover_state::{FailoverChange, Policy};
 use kingbus_core::log::state::schemas::Schemas;
 
@@ -27,6 +27,8 @@ pub struct OperatorSettings {
     source: Option<String>,
     /// Whether replication from the source is paused.
     pub paused: bool,
+    /// Whether the cluster has left the source to a rival.
+    pub has_stood_down: bool,
     /// The cluster-wide retention limits, if set.
     pub limits: Option<Limits>,
     policy: Policy,
@@ -36,18 +38,31 @@ pub struct OperatorSettings {
 }
 
 impl OperatorSettings {
-    /// Whether a consumer needs anything before entry `first`.
-    pub fn holds(&self, first: Index) -> bool {
-        self.consumers.values().any(|one| one.entry < first)
+    /// Returns the first entry that a consumer needs.
+    pub fn consumers_need(&self) -> Option<Index> {
+        self.consumers.values().map(|one| one.entry).min()
+    }
+
+    /// Returns the first entry that is not archived.
+    pub fn archive_needs(&self) -> Index {
+        self.consumers
+            .get(ARCHIVE)
+            .map_or(Index(0), |one| one.entry)
     }
 
     fn change(&mut self, entry: Index, command: &Command) {
         match command {
             Command::SetSource { definition, .. } => {
-                self.source = definition.as_ref().map(|source| source.host.clone());
+                let source = definition.as_ref().map(|source| source.host.clone());
+                self.has_stood_down &= source == self.source;
+                self.source = source;
                 self.paused = false;
             }
             Command::Follow { follow, .. } => self.paused = !follow,
+            Command::StandDown(reason) => {
+                self.has_stood_down = reason.is_some();
+                self.paused |= self.has_stood_down;
+            }
             Command::SetRetention { limits, .. } => self.limits = *limits,
             Command::ChangeFailover {
                 change: FailoverChange::Policy(policy),

@@ -1,25 +1,28 @@
-//! Checks that a file is retained for the configured period, even if one clock is wrong
-//! (docs/internals/purge.md).
+//! Checks that a purge by time removes no transaction that was committed after the cutoff, even if one
+//! clock is wrong or the source has changed (docs/internals/purge.md).
 
-use kingbus_core::binlog::event::Header;
+use kingbus_core::base::types::Index;
 
-use super::{ServedFile, Violation};
+use super::{OneHistory, Violation};
 
-/// Checks an age-based purge of everything before the file `first`. `latest_s` is the latest time
-/// that a correct clock can show, in seconds since the Unix epoch.
+/// Checks a purge of everything before entry `first`. `cutoff_s` is in seconds since the Unix epoch.
 pub fn young_binlog_stays(
-    first: &ServedFile,
-    latest_s: u64,
-    seconds: u64,
+    first: Index,
+    cutoff_s: u64,
+    history: &OneHistory,
 ) -> Result<(), Violation> {
-    let head = Header::parse(&first.format).expect("a file begins with an event");
-    let age = latest_s.saturating_sub(head.timestamp.into());
-    if age >= seconds {
+    let purged = history
+        .transactions()
+        .iter()
+        .take_while(|one| one.index < first);
+    let Some(young) = purged.max_by_key(|one| one.written_s()) else {
         return Ok(());
+    };
+    match young.written_s().saturating_sub(cutoff_s) {
+        0 => Ok(()),
+        early_s => {
+            let text = format!("{} is purged {early_s} s early", young.recipe.gtid);
+            Err(Violation::new("young_binlog_stays", text))
+        }
     }
-    let text = format!(
-        "the file before {} is purged after {age} of {seconds} s",
-        first.name
-    );
-    Err(Violation::new("young_binlog_stays", text))
 }

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Upstream;
 use super::hardware::Hardware;
+use super::{Misbehavior, Upstream};
 
 /// One scheduled fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +14,16 @@ pub struct Fault {
     pub for_ms: u64,
     /// The kind of fault and its parameters.
     pub what: What,
+}
+
+impl Fault {
+    pub(super) fn new(at_ms: u64, for_ms: u64, what: What) -> Fault {
+        Fault {
+            at_ms,
+            for_ms,
+            what,
+        }
+    }
 }
 
 /// Selects a node.
@@ -165,6 +175,8 @@ pub enum What {
     },
     /// Hardware fails.
     Hardware(Hardware),
+    /// A component stays up but misbehaves.
+    Misbehavior(Misbehavior),
     /// The source crashes and restarts.
     SourceCrash,
     /// The connection to the source breaks.

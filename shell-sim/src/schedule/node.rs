@@ -44,6 +44,7 @@ impl Schedule {
                 } else {
                     SCRUB_S_DEFAULT
                 },
+                serves_alone: settings.serves_alone > 0,
                 requires_archive: settings.requires_archive > 0,
                 rejoins: settings.rejoins > 0,
                 rejoin_step: self.rejoin_step(),
@@ -58,6 +59,7 @@ impl Schedule {
     pub fn limits(&self) -> Limits {
         Limits {
             bytes: Some(self.settings.retain_bytes).filter(|bytes| *bytes > 0),
+            free_bytes: Some(self.settings.retain_free_bytes).filter(|bytes| *bytes > 0),
             held_bytes: self.settings.retain_slack_bytes,
             ..Limits::default()
         }

@@ -49,6 +49,14 @@ settings! {
     rejoins = 0,
     /// The only node that is near the source, or 0 if all are.
     near = 0,
+    /// 1: the operator stops a node as soon as it has been removed or has transferred leadership.
+    stops_nodes = 0,
+    /// 1: the leader holds a lease on the source.
+    lease = 0,
+    /// The share of replies that the operator never gets, and so repeats a request that has succeeded.
+    lost_reply_ppm = 0,
+    /// 1: nodes serve replicas without a leader.
+    serves_alone = 0,
 
     /// The length of the fault phase, in milliseconds.
     faults_ms = 10_000,
@@ -126,6 +134,10 @@ settings! {
     /// The retention period that an operator sets, in seconds. With 0, binlog is kept forever and
     /// nodes get no wall-clock time.
     retain_s = 0,
+    /// How much longer a lagging reader or node pins binlog, in seconds.
+    grace_s = 2,
+    /// The free space that retention maintains, or 0 for no such limit.
+    retain_free_bytes = 0,
     /// 1: binlog is retained until it is archived.
     requires_archive = 0,
     /// The node whose wall clock is a year ahead, or 0 for none.
@@ -166,9 +178,13 @@ settings! {
     rotate_ppm = 10_000,
     /// The maximum network latency between source, nodes and replicas, in microseconds.
     client_us_max = 1_000,
+    /// The maximum age of the source's answer to a status query when it arrives, in microseconds.
+    stale_us_max = 0,
 
     /// The number of simulated replicas.
     replicas = 2,
+    /// 1: replicas also resume by file and position, and request non-blocking dumps.
+    varied_dumps = 0,
     /// 1: a consumer reads row changes.
     consumer = 0,
     /// 1: a DBA logs in to nodes, inspects the binlog and changes accounts.

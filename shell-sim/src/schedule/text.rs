@@ -18,7 +18,8 @@ use std::str::SplitWhitespace;
 use super::limits::NODES_MAX;
 use super::suggestions::unknown;
 use super::{
-    Change, Fault, Hardware, IndexLoss, Moment, Schedule, Settings, Sides, Target, Upstream, What,
+    Change, Fault, Hardware, IndexLoss, Misbehavior, Moment, Schedule, Settings, Sides, Target,
+    Upstream, What,
 };
 use crate::probe;
 
@@ -89,6 +90,7 @@ impl fmt::Display for What {
             What::FullDisk { target } => write!(f, "full-disk {target}"),
             What::Program { target, version } => write!(f, "program {target} version {version}"),
             What::Hardware(hardware) => hardware.fmt(f),
+            What::Misbehavior(misbehavior) => misbehavior.fmt(f),
             What::SourceCrash => f.write_str("source-crash"),
             What::SourceCut { moment } => write!(f, "source-cut {moment}"),
             What::SourceWall { target } => write!(f, "source-wall {target}"),
@@ -322,6 +324,9 @@ impl<'a> Words<'a> {
         }
         if let Some(hardware) = Hardware::parse(name, self) {
             return hardware.map(What::Hardware);
+        }
+        if let Some(misbehavior) = Misbehavior::parse(name, self) {
+            return misbehavior.map(What::Misbehavior);
         }
         Ok(match name {
             "crash" => What::Crash {

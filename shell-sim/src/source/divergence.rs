@@ -46,6 +46,7 @@ impl Source {
         let keep = self.transactions.len().saturating_sub(inherits.lag);
         let own_at = keep - rng.below(4).min(keep as u64) as usize;
         for (ordinal, transaction) in self.transactions[..keep].iter().enumerate() {
+            source.context.second = source.context.second.max(transaction.written_s());
             if ordinal == own_at {
                 source.append_errant(inherits.errant);
             }
@@ -54,6 +55,7 @@ impl Source {
                 source.rotate();
             }
         }
+        source.context.second = self.context.second;
         if own_at == keep {
             source.append_errant(inherits.errant);
         }
@@ -125,6 +127,7 @@ impl Source {
             due: None,
             up: false,
             lost: self.lost || keep < self.transactions.len() || last_file + 1 < self.files.len(),
+            lost_transactions: self.lost_from(keep),
             semi_sync,
         };
         source.close_file();
@@ -152,8 +155,15 @@ impl Source {
         source.shapes = Rng::new(seed, "shapes of another life", life);
         source.context.life = life;
         source.lost = self.lost || !self.executed.is_empty();
+        source.lost_transactions = self.lost_from(0);
         source.begin_file(false);
         source
+    }
+
+    /// Returns what this server has lost once it keeps only its first `keep` transactions.
+    fn lost_from(&self, keep: usize) -> Vec<Recipe> {
+        let lost = self.transactions[keep..].iter().map(|one| one.recipe);
+        self.lost_transactions.iter().copied().chain(lost).collect()
     }
 
     /// Creates a promoted replica of the store. It has all stored transactions, and obtained those

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::event::{HEADER_LEN, Header, kind};
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::source::{Assembler, Failure, History, StoredFile};
 
@@ -33,6 +34,8 @@ pub struct Link {
     pub refused: bool,
     /// The node has received only part of a transaction.
     pub in_parts: bool,
+    /// An event was omitted or altered.
+    pub is_garbled: bool,
     /// Replaces `dump` when the full protocol is simulated.
     pub wire: Option<Box<Wire>>,
     dump: Option<Dump>,
@@ -43,6 +46,29 @@ struct Dump {
     assembler: Assembler,
     /// The unacknowledged transaction ends, as pairs of chunk and transaction.
     ends: VecDeque<(u64, usize)>,
+    /// The random value that decides how the next event is garbled.
+    garble: Option<u64>,
+}
+
+impl Dump {
+    /// Returns a detectably wrong version of the event if one is due, which is empty if it is omitted.
+    fn garbled(&mut self, event: &[u8]) -> Option<Vec<u8>> {
+        let draw = self.garble.take()? as usize;
+        let head = Header::parse(event)?;
+        let is_logged = !matches!(
+            head.kind,
+            kind::ROTATE | kind::FORMAT_DESCRIPTION | kind::HEARTBEAT_V2
+        );
+        if draw.is_multiple_of(2) && self.assembler.in_transaction() {
+            return Some(Vec::new());
+        }
+        (is_logged && self.stream.has_checksums()).then(|| {
+            let mut event = event.to_vec();
+            let at = HEADER_LEN + draw / 16 % (event.len() - HEADER_LEN);
+            event[at] ^= 1 << (draw / 2 % 8);
+            event
+        })
+    }
 }
 
 /// The result of one read from the source.
@@ -73,6 +99,7 @@ impl Link {
             begun: false,
             refused: false,
             in_parts: false,
+            is_garbled: false,
             wire: None,
             dump: None,
         }
@@ -95,6 +122,7 @@ impl Link {
             stream,
             assembler,
             ends: VecDeque::new(),
+            garble: None,
         });
         first
     }
@@ -122,7 +150,12 @@ impl Link {
                 Some(Piece::Skipped(ordinal)) => pumped.known_before = Some(ordinal + 1),
                 Some(Piece::Event(event)) => {
                     bytes += event.len();
-                    dump.assembler.event(&event)?;
+                    let garbled = dump.garbled(&event);
+                    self.is_garbled |= garbled.is_some();
+                    match garbled.as_deref().unwrap_or(&event) {
+                        [] => {}
+                        event => dump.assembler.event(event)?,
+                    }
                 }
                 Some(Piece::End(event, ordinal)) => {
                     bytes += event.len();
@@ -138,6 +171,26 @@ impl Link {
         }
         pumped.more = true;
         Ok(pumped)
+    }
+
+    /// Makes an event-level dump omit or alter its next event.
+    pub fn garble(&mut self, draw: u64) {
+        if let Some(dump) = &mut self.dump {
+            dump.garble = Some(draw);
+        }
+    }
+
+    /// Moves an idle event-level dump to the first file of a history that has replaced its own. Returns
+    /// false if the dump is busy.
+    pub fn continue_in(&mut self, history: usize, source: &Source) -> bool {
+        let is_idle =
+            |dump: &&mut Dump| dump.assembler.settled() && !dump.assembler.in_transaction();
+        let Some(dump) = self.dump.as_mut().filter(is_idle).filter(|_| self.begun) else {
+            return false;
+        };
+        dump.stream.restart_in(source);
+        self.history = history;
+        true
     }
 
     /// Returns the next chunk for the node.

@@ -7,6 +7,7 @@
 mod divergence;
 pub mod events;
 mod link;
+mod locks;
 mod semi_sync;
 mod sources;
 mod stream;
@@ -15,10 +16,12 @@ mod wire;
 
 use bytes::Bytes;
 use kingbus_core::api::facts::{SourceFacts, SourceVariables};
+use kingbus_core::binlog::event::Header;
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 use self::events::EventContext;
 pub use self::link::Link;
+pub use self::locks::{Execution, Locks};
 use self::semi_sync::SemiSync;
 pub use self::sources::Sources;
 pub use self::stream::{Piece, Stream};
@@ -67,6 +70,8 @@ pub struct Source {
     pub up: bool,
     /// Whether it has ever lost data.
     pub lost: bool,
+    /// The transactions that this server has lost, in this history or an earlier one.
+    pub lost_transactions: Vec<Recipe>,
     /// The semi-sync state of its clients.
     pub semi_sync: SemiSync,
 }
@@ -120,6 +125,13 @@ impl Transaction {
     pub fn gtid(&self) -> Gtid {
         self.recipe.gtid
     }
+
+    /// Returns when this server logged it, in seconds since the Unix epoch.
+    fn written_s(&self) -> u32 {
+        Header::parse(&self.bytes)
+            .expect("it starts with an event")
+            .timestamp
+    }
 }
 
 impl Source {
@@ -154,6 +166,7 @@ impl Source {
             due: None,
             up: true,
             lost: false,
+            lost_transactions: Vec::new(),
             semi_sync: SemiSync::new(world),
         }
     }
@@ -210,6 +223,13 @@ impl Source {
     /// Returns the zero-based index of the latest file with this name.
     pub fn file_named(&self, name: &str) -> Option<usize> {
         self.files.iter().rposition(|file| file.name == name)
+    }
+
+    /// Whether a ROTATE or STOP event leads to the file with this number.
+    pub fn is_linked(&self, number: u64) -> bool {
+        let before = number.checked_sub(self.first_number + 1);
+        let before = before.and_then(|at| self.files.get(at as usize));
+        before.is_some_and(|file| matches!(file.items[..], [_, _, .., Item::Control(_)]))
     }
 
     /// FORMAT_DESCRIPTION and PREVIOUS_GTIDS of a binlog file.

@@ -3,7 +3,7 @@
 //! A *history* is the lifetime of a source during which its binlog only grows. A source that
 //! restarts without its last transactions starts a new history. The old one is kept for comparison.
 
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 
 use super::Source;
 use super::divergence::PromotionState;
@@ -70,6 +70,43 @@ impl Sources {
         self.now.get(number as usize - 1).copied()
     }
 
+    /// Returns the current history of the source with this UUID.
+    pub fn of_uuid(&self, uuid: Uuid) -> Option<&Source> {
+        let mut current = self.now.iter().map(|at| &self.histories[*at]);
+        current.find(|source| source.uuid() == uuid)
+    }
+
+    /// Returns the GTIDs that were added to any server's `gtid_purged` without being in its binlog.
+    pub fn never_logged(&self) -> GtidSet {
+        let mut all = GtidSet::new();
+        self.histories
+            .iter()
+            .for_each(|source| all.union(source.given()));
+        all
+    }
+
+    /// Whether a server has lost one of these transactions.
+    pub fn has_lost_any(&self, gtids: &GtidSet) -> bool {
+        let mut lost = self
+            .histories
+            .iter()
+            .flat_map(|source| &source.lost_transactions);
+        lost.any(|recipe| gtids.contains(&recipe.gtid))
+    }
+
+    /// Applies the binlogs of all other servers to the primary. Returns whether it was missing anything.
+    pub fn recover_from_other_servers(&mut self) -> bool {
+        let before = self.primary().executed().count();
+        for other in self.now.clone() {
+            let other = &self.histories[other];
+            let recipes: Vec<Recipe> = other.transactions().iter().map(|one| one.recipe).collect();
+            let given = other.given().clone();
+            self.primary_mut().catch_up(recipes.into_iter());
+            self.primary_mut().set_purged(&given);
+        }
+        self.primary().executed().count() > before
+    }
+
     /// Returns the number of sources.
     pub fn count(&self) -> usize {
         self.now.len()
@@ -131,16 +168,20 @@ impl Sources {
         caught_up
     }
 
-    /// Whether the store can never replicate from the primary again. In cluster version 1, where a
-    /// permanently unreachable member keeps the cluster, GTIDs added to `gtid_purged` count as
-    /// purged.
-    pub fn cannot_be_followed(&self, history: &OneHistory) -> bool {
+    /// Whether only a replica of the store can continue its history, because the primary has lost stored
+    /// transactions. In cluster version 1, GTIDs added to `gtid_purged` count as lost too.
+    pub fn has_diverged(&self, history: &OneHistory) -> bool {
         let source = self.primary();
-        let purged = match history.is_first_version() {
-            true => source.purged().clone(),
-            false => source.purged_from_files(),
-        };
-        source.lost || !purged.minus(history.executed()).is_empty()
+        let is_unloggable =
+            history.is_first_version() && !history.executed().contains_set(source.given());
+        history.is_ahead_of(source) || is_unloggable
+    }
+
+    /// Whether the primary has purged transactions that the store is missing.
+    pub fn has_purged_too_much(&self, history: &OneHistory) -> bool {
+        !history
+            .executed()
+            .contains_set(&self.primary().purged_from_files())
     }
 
     /// Gives the primary any missing transactions from before the store's starting point.
@@ -155,7 +196,8 @@ impl Sources {
         let (number, life) = (self.now.len() as u64 + 1, self.histories.len() as u64);
         let recipes = history.transactions().iter().map(|stored| stored.recipe);
         let (never, all) = (history.never_had(), (number, life));
-        let source = Source::follower(self.seed, all, world, (&never, recipes));
+        let mut source = Source::follower(self.seed, all, world, (&never, recipes));
+        source.context.second = self.primary().context.second;
         self.now.push(self.histories.len());
         self.histories.push(source);
         self.primary = number as usize - 1;

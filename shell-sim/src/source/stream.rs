@@ -61,6 +61,18 @@ impl Stream {
         stream
     }
 
+    /// Continues at the start of this binlog, as a dump does after a reset.
+    pub fn restart_in(&mut self, source: &Source) {
+        (self.file, self.item, self.event, self.skipped) = (0, 0, 0, false);
+        self.made.clear();
+        self.announce(source);
+    }
+
+    /// Whether the events of the current file have checksums.
+    pub fn has_checksums(&self) -> bool {
+        self.checksum
+    }
+
     /// Returns the zero-based index of the current file. Earlier files are no longer needed.
     pub fn file(&self) -> usize {
         self.file

@@ -9,13 +9,14 @@ use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, TICK_MS};
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::failover::{Request, Switchover};
+use kingbus_core::log::state::catalog::SourceUpdate;
 use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Server};
 use kingbus_core::log::state::schemas::NewSchemas;
 use kingbus_core::node::io::{AdminEffect, AdminInput, Input};
 
 use super::{Event, World};
-use crate::operator::{ADMIN_TOKENS, server};
+use crate::operator::{ADMIN_TOKENS, definition, server};
 use crate::oracles::{Violation, check_leadership_transferred, found_by_time_is_true};
 use crate::rng::Rng;
 
@@ -51,7 +52,8 @@ impl World {
     /// May send a request to the node that reported this status. After the fault phase, resumes
     /// whatever was paused.
     pub(super) fn admin_on_status(&mut self, node: usize, life: u64, status: &Status) {
-        if self.schedule.settings.admin == 0 {
+        let has_requests = self.schedule.settings.admin > 0;
+        if !has_requests && self.schedule.settings.lease == 0 {
             return;
         }
         self.admin.token += 1;
@@ -64,6 +66,8 @@ impl World {
             self.probes.hit("source_resumed");
             let follow = true;
             AdminInput::Follow { token, follow }
+        } else if !has_requests {
+            return;
         } else if is_healed && self.hosts[node].process.is_unarchived {
             AdminInput::Archive { error: None }
         } else if !is_healed && self.admin.rng.chance(ASKS_PPM) {
@@ -156,6 +160,14 @@ impl World {
                 token,
                 search_key: SearchKey::Time(stored.committed_us() + rng.below(3) - 1),
             },
+            (22, _) => {
+                let definition = definition(settings, &self.sources, &mut self.oracles.history);
+                let update = Box::new(SourceUpdate {
+                    definition: Some(definition),
+                    ..SourceUpdate::default()
+                });
+                AdminInput::UpdateSource { token, update }
+            }
             _ => AdminInput::Schemas { token },
         }
     }

@@ -180,9 +180,7 @@ impl World {
             host.disk.segments.repair();
         }
         if host.node.is_some() {
-            self.take_down(node);
-            self.hosts[node].disk.stop();
-            self.end_replicas_of(node);
+            self.stop(node);
         }
         self.start(node)?;
         let sound = !self.hosts[node].corrupt;
@@ -217,7 +215,9 @@ impl World {
         let lossy = self.schedule.settings.loss_ppm > LOSS_PPM_MAX;
         if lossy
             || !self.network.is_fully_connected()
-            || !others.map(|(_, other)| other).all(Host::is_healthy)
+            || !others
+                .map(|(_, other)| other)
+                .all(|other: &Host| other.is_healthy() && other.low_disk.is_none())
         {
             return Ok(());
         }

@@ -4,15 +4,17 @@ use bytes::Bytes;
 use kingbus_core::base::types::{SegmentId, Slice};
 use kingbus_core::log::chunk::Part;
 use kingbus_core::log::state::index::{Content, IndexOp, Row};
-use kingbus_core::log::{Kind, RecordHeader};
+use kingbus_core::log::{Kind, RECORD_HEADER_LEN, RecordHeader, record_start};
 use kingbus_core::node::io::{
     AdminEffect, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, Serving,
 };
 
+use super::replicas::END_OF_FILE;
 use super::{Event, World};
 use crate::operator::{ADMIN_TOKENS, ARCHIVER_TOKENS, DBA_TOKENS, FIND_TOKENS};
 use crate::oracles::{
-    Violation, a_dump_ends_once, checkpoints_read_back, writes_are_numbered_upwards,
+    Violation, a_dump_ends_once, applied_is_durable, check_sent_entry, checkpoints_read_back,
+    writes_are_numbered_upwards,
 };
 use crate::trace::Note;
 
@@ -35,6 +37,12 @@ impl World {
                 match effect {
                     ReplicaEffect::Send { .. } => a_dump_ends_once(node, ended.contains(&replica))?,
                     _ => drop(ended.insert(replica)),
+                }
+                if let ReplicaEffect::Send {
+                    body: Some(slice), ..
+                } = effect
+                {
+                    self.check_sent(node, slice)?;
                 }
                 match replica.0 {
                     DBA_TOKENS.. => self.dba_reads(replica, effect),
@@ -86,6 +94,21 @@ impl World {
             }
             Effect::Event(_) => Ok(()),
         }
+    }
+
+    fn check_sent(&self, node: usize, Slice { span, .. }: Slice) -> Result<(), Violation> {
+        let segments = &self.hosts[node].disk.segments;
+        if segments.is_deleted(span.segment) {
+            return Ok(());
+        }
+        let head = segments.read_as_written(
+            span.segment,
+            record_start(span).1,
+            RECORD_HEADER_LEN as usize,
+        );
+        RecordHeader::parse(&head).map_or(Ok(()), |header| {
+            check_sent_entry(node, header.index, self.oracles.state.next(node))
+        })
     }
 
     fn admin_effect(
@@ -182,7 +205,7 @@ impl World {
                 self.send_error(node, replica, (code, state, text.clone()));
                 self.refuse_replica(node, replica, reason, &text)
             }
-            ReplicaEffect::Eof { replica } => self.end_replica(node, replica, "end of file"),
+            ReplicaEffect::Eof { replica } => self.end_replica(node, replica, END_OF_FILE),
             ReplicaEffect::Close { replica } => {
                 self.probes.hit("replica_sent_away");
                 let purged = self.hosts[node].serves;
@@ -360,6 +383,12 @@ impl World {
             process.commit_written = process.commit_written.max(header.commit);
             process.is_sealed = header.kind == Kind::Seal;
         }
+        for (header, body) in written
+            .iter()
+            .filter(|(header, _)| header.kind == Kind::Entry)
+        {
+            self.check_proposal(node, header, body)?;
+        }
         let restored = self.oracles.wrote(node, seq, offset, &written)?;
         if let Some(base) = restored {
             self.probes.hit("snapshot_restored");
@@ -403,6 +432,9 @@ impl World {
         let aborted = self.oracles.history.aborted;
         self.entry_applied(node, row)?;
         self.members_applied(node, row)?;
+        if self.hosts[node].node.is_some() && !self.hosts[node].disk.lies {
+            applied_is_durable(node, row, &self.oracles.logs)?;
+        }
         let (index, term) = (row.index.0, row.term.0);
         let crc = self.oracles.state.crc(row.index);
         self.probes.hit_if(

@@ -113,6 +113,14 @@ pub enum Event {
     Commit,
     /// The source restarts.
     SourceUp,
+    /// A node's lease session sends or continues a statement.
+    Lease {
+        node: usize,
+        life: u64,
+        epoch: Epoch,
+    },
+    /// The rival's lease session does.
+    Rival,
     /// A replica connects to a node.
     ReplicaConnect { replica: usize },
     /// A replica's request arrives at a node.
@@ -172,6 +180,7 @@ impl Event {
             | Event::BodyUnreadable { node, .. }
             | Event::Done { node, .. }
             | Event::SourceLogin { node, .. }
+            | Event::Lease { node, .. }
             | Event::SourceLook { node, .. }
             | Event::SourceRead { node, .. }
             | Event::SourceLost { node, .. }
@@ -185,6 +194,7 @@ impl Event {
             | Event::SourceAck { .. }
             | Event::Commit
             | Event::SourceUp
+            | Event::Rival
             | Event::ReplicaConnect { .. }
             | Event::ReplicaDump { .. }
             | Event::ReplicaBytes { .. }

@@ -84,6 +84,7 @@ impl World {
                 self.over(lasts_us, number, node, 0);
             }
             What::Hardware(hardware) => self.hardware(number, hardware, lasts_us)?,
+            What::Misbehavior(what) => self.misbehave(what, lasts_us),
             What::SourceCrash => {
                 if self.sources.primary().up {
                     self.source_down();
@@ -130,6 +131,7 @@ impl World {
                 }
             }
         }
+        self.mark_impaired();
         Ok(())
     }
 
@@ -155,6 +157,7 @@ impl World {
         let what = self.schedule.faults[number].what.clone();
         self.note(Note::Fault(format!("over: {what}")));
         self.timeline.mark_disturbed(self.now_us);
+        self.mark_impaired();
         match what {
             What::Pause { .. } => self.resume(node),
             What::Isolate { sides, .. } => self.isolate(node, sides, false),
@@ -171,6 +174,7 @@ impl World {
             What::Crash { .. }
             | What::Program { .. }
             | What::CrashAll { .. }
+            | What::Misbehavior(_)
             | What::SourceCrash
             | What::SourceCut { .. }
             | What::Rotate
@@ -332,6 +336,13 @@ impl World {
         Ok(())
     }
 
+    /// Stops a node's process as an operator does.
+    pub(super) fn stop(&mut self, node: usize) {
+        self.take_down(node);
+        self.hosts[node].disk.stop();
+        self.end_replicas_of(node);
+    }
+
     /// Clears the state of a node whose process has ended.
     pub(super) fn take_down(&mut self, node: usize) {
         self.timeline.mark_disturbed(self.now_us);
@@ -386,6 +397,7 @@ impl World {
 
     /// Ends all faults and starts everything. The cluster must then converge in time.
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
+        self.mark_impaired();
         self.timeline.mark_healed(self.now_us);
         self.note(Note::Healed);
         self.network.heal();

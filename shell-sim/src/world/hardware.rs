@@ -67,6 +67,7 @@ impl World {
             }
             Hardware::Disconnect { from, to, moment } => {
                 let ends = (self.resolve(from), self.resolve(to));
+                self.timeline.mark_unreliable(self.now_us + lasts_us);
                 if ends.0 != ends.1 && moment == Moment::Inside {
                     self.network.kill_mid_frame(ends, lasts_us);
                 } else if ends.0 != ends.1 {
@@ -96,6 +97,10 @@ impl World {
             return Ok(());
         }
         let life = host.life;
+        (
+            self.hosts[node].unresponsive_us,
+            self.hosts[node].unhealthy_us,
+        ) = (self.now_us, self.now_us);
         let leads = self.is_leader(node);
         self.probes.hit_if(leads, "leader_clock_jumped");
         self.probes.hit_if(!leads, "follower_clock_jumped");

@@ -11,10 +11,11 @@ use kingbus_core::node::io::SourceInput;
 use super::TICK_US;
 use super::event::Event;
 use super::maintenance::Maintenance;
+use super::misbehavior::LowDisk;
 use crate::disk::Disk;
 use crate::mysql::client::Client;
 use crate::oracles::{
-    Backlog, HealthChecks, Paced, Requests, ShellState, SourceAssessment, UnsavedNotes,
+    Backlog, HealthChecks, Lag, Paced, Requests, ShellState, SourceAssessment, UnsavedNotes,
 };
 use crate::rng::Rng;
 use crate::schedule::{Armed, Settings};
@@ -99,6 +100,13 @@ pub struct Host {
     pub syncing_us: u64,
     /// The time since which it has been running with a working clock.
     pub healthy_us: Option<u64>,
+    /// When it was last not [responsive](Host::is_responsive).
+    pub unresponsive_us: u64,
+    /// When it was last not [healthy](Host::is_healthy).
+    pub unhealthy_us: u64,
+    /// When its disk was last full or had little free space.
+    pub short_of_space_us: Option<u64>,
+    pub low_disk: Option<LowDisk>,
     /// The time since which it has been down.
     pub silent_us: Option<u64>,
     /// For each member, the time since which this node has known it and expected its health
@@ -135,6 +143,9 @@ pub struct Process {
     pub patched: Option<(u64, Index)>,
     /// The last log entry that it reported.
     pub last: u64,
+    /// Its applied index over time.
+    pub progress: Vec<(u64, Index)>,
+    pub lag: Lag,
     /// The entries that other nodes need before they can take over from its hung disk.
     pub backlog: Backlog,
     /// Dumps that it has ended.
@@ -192,6 +203,10 @@ impl Host {
             confirmed_us: None,
             syncing_us: 0,
             healthy_us: None,
+            unresponsive_us: 0,
+            unhealthy_us: 0,
+            short_of_space_us: None,
+            low_disk: None,
             silent_us: None,
             known_us: BTreeMap::new(),
             alerts: Vec::new(),
@@ -201,12 +216,16 @@ impl Host {
         }
     }
 
-    /// Whether it is running with a healthy clock and disk.
+    /// Whether it is running with a working clock, and takes part in the cluster.
+    pub fn is_responsive(&self) -> bool {
+        let runs = self.node.is_some() && self.paused == 0 && self.stopped == 0;
+        runs && !self.corrupt && !self.wiped
+    }
+
+    /// Whether it is responsive and has a healthy disk.
     pub fn is_healthy(&self) -> bool {
         let writes = self.disk.stuck == 0 && !self.disk.full && self.disk.slow_us < SLOW_US_MAX;
-        let runs = self.node.is_some() && self.paused == 0 && self.stopped == 0;
-        runs && !self.corrupt
-            && !self.wiped
+        self.is_responsive()
             && !self.disk.index_failed
             && !self.maintenance.is_unrepairable
             && writes

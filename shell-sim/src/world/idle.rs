@@ -53,6 +53,10 @@ impl World {
                 && is_current
                 && !oracles.history.files.is_empty()
                 && !hosts[node].serves
+                && !oracles
+                    .commands
+                    .behind(Index(hosts[node].applied))
+                    .has_stood_down
         };
         let well = well
             .into_iter()
@@ -84,7 +88,11 @@ impl World {
             let is_reached = nodes.iter().all(|to| !self.network.is_cut((*node, *to)));
             let reads =
                 host.supported_version == Version::LAST || self.oracles.history.is_first_version();
-            host.is_healthy() && is_reached && reads && (known.is_empty() || known.is_quorum(&ids))
+            host.is_healthy()
+                && host.low_disk.is_none()
+                && is_reached
+                && reads
+                && (known.is_empty() || known.is_quorum(&ids))
         };
         let settings = &self.schedule.settings;
         let carries =
@@ -142,8 +150,13 @@ impl World {
     /// Whether retention limits may cause work on an idle cluster.
     pub(super) fn has_limits(&self) -> bool {
         let agreed = self.oracles.commands.behind(Index(u64::MAX)).limits;
-        let Limits { bytes, seconds, .. } = agreed.unwrap_or(self.schedule.limits());
-        bytes.or(seconds).is_some()
+        let Limits {
+            bytes,
+            seconds,
+            free_bytes,
+            ..
+        } = agreed.unwrap_or(self.schedule.limits());
+        bytes.or(seconds).is_some() || free_bytes.is_some() && self.was_short_of_space()
     }
 
     pub(super) fn check_idle_disk_use(

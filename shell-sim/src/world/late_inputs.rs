@@ -31,6 +31,9 @@ impl World {
             SourceInput::Probed {
                 epoch: Epoch(0),
                 ..
+            } | SourceInput::Failed {
+                epoch: Epoch(0),
+                ..
             }
         );
         if self.schedule.settings.admin > 0

@@ -2,10 +2,13 @@
 
 use kingbus_core::node::io::Input;
 
-use super::World;
+use super::{Event, World};
 use crate::operator::transfer_leadership;
 use crate::oracles::{Violation, check_leadership_transferred};
 use crate::trace::Note;
+
+/// How long a node is down if the operator restarts it after the transfer.
+const RESTART_US: u64 = 1_000_000;
 
 impl World {
     pub(super) fn request_leadership_transfer(&mut self) -> Result<(), Violation> {
@@ -29,6 +32,11 @@ impl World {
         if done {
             self.probes.hit("handed_over");
             check_leadership_transferred(node, &self.oracles.elections)?;
+            if self.schedule.settings.stops_nodes > 0 && !self.timeline.is_healed() {
+                self.probes.hit("former_leader_stopped");
+                self.stop(node);
+                self.after(RESTART_US, Event::Start { node });
+            }
         }
         Ok(())
     }

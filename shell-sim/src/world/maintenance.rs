@@ -36,7 +36,7 @@ pub struct Maintenance {
     /// Its first corrupt range, and a member that has had a copy ever since the range was found.
     witness: Option<((u64, u64), Option<usize>)>,
     /// Whether its disk was ever corrupt or unreadable when it was asked for a copy.
-    was_corrupt: bool,
+    pub was_corrupt: bool,
     /// The term and its learners when it was last leader with everything applied.
     learners: (u64, Vec<u64>),
 }
@@ -172,7 +172,7 @@ impl World {
         };
         damage_is_found_in_time(node, for_us, settings.scrub_s, corrupt_range)?;
         if healed_us + BACKUP_US < self.now_us && self.hosts[node].maintenance.is_unrepairable {
-            self.probes.hit("last_copy_put_back");
+            self.probes.hit("excused_last_copy_put_back");
             self.hosts[node].disk.segments.repair();
             self.timeline.mark_healed(self.now_us);
         }

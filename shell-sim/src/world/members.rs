@@ -70,7 +70,15 @@ impl World {
             node: node as u64 + 1,
             done,
         });
+        let leaving = self.member_changes.leaving_for_good();
         let waited = self.member_changes.answered(token, done);
+        if waited && done && self.schedule.settings.stops_nodes > 0 {
+            for node in leaving {
+                self.probes.hit("removed_node_deleted");
+                self.stop(node);
+                self.hosts[node].is_absent = true;
+            }
+        }
         self.probes
             .hit_if(waited && !done, "change_of_members_refused");
     }
@@ -81,6 +89,9 @@ impl World {
             Content::Members => Some(self.hosts[node].disk.row_body(row)),
             Content::Empty | Content::Command | Content::Chunk(_) => None,
         };
+        if body.is_some() {
+            self.timeline.mark_unreliable(self.now_us);
+        }
         let before = body.as_ref().map(|_| self.oracles.members.last().clone());
         let first = self
             .oracles

@@ -9,6 +9,7 @@ mod armed_cuts;
 mod consumer;
 mod corruption;
 mod dba;
+mod dump_modes;
 mod effects;
 mod event;
 mod event_queue;
@@ -18,10 +19,13 @@ mod host;
 mod idle;
 mod late_inputs;
 mod leadership_transfer;
+mod lease;
 mod maintenance;
 mod members;
+mod misbehavior;
 mod operator;
 mod peers;
+mod proposals;
 mod purge;
 mod recorded;
 mod recover;
@@ -49,7 +53,9 @@ use self::event::Event;
 use self::event_queue::EventQueue;
 use self::host::Host;
 use self::late_inputs::LateInputs;
+use self::lease::Leases;
 use self::members::ReconfigurationState;
+use self::misbehavior::SourceFaults;
 use self::operator::OperatorState;
 use self::peers::announced_commit;
 use self::recorded::Recorded;
@@ -82,6 +88,8 @@ pub struct World {
     hosts: Vec<Host>,
     network: Network,
     sources: Sources,
+    source_faults: SourceFaults,
+    leases: Leases,
     commits: Rng,
     replicas: Vec<Replica>,
     consumer: Consumer,
@@ -146,6 +154,8 @@ impl World {
             network: Network::new(seed),
             commits: Rng::new(seed, "commits", 0),
             sources,
+            source_faults: SourceFaults::default(),
+            leases: Leases::default(),
             replicas,
             recorded: None,
             consumer: Consumer::new(seed),
@@ -301,6 +311,8 @@ impl World {
             Event::Input { node, life, input } => self.input(node, life, *input),
             Event::Late { node, life, input } => self.late(node, life, &input),
             Event::SourceUp => self.source_up(),
+            Event::Lease { node, life, epoch } => self.renew_lease(node, life, epoch),
+            Event::Rival => self.rival_asks(),
             Event::ReplicaConnect { replica } => self.replica_connect(replica),
             Event::ReplicaDump { replica, conn } => self.replica_dump(replica, conn),
             Event::ReplicaBytes {

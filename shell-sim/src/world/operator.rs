@@ -4,6 +4,7 @@ use kingbus_core::api::alert::{AlertStatus, Kind};
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
+use kingbus_core::base::types::Index;
 use kingbus_core::node::io::{AdminInput, DiskInput, Input};
 
 use super::host::Process;
@@ -77,6 +78,13 @@ impl World {
         refused: Option<&Refusal>,
     ) -> Result<(), Violation> {
         let done = refused.is_none();
+        let lost_ppm = self.schedule.settings.lost_reply_ppm;
+        let is_lost = lost_ppm > 0
+            && done
+            && !self.timeline.is_healed()
+            && self.hosts[node].rng.chance(lost_ppm);
+        self.probes.hit_if(is_lost, "reply_lost");
+        let done = done && !is_lost;
         match RequestKind::of(token) {
             RequestKind::Purge => {
                 self.purge_answered(node, refused);
@@ -123,12 +131,14 @@ impl World {
     pub(super) fn watch(&mut self) -> Result<(), Violation> {
         self.after(WATCH_US, Event::Watch);
         self.watch_hosts();
+        self.mark_impaired();
         self.update_clocks()?;
         self.end_silent_replicas()?;
         self.watch_upstream();
         for node in 0..self.hosts.len() {
             if self.hosts[node].paused == 0 {
                 self.watch_session(node)?;
+                self.report_low_disk(node)?;
                 self.is_current(node)?;
                 self.check_stuck_leader(node)?;
                 let life = self.hosts[node].life;
@@ -154,10 +164,21 @@ impl World {
             // A node that has just stopped being the sole voter has not heard from the others yet.
             host.heard_us = self.now_us;
         }
-        if !host.serves || host.stopped > 0 || alone {
-            return Ok(());
+        let settings = &self.schedule.settings;
+        let serves = host.serves && host.stopped == 0 && !alone && settings.serves_alone == 0;
+        // On a slow link, the leader's commit index is itself out of date when it arrives.
+        let must_be_current = serves && !host.leads && settings.link_kib_s + settings.tail_ppm == 0;
+        let indexes = (
+            Index(host.applied),
+            self.oracles.state.last().unwrap_or_default().0,
+        );
+        host.process
+            .lag
+            .check(node, host.process.ticks, indexes, must_be_current)?;
+        match serves {
+            true => check_serves_while_fresh(node, self.now_us, host.heard_us),
+            false => Ok(()),
         }
-        check_serves_while_fresh(node, self.now_us, host.heard_us)
     }
 
     pub(super) fn status(
@@ -176,6 +197,7 @@ impl World {
         self.archiver_on_status(node, status);
         self.source_setup.look(status, &self.sources);
         self.check_source_error(node, status)?;
+        self.check_stand_down(node, status)?;
         self.probe_status(node, status);
         self.consumer_on_status(node, life, status);
         self.hosts[node]
@@ -188,6 +210,10 @@ impl World {
         self.hosts[node].executed = status.executed.clone();
         self.hosts[node].applied = status.applied;
         self.hosts[node].process.last = status.last;
+        self.hosts[node]
+            .process
+            .progress
+            .push((self.now_us, Index(status.applied)));
         let replaced = self.oracles.history.files.replaced > 0;
         self.probes.hit_if(replaced, "file_replaced");
         let raised = status.cluster_version > self.hosts[node].cluster_version.max(1);
@@ -338,6 +364,7 @@ impl World {
         .or_else(|| self.consumer_lag())
         .or_else(|| self.pending_rejoin())
         .or_else(|| self.pending_repair())
+        .or_else(|| self.pending_purge())
         .or_else(|| self.pending_deletion())
         .or_else(|| self.pending_archive())
         .or_else(|| self.pending_answer())

@@ -12,8 +12,13 @@ use super::{Event, World};
 use crate::frames::{alter, frame_bytes, kind_name};
 use crate::model_bugs::ModelBug;
 use crate::network::Delivery;
-use crate::oracles::{Paced, Violation, frames_read_back, nobody_is_sent_what_it_cannot_read};
+use crate::oracles::{
+    Paced, Violation, frames_read_back, nobody_is_sent_what_it_cannot_read, vote_is_durable,
+};
 use crate::trace::Note;
+
+/// A sender notices a broken connection within this time.
+const UNNOTICED_US_MAX: u64 = 3_000_000;
 
 impl World {
     pub(super) fn send(
@@ -55,7 +60,9 @@ impl World {
             }
             MessageType::MsgRequestVoteResponse if !message.reject => {
                 self.oracles.votes.votes(node, term, message.to)?;
+                self.check_vote(node, term, message.to)?;
             }
+            MessageType::MsgRequestVote => self.check_vote(node, term, message.from)?,
             MessageType::MsgRequestPreVote => {
                 let members = self.oracles.members.last();
                 let outside = members.get(envelope.from).is_none();
@@ -103,6 +110,10 @@ impl World {
             .send(self.now_us, (from, to), len, &self.schedule.settings);
         let died = waited && !self.network.is_armed_to_break((from, to));
         self.probes.hit_if(died, "connection_died_inside_a_frame");
+        if died {
+            self.timeline
+                .mark_unreliable(self.now_us + UNNOTICED_US_MAX);
+        }
         match fate {
             Delivery::Arrives(at, connection, again) => {
                 self.probes.hit_if(again.is_some(), "message_doubled");
@@ -150,6 +161,13 @@ impl World {
         }
         self.note(note);
         Ok(())
+    }
+
+    fn check_vote(&self, node: usize, term: u64, candidate: u64) -> Result<(), Violation> {
+        match self.hosts[node].disk.lies {
+            true => Ok(()),
+            false => vote_is_durable(node, term, candidate, &self.oracles.logs),
+        }
     }
 
     /// Checks the rate limit on entries sent to a lagging learner.

@@ -83,13 +83,22 @@ impl World {
         if by > 0 {
             return self.purge_requests.granted(first, base, &self.oracles);
         }
-        is_beyond_limits(base, self.schedule.limits(), &self.oracles)?;
+        is_beyond_limits(
+            base,
+            self.schedule.limits(),
+            self.was_short_of_space(),
+            &self.oracles,
+        )?;
         let settings = &self.schedule.settings;
         if settings.retain_s == 0 || settings.retain_bytes > 0 {
             return Ok(());
         }
         self.probes.hit("purged_by_age");
-        young_binlog_stays(first, self.latest_unix_s(), settings.retain_s)
+        young_binlog_stays(
+            base.first(),
+            self.latest_unix_s() - settings.retain_s,
+            &self.oracles.history,
+        )
     }
 
     /// Describes a member that has not deleted a fully purged segment, if there is one.

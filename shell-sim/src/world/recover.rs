@@ -24,9 +24,7 @@ impl World {
             return Ok(());
         };
         for node in 0..nodes {
-            self.take_down(node);
-            self.hosts[node].disk.stop();
-            self.end_replicas_of(node);
+            self.stop(node);
             self.hosts[node].supported_version = Version::LAST;
         }
         self.hosts[survivor].armed.clear();

@@ -11,8 +11,8 @@ use kingbus_core::server;
 use super::{Event, World};
 use crate::model_bugs::ModelBug;
 use crate::oracles::{
-    ReplicaStream, Violation, acknowledgements_are_said, clients_are_understood, credit_is_kept,
-    what_is_lacking_is_said,
+    ReplicaStream, Violation, acknowledgements_are_said, check_cause_of_refusal,
+    clients_are_understood, credit_is_kept, what_is_lacking_is_said,
 };
 use crate::replica::Conn;
 use crate::trace::Note;
@@ -22,6 +22,9 @@ const FORGOTTEN_US: u64 = 8_000_000;
 
 /// The pause before a replica reconnects.
 const RETRY_US: u64 = 60_000;
+
+/// Why a connection ends if its dump has reached the end of the binlog.
+pub(super) const END_OF_FILE: &str = "end of file";
 
 impl World {
     pub(super) fn replica_connect(&mut self, replica: usize) -> Result<(), Violation> {
@@ -50,6 +53,10 @@ impl World {
             life: host.life,
             id,
             stream: ReplicaStream::new(model.checksum()),
+            requested_us: None,
+            requested_tick: 0,
+            by_position: None,
+            ends_at: None,
             heard_us: self.now_us,
             arrives_us: self.now_us,
             outstanding: 0,
@@ -70,11 +77,14 @@ impl World {
     }
 
     pub(super) fn replica_dump(&mut self, replica: usize, conn: u64) -> Result<(), Violation> {
-        let model = &self.replicas[replica];
-        let (request, semi_sync) = (model.request(&self.schedule.settings), model.is_semi_sync());
-        let Some(conn) = self.conn(replica, conn) else {
+        if self.conn(replica, conn).is_none() {
             return Ok(());
-        };
+        }
+        let (request, semi_sync) = (
+            self.dump_request(replica),
+            self.replicas[replica].is_semi_sync(),
+        );
+        let conn = self.conn(replica, conn).expect("it was there");
         conn.ask(&request, semi_sync)
             .map_err(clients_are_understood)?;
         let (node, life, id) = (conn.node, conn.life, conn.id);
@@ -287,18 +297,25 @@ impl World {
         text: &str,
     ) -> Result<(), Violation> {
         if reason == DumpError::DataLost {
+            check_cause_of_refusal(node, reason, self.hosts[node].maintenance.was_corrupt)?;
             self.probes.hit("replica_told_of_a_loss");
             return self.end_replica(node, id, "lost");
         }
         if reason == DumpError::Superseded {
+            check_cause_of_refusal(node, reason, self.conn_of(node, id).is_none())?;
             self.probes.hit("replica_came_again");
             return self.end_replica(node, id, "came again");
         }
         let Some((replica, _)) = self.conn_of(node, id) else {
             return Ok(());
         };
+        if matches!(reason, DumpError::NoSuchFile | DumpError::InvalidPosition) {
+            self.check_refused_position(replica, reason, text)?;
+            return self.end_replica(node, id, "refused");
+        }
         let executed = &self.replicas[replica].have.executed;
         if reason == DumpError::ErrantGtids {
+            check_cause_of_refusal(node, reason, self.sources.has_lost_any(executed))?;
             self.oracles.refuses_errant_gtids(node, executed, text)?;
             self.probes
                 .hit("replica_refused_for_more_than_the_source_has");
@@ -375,9 +392,16 @@ impl World {
         );
         self.probes
             .hit_if(inside, "replica_left_inside_a_transaction");
+        if why == END_OF_FILE {
+            self.check_end_of_dump(replica)?;
+        }
         let next_node = self.machine_of(node) + 1;
         let model = &mut self.replicas[replica];
-        model.conn = None;
+        let place = model.conn.take().map(|conn| conn.stream.place());
+        if let Some(place) = place.filter(|place| !place.file.is_empty()) {
+            model.position = Some(place);
+            model.position_entry = self.oracles.state.last().unwrap_or_default().0;
+        }
         model.next_node = next_node;
         self.note(Note::ReplicaLost {
             replica: replica as u64 + 1,

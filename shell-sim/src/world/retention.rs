@@ -1,7 +1,8 @@
 //! Simulates time-based retention if the schedule enables it: the operator who sets the period, and
-//! the wall clocks.
+//! the wall clocks. Also checks that the limits are enforced.
 
 use kingbus_core::api::retention::Limits;
+use kingbus_core::base::types::Index;
 use kingbus_core::node::io::{AdminInput, Input};
 
 use super::World;
@@ -13,8 +14,8 @@ use crate::source::events::FIRST_SECOND;
 /// How far a wrong clock is ahead.
 const YEAR_S: u64 = 365 * 24 * 60 * 60;
 
-/// How long a lagging replica or node may pin expired binlog.
-const HELD_S: u64 = 2;
+/// A file may outlive its limit by this long: the leader checks once a second, by a clock that may be slow.
+const OVERDUE_S: u64 = 3;
 
 impl World {
     /// Sets the retention period, retrying until the cluster has accepted it.
@@ -26,7 +27,7 @@ impl World {
         }
         let limits = Some(Limits {
             seconds: Some(seconds),
-            held_seconds: HELD_S,
+            held_seconds: self.schedule.settings.grace_s,
             ..Limits::default()
         });
         let ask = AdminInput::SetLimits {
@@ -34,6 +35,52 @@ impl World {
             limits,
         };
         self.input(node, self.hosts[node].life, Input::Admin(ask))
+    }
+
+    /// Describes a file that exceeds a retention limit and has not been purged, if there is one.
+    pub(super) fn pending_purge(&self) -> Option<String> {
+        let (oracles, settings) = (&self.oracles, &self.schedule.settings);
+        let leader = (0..self.hosts.len()).find(|node| self.hosts[*node].leads)?;
+        let (first, in_force) = (
+            oracles.purges.first(leader),
+            oracles.commands.behind(Index(u64::MAX)),
+        );
+        let limits = in_force.limits.unwrap_or(self.schedule.limits());
+        limits.bytes.or(limits.seconds)?;
+        let cuts = || {
+            oracles
+                .history
+                .files
+                .iter()
+                .skip(1)
+                .filter(|file| file.first > first)
+        };
+        // The log cannot be cut in the middle of a membership change.
+        if cuts().any(|file| oracles.members.is_joint_at(file.first)) {
+            return None;
+        }
+        let pins = self.registered_pins(&[in_force], first);
+        // A single node needs a commit as its second clock.
+        let knows_time = self.hosts[leader].process.last_commit.is_some();
+        let kept_from = |entry: Index| oracles.bytes_after(Index(entry.0 - 1));
+        let file = cuts().find(|file| {
+            let holders: Vec<_> = pins.iter().filter(|pin| pin.needs < file.first).collect();
+            let (grace, kept) = (u64::from(!holders.is_empty()), kept_from(file.first));
+            let frees_a_segment = kept_from(first) - kept >= settings.segment_bytes;
+            let is_too_big = |bytes| frees_a_segment && kept >= bytes + grace * limits.held_bytes;
+            let is_too_old = |seconds: u64| {
+                let due_s = oracles.history.newest_before(file.first)
+                    + seconds
+                    + grace * limits.held_seconds;
+                knows_time && due_s + OVERDUE_S < self.unix_s()
+            };
+            holders.iter().all(|pin| pin.expires)
+                && (limits.bytes.is_some_and(is_too_big) || limits.seconds.is_some_and(is_too_old))
+        })?;
+        Some(format!(
+            "the binlog before {} exceeds the limits: {limits}",
+            file.name
+        ))
     }
 
     /// Updates the wall clocks of sources and nodes.

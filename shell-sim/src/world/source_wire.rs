@@ -22,8 +22,7 @@ impl World {
         wire.tell(input, self.sources.history(link.history))
             .map_err(the_source_is_understood)?;
         let acknowledged = wire.acknowledged.take();
-        self.acknowledge_soon(node, acknowledged, false);
-        Ok(())
+        self.acknowledge(node, acknowledged)
     }
 
     /// Advances the session's clock, which triggers heartbeats and the idle timeout.
@@ -47,7 +46,7 @@ impl World {
             && let Some(wire) = &mut link.wire
         {
             if let Some(before) = wire.acknowledged.take() {
-                self.acknowledge_soon(node, Some(before), false);
+                self.acknowledge(node, Some(before))?;
                 continue;
             }
             let epoch = link.epoch;

@@ -1,6 +1,7 @@
 //! Simulates the connections between nodes and the source.
 
 use bytes::Bytes;
+use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::chunk::{Chunk, Part};
@@ -8,14 +9,16 @@ use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::{Input, SourceEffect, SourceInput, StoredFile};
 use kingbus_core::source::{self, Failure, HistoryMismatch};
 
+use super::misbehavior::access_denied;
 use super::upstream::source_number;
 use super::{Event, World};
 use crate::model_bugs::ModelBug;
 use crate::oracles::{
-    PURGED, Violation, check_refusal_persists, no_silent_merge,
-    only_what_a_connection_brought_is_acknowledged, only_who_leads_follows,
+    PURGED, Violation, check_dump_request, check_loss, check_missing_link, check_refusal_persists,
+    no_silent_merge, only_what_a_connection_brought_is_acknowledged, only_who_leads_follows,
     the_source_is_understood,
 };
+use crate::schedule::Misbehavior;
 use crate::source::{Link, Wire};
 use crate::trace::Note;
 
@@ -34,7 +37,9 @@ impl World {
     ) -> Result<(), Violation> {
         match effect {
             SourceEffect::Connect {
-                epoch, definition, ..
+                epoch,
+                definition,
+                claim,
             } => {
                 check_refusal_persists(node, self.hosts[node].refused)?;
                 // No node can detect that it was paused immediately after the confirmation.
@@ -48,6 +53,7 @@ impl World {
                     let leader = self.oracles.elections.leader();
                     only_who_leads_follows(node, leader, leads_us)?;
                 }
+                self.claim_source(node, epoch, source_number(&definition), claim);
                 self.connect_source(node, life, epoch, &definition);
                 self.bring_late_inputs(node, life);
             }
@@ -76,13 +82,14 @@ impl World {
                 if let Some(link) = link {
                     let before = link.committed(seq);
                     self.step_session(node, source::Input::Committed { seq })?;
-                    self.acknowledge_soon(node, before, false);
+                    self.acknowledge(node, before)?;
                     self.read_soon(node);
                 }
             }
             SourceEffect::Disconnect { epoch } => {
                 if current(&mut self.hosts[node].link, epoch).is_some() {
                     self.hosts[node].link = None;
+                    self.release_lease(node);
                     self.note(Note::Disconnect {
                         node: node as u64 + 1,
                         epoch: epoch.0,
@@ -120,17 +127,18 @@ impl World {
         (executed, doubtful): (GtidSet, GtidSet),
         stored: Option<StoredFile>,
     ) -> Result<(), Violation> {
+        let is_busy = self.source_misbehaves(Misbehavior::RefuseDumps);
         let host = &mut self.hosts[node];
         let life = host.life;
         let Some(link) = current(&mut host.link, epoch) else {
             return Ok(());
         };
         no_silent_merge(link.number, link.facts.as_ref(), &executed, &doubtful)?;
-        let history = link.history;
-        let (refusal, has_wire) = (
-            self.sources.history(history).refuses(&executed),
-            link.wire.is_some(),
-        );
+        let (history, has_wire) = (link.history, link.wire.is_some());
+        let source = self.sources.history(history);
+        check_dump_request(&executed, source.purged(), &self.oracles.history)?;
+        let busy = (is_busy && !has_wire).then_some("1041: Out of memory");
+        let refusal = source.refuses(&executed).or(busy);
         link.refused = refusal.is_some();
         if has_wire {
             let (executed, doubtful, stored) = (executed.clone(), doubtful.clone(), stored.clone());
@@ -191,6 +199,7 @@ impl World {
         life: u64,
         epoch: Epoch,
     ) -> Result<(), Violation> {
+        let refuses = self.source_misbehaves(Misbehavior::RefuseLogins);
         let host = &mut self.hosts[node];
         let Some(link) = current(&mut host.link, epoch).filter(|link| !link.broken) else {
             return Ok(());
@@ -201,6 +210,15 @@ impl World {
             self.probes.hit("source_not_there");
             return self.source_failed(node, life, epoch, "connection refused".into());
         };
+        if refuses {
+            self.probes.hit("login_refused_by_the_source");
+            return self.source_failed(node, life, epoch, access_denied());
+        }
+        if !self.may_dump(node) {
+            return Ok(());
+        }
+        let host = &mut self.hosts[node];
+        let link = host.link.as_mut().expect("it has logged in");
         let source = self.sources.history(history);
         let facts = match self.schedule.settings.wire {
             0 => source.facts(),
@@ -215,15 +233,21 @@ impl World {
         link.facts = Some(facts.clone());
         self.probes
             .hit_if(!facts.owned.is_empty(), "source_owns_what_waits");
-        for set in [&facts.purged, &facts.executed] {
-            self.oracles.history.may_begin_after(set.clone());
-        }
+        self.permit_start(&facts);
         self.record_source_facts(node, &facts);
-        self.input(
-            node,
-            life,
-            Input::Source(SourceInput::Established { epoch, facts }),
-        )
+        self.deliver_facts(node, life, SourceInput::Established { epoch, facts })
+    }
+
+    /// Records where a store without binlog may start on this source, given what the operator asked for.
+    fn permit_start(&mut self, facts: &SourceFacts) {
+        let (settings, history) = (&self.schedule.settings, &mut self.oracles.history);
+        if settings.begin_now > 0 {
+            if !history.can_keep_start(&facts.executed, &facts.purged) {
+                history.may_begin_after(facts.executed.clone());
+            }
+        } else if settings.begin_after == 0 {
+            history.may_begin_after(facts.purged.clone());
+        }
     }
 
     /// Reports the source's facts on a second connection.
@@ -239,12 +263,11 @@ impl World {
         let Some(history) = history.filter(|history| self.sources.history(*history).up) else {
             return Ok(());
         };
+        if self.source_misbehaves(Misbehavior::RefuseLogins) {
+            return self.refuse_probe(node, life, epoch);
+        }
         let facts = self.sources.history(history).facts();
-        self.input(
-            node,
-            life,
-            Input::Source(SourceInput::Probed { epoch, facts }),
-        )
+        self.deliver_facts(node, life, SourceInput::Probed { epoch, facts })
     }
 
     /// Schedules a read from the source, unless one is pending.
@@ -266,6 +289,7 @@ impl World {
         life: u64,
         epoch: Epoch,
     ) -> Result<(), Violation> {
+        self.maybe_garble(node);
         let host = &mut self.hosts[node];
         let reads = |link: &&mut Link| !link.broken && host.life == life;
         let Some(link) = current(&mut host.link, epoch).filter(reads) else {
@@ -302,21 +326,26 @@ impl World {
     /// Checks an error that a node detected in its source's stream.
     pub(super) fn stream_failed(&mut self, node: usize, failure: Failure) -> Result<(), Violation> {
         let link = self.hosts[node].link.as_ref().expect("it was read");
-        let (may, probe) = match &failure.mismatch {
-            Some(HistoryMismatch::Lost(_)) => (
-                self.sources.history(link.history).lost,
-                "lost_tail_noticed_in_the_file",
-            ),
-            Some(HistoryMismatch::NeverSent(_)) => (true, "gtids_never_sent"),
-            Some(HistoryMismatch::Unlinked(_)) => (true, "file_without_link"),
-            Some(HistoryMismatch::LastIsGone) | None => {
-                (failure.text.contains(PURGED), "missing_noticed_in_the_file")
+        let (source, history) = (self.sources.history(link.history), &self.oracles.history);
+        match &failure.mismatch {
+            Some(HistoryMismatch::Lost(_)) => {
+                check_loss(source.uuid(), &self.sources, history)?;
+                self.probes.hit("lost_tail_noticed_in_the_file");
             }
-        };
-        if !may {
-            return Err(the_source_is_understood(failure.text));
+            // The command that skips them is checked.
+            Some(HistoryMismatch::NeverSent(_)) => self.probes.hit("gtids_never_sent"),
+            Some(HistoryMismatch::Unlinked(file)) => {
+                check_missing_link(*file, source, history)?;
+                self.probes.hit("file_without_link");
+            }
+            None if link.is_garbled => self.probes.hit("garbled_event_noticed"),
+            Some(HistoryMismatch::LastIsGone) | None if failure.text.contains(PURGED) => {
+                self.probes.hit("missing_noticed_in_the_file");
+            }
+            Some(HistoryMismatch::LastIsGone) | None => {
+                return Err(the_source_is_understood(failure.text));
+            }
         }
-        self.probes.hit(probe);
         self.source_failed(node, self.hosts[node].life, link.epoch, failure)
     }
 
@@ -327,7 +356,7 @@ impl World {
             };
             if self.plant == Some(ModelBug::EarlyAcknowledgement) {
                 let before = link.acknowledge(seq);
-                self.acknowledge_soon(node, before, false);
+                self.acknowledge(node, before)?;
             }
             self.give_chunk(node, seq, body)?;
         }
@@ -377,6 +406,7 @@ impl World {
         }
         host.link = None;
         host.told = None;
+        self.release_lease(node);
         self.note(Note::Disconnect {
             node: node as u64 + 1,
             epoch: epoch.0,
@@ -386,6 +416,21 @@ impl World {
             life,
             Input::Source(SourceInput::Failed { epoch, failure }),
         )
+    }
+
+    /// Checks and sends a node's acknowledgement of all transactions before `before`.
+    pub(super) fn acknowledge(
+        &mut self,
+        node: usize,
+        before: Option<usize>,
+    ) -> Result<(), Violation> {
+        if let Some((before, link)) = before.zip(self.hosts[node].link.as_ref()) {
+            let acknowledged = &self.sources.history(link.history).transactions()[..before];
+            self.oracles
+                .source_acknowledges(&acknowledged[before.saturating_sub(1)..], false)?;
+        }
+        self.acknowledge_soon(node, before, false);
+        Ok(())
     }
 
     /// Schedules an acknowledgement of all transactions before `before`. `by_itself` means that the
@@ -454,6 +499,7 @@ impl World {
         let source = self.sources.primary_mut();
         source.up = false;
         let number = source.number;
+        self.leases.source_stopped(number);
         self.note(Note::Source { up: false });
         for node in 0..self.hosts.len() {
             let link = self.hosts[node].link.as_ref();

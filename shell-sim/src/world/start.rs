@@ -34,6 +34,7 @@ impl World {
     /// Recovers the log in a new process. Returns `None` if the node rejects its disk or crashes.
     pub(super) fn read_log(&mut self, node: usize) -> Result<Option<Recovered>, Violation> {
         let number = node as u64 + 1;
+        self.mark_impaired();
         let host = &mut self.hosts[node];
         let begun_before = host.life > 0;
         host.life += 1;

@@ -6,6 +6,7 @@ pub(super) struct Timeline {
     elected_us: u64,
     advanced_us: u64,
     disturbed_us: u64,
+    unreliable_us: u64,
     healed_us: Option<u64>,
     has_converged: bool,
 }
@@ -36,6 +37,15 @@ impl Timeline {
 
     pub(super) fn disturbed_us(&self) -> u64 {
         self.disturbed_us
+    }
+
+    /// Records that until this time, a node's reports may not reach the leader or may be ignored.
+    pub(super) fn mark_unreliable(&mut self, until_us: u64) {
+        self.unreliable_us = self.unreliable_us.max(until_us);
+    }
+
+    pub(super) fn unreliable_us(&self) -> u64 {
+        self.unreliable_us
     }
 
     /// Records that all faults have ended. The convergence deadline runs from here.

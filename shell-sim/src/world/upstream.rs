@@ -8,11 +8,11 @@ use kingbus_core::node::io::StoredFile;
 
 use super::{Event, World};
 use crate::oracles::{
-    PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment, Violation,
+    Excuse, PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment, Violation,
     a_refused_source_is_reported,
 };
 use crate::schedule::Upstream;
-use crate::source::loaded;
+use crate::source::{Sources, loaded};
 use crate::trace::Note;
 
 /// See [`World::rewritten`].
@@ -167,34 +167,47 @@ impl World {
             .hit_if(more && !needed.is_empty(), "source_purged_what_is_needed");
     }
 
-    /// Repairs the source side once all faults have ended. A source that can no longer be
-    /// replicated from is replaced by one that has everything, as the store demands.
+    /// Repairs the source side once all faults have ended.
     pub(super) fn settle_upstream(&mut self) {
         if self.oracles.history.files.is_empty() {
             self.sources.restore_beginning(&self.schedule.settings);
             self.mark_source_unconfigured();
         }
-        if self.sources.cannot_be_followed(&self.oracles.history) {
-            let (world, history) = (&self.schedule.settings, &self.oracles.history);
-            if history.files.is_empty() {
-                self.sources.promote(world, 0, 0);
-            } else {
-                self.sources.promote_follower(world, history);
-            }
-            self.probes.hit("source_replaced");
-            self.mark_source_unconfigured();
-        }
         self.watch_upstream();
     }
 
-    /// After healing, keeps the source caught up with the store as if it were a replica.
+    /// After healing, does what the manual advises for a source that cannot be replicated from. The source
+    /// gets its data from other servers, so that the store still has to fetch everything. Only
+    /// transactions that no server has any more come from a replica of the store.
     pub(super) fn watch_upstream(&mut self) {
-        let lacking = self
-            .sources
-            .primary()
-            .lacks(self.oracles.history.executed());
-        if self.timeline.is_healed() && !lacking.is_empty() {
-            self.catch_up();
+        if !self.timeline.is_healed() {
+            return;
+        }
+        let (settings, history) = (&self.schedule.settings, &self.oracles.history);
+        let lags = |sources: &Sources| !sources.primary().lacks(history.executed()).is_empty();
+        let has_caught_up = lags(&self.sources) && self.sources.recover_from_other_servers();
+        self.probes.hit_if(has_caught_up, "source_caught_up");
+        if history.files.is_empty() {
+            // The starting point may still move, unless the operator has fixed it.
+            if settings.begin_after == 0 || !self.sources.has_purged_too_much(history) {
+                return self.wake_readers(has_caught_up);
+            }
+            self.sources.promote(settings, 0, 0);
+        } else if lags(&self.sources) || self.sources.has_diverged(history) {
+            self.sources.promote_follower(settings, history);
+            self.probes.hit("excused_source_rebuilt_from_a_replica");
+        } else if self.sources.has_purged_too_much(history) {
+            self.sources.promote(settings, 0, 0);
+        } else {
+            return self.wake_readers(has_caught_up);
+        }
+        self.probes.hit("source_replaced");
+        self.mark_source_unconfigured();
+    }
+
+    fn wake_readers(&mut self, has_news: bool) {
+        if has_news {
+            (0..self.hosts.len()).for_each(|node| self.read_soon(node));
         }
     }
 
@@ -261,6 +274,16 @@ impl World {
             "source_refused_for_what_it_lacks",
         );
         probes.hit_if(error.contains(PURGED), "source_refused_for_what_it_purged");
+        for (_, excuse) in &self.oracles.history.excused {
+            probes.hit_if(
+                *excuse == Excuse::Trusted,
+                "excused_divergence_that_the_operator_accepted",
+            );
+            probes.hit_if(
+                *excuse == Excuse::Undetectable,
+                "excused_undetectable_divergence",
+            );
+        }
         let refused = error.contains(SOURCE_REFUSED_PERMANENTLY);
         probes.hit_if(refused, "source_refused_for_good");
         self.hosts[node].refused |= refused;

@@ -115,7 +115,7 @@ impl World {
     pub(super) fn judge_stored(&mut self, gtid: Gtid) {
         self.no_errant_transaction_is_stored(gtid);
         self.oracles.writes.stored(gtid);
-        self.oracles.servers[self.oracles.primary].delivered();
+        self.oracles.servers[self.oracles.followed].delivered();
     }
 
     /// Judges a commit that a server has acknowledged to an application.

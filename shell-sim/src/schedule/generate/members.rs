@@ -95,7 +95,7 @@ fn missed(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     faults
 }
 
-fn story(rng: &mut Rng, at_ms: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
+pub(super) fn story(rng: &mut Rng, at_ms: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let inside = nodes - settings.spares;
     let voters = inside - settings.learners;
     let any = Target::Node(rng.range(1, nodes));

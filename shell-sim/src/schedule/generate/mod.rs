@@ -7,7 +7,9 @@ mod disk;
 mod leadership_transfer;
 mod links;
 mod members;
+mod misbehavior;
 mod outage;
+mod profiles;
 mod purge;
 mod replicas;
 mod source_partitions;
@@ -22,10 +24,23 @@ use crate::rng::Rng;
 /// The maximum number of basic faults per schedule.
 const FAULTS_MAX: u64 = 24;
 
+const SOURCE_CUT: What = What::SourceCut {
+    moment: Moment::Now,
+};
+
 impl Schedule {
-    /// Generates the schedule for a seed. The seed chooses the number of nodes unless `nodes` is
-    /// given, in which case all of them start as voters.
+    /// Generates the schedule for a seed, which is either focused or [mixed](Schedule::mixed). With
+    /// `nodes`, it is always mixed.
     pub fn generate(seed: u64, nodes: Option<u64>) -> Schedule {
+        let focused = nodes.is_none().then(|| Schedule::focused(seed));
+        focused
+            .flatten()
+            .unwrap_or_else(|| Schedule::mixed(seed, nodes))
+    }
+
+    /// Generates a schedule that mixes all kinds of faults. The seed chooses the number of nodes unless
+    /// `nodes` is given, in which case all of them start as voters.
+    pub fn mixed(seed: u64, nodes: Option<u64>) -> Schedule {
         let mut settings = settings(&mut Rng::new(seed, "settings", 0));
         lighten(seed, &mut settings);
         purge::settings(seed, &mut settings);
@@ -46,6 +61,8 @@ impl Schedule {
         faults.extend(leadership_transfer::faults(seed, &settings));
         faults.extend(replicas::faults(seed, &settings));
         faults.extend(source_partitions::faults(seed, nodes, &settings));
+        misbehavior::settings(seed, &mut settings);
+        faults.extend(misbehavior::faults(seed, nodes, &settings));
         let is_wipe = |fault: &Fault| matches!(fault.what, What::Hardware(Hardware::Wipe { .. }));
         if !faults.iter().any(is_wipe) {
             // A wiped node does not participate, so its old binary would keep the others from
@@ -386,5 +403,15 @@ mod tests {
     fn the_same_seed_makes_the_same_schedule() {
         assert_eq!(Schedule::generate(11, None), Schedule::generate(11, None));
         assert_ne!(Schedule::generate(11, None), Schedule::generate(12, None));
+    }
+
+    #[test]
+    fn every_setting_varies_between_seeds() {
+        let all: Vec<_> = (0..1_500)
+            .map(|seed| Schedule::generate(seed, None).settings.list())
+            .collect();
+        for (at, setting) in all[0].iter().enumerate() {
+            assert!(all.iter().any(|list| list[at] != *setting), "{setting:?}");
+        }
     }
 }

@@ -7,15 +7,13 @@ use crate::schedule::{Fault, IndexLoss, Schedule, Settings, Upstream, What};
 /// The maximum number of such events per schedule.
 const UPSTREAM_EVENTS_MAX: u64 = 6;
 
-const KINDS: usize = 9;
+pub(super) const KINDS: usize = 9;
 
 impl Schedule {
     /// Adds source-side settings and events to a generated schedule.
     pub(super) fn generate_upstream(&mut self) {
         let rng = &mut Rng::new(self.seed, "upstream", 0);
-        self.settings.after_commit = u64::from(rng.chance(300_000));
-        self.settings.ack_timeout_ms = *rng.pick(&[0, 0, 0, 200, 1_000, 4_000]);
-        self.settings.rare_ppm = *rng.pick(&[0, 0, 20_000, 300_000]);
+        settings(rng, &mut self.settings);
         let weight = |_| {
             if rng.chance(500_000) {
                 0
@@ -37,14 +35,24 @@ impl Schedule {
     }
 }
 
-/// Restores the source, resets it, or adds to its `gtid_purged`, in a third of the schedules, often
-/// while all nodes are down.
+pub(super) fn settings(rng: &mut Rng, settings: &mut Settings) {
+    settings.after_commit = u64::from(rng.chance(300_000));
+    settings.ack_timeout_ms = *rng.pick(&[0, 0, 0, 200, 1_000, 4_000]);
+    settings.rare_ppm = *rng.pick(&[0, 0, 20_000, 300_000]);
+}
+
+/// Rewrites the source's history in a third of the schedules.
 fn rewritten(seed: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "rewritten", 0);
     if !rng.chance(330_000) {
         return Vec::new();
     }
     let at_ms = rng.range(600, settings.faults_ms);
+    rewrite(rng, at_ms)
+}
+
+/// Restores the source, resets it, or adds to its `gtid_purged`, often while all nodes are down.
+pub(super) fn rewrite(rng: &mut Rng, at_ms: u64) -> Vec<Fault> {
     let lasts = rng.range(1, 1_500);
     let what = match rng.below(4) {
         0 => Upstream::Restore {
@@ -71,7 +79,7 @@ fn rewritten(seed: u64, settings: &Settings) -> Vec<Fault> {
     faults
 }
 
-fn upstream_event(rng: &mut Rng, kind: usize, at_ms: u64, replicas: u64) -> Vec<Fault> {
+pub(super) fn upstream_event(rng: &mut Rng, kind: usize, at_ms: u64, replicas: u64) -> Vec<Fault> {
     let lasts = rng.range(1, 1_500);
     let lag = *rng.pick(&[0, 0, 1, 2, 5, 20]);
     let at = |at_ms: u64, for_ms: u64, what: What| Fault {
@@ -115,7 +123,7 @@ fn upstream_event(rng: &mut Rng, kind: usize, at_ms: u64, replicas: u64) -> Vec<
 }
 
 /// Promotes a replica of the source. Sometimes it later catches up, or the old source returns.
-fn promoted(rng: &mut Rng, at_ms: u64, lag: u64) -> Vec<Fault> {
+pub(super) fn promoted(rng: &mut Rng, at_ms: u64, lag: u64) -> Vec<Fault> {
     let errant = *rng.pick(&[0, 0, 1, 3]);
     let dead = rng.chance(700_000);
     let fault = |at_ms, what| Fault {

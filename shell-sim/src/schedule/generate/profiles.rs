@@ -1,0 +1,326 @@
+//! Generates focused schedules. Each profile repeats the operations of one area against a quiet
+//! background, so that they meet each other and the timeouts that a mixed schedule cuts short.
+
+use super::{SOURCE_CUT, disk, members, misbehavior, target, upstream};
+use crate::rng::Rng;
+use crate::schedule::{
+    CorruptionKind, Fault, Hardware, IndexLoss, Misbehavior, Moment, Schedule, Sides, Structure,
+    Target, Upstream, What,
+};
+
+/// Turns the base schedule into a focused one.
+type Profile = fn(&mut Schedule, &mut Rng);
+
+/// The profiles, each with its percentage of the seeds. The other seeds get mixed schedules.
+const PROFILES: [(Profile, u64); 8] = [
+    (retention, 10),
+    (membership, 6),
+    (source_history, 9),
+    (readers, 4),
+    (elections, 4),
+    (repair, 3),
+    (long_outage, 1),
+    (rivals, 3),
+];
+
+/// Outlasts the longest timeout, which is ten minutes.
+const LONG_OUTAGE_MS: u64 = 620_000;
+
+impl Schedule {
+    /// Returns the focused schedule of a seed, if it has one.
+    pub(super) fn focused(seed: u64) -> Option<Schedule> {
+        let rng = &mut Rng::new(seed, "profile", 0);
+        let mut weights = PROFILES.map(|(_, percent)| percent).to_vec();
+        weights.push(100 - weights.iter().sum::<u64>());
+        let (profile, _) = PROFILES.get(rng.weighted(&weights))?;
+        let mut schedule = base(seed, rng);
+        profile(&mut schedule, rng);
+        if rng.chance(400_000) {
+            let background = super::faults(seed, schedule.nodes, &schedule.settings);
+            schedule.faults.extend(background.into_iter().take(3));
+        }
+        schedule.faults.sort_by_key(|fault| fault.at_ms);
+        schedule.keep_quorum();
+        Some(schedule)
+    }
+
+    /// Adds the faults that `draw` returns for a point in time, about every `mean_ms`.
+    fn repeat(&mut self, rng: &mut Rng, mean_ms: u64, draw: impl Fn(&mut Rng, u64) -> Vec<Fault>) {
+        let mut at_ms = rng.range(1_500, 3_000);
+        while at_ms < self.settings.faults_ms {
+            self.faults.extend(draw(rng, at_ms));
+            at_ms += rng.range(1, 2 * mean_ms);
+        }
+    }
+}
+
+/// Returns a schedule without faults, with a light load and usually with a reliable network.
+fn base(seed: u64, rng: &mut Rng) -> Schedule {
+    let mut settings = super::settings(&mut Rng::new(seed, "settings", 0));
+    disk::settings(seed, &mut settings);
+    misbehavior::settings(seed, &mut settings);
+    upstream::settings(rng, &mut settings);
+    settings.faults_ms = rng.range(10_000, 20_000);
+    settings.commit_us = *rng.pick(&[30_000, 80_000, 250_000]);
+    settings.transaction_bytes_max = settings.transaction_bytes_max.min(2_000);
+    settings.huge_ppm = 0;
+    if rng.chance(800_000) {
+        (settings.loss_ppm, settings.slow_ppm) = (0, 0);
+        settings.read_us_max = settings.read_us_max.min(20_000);
+    }
+    Schedule {
+        seed,
+        nodes: *rng.pick(&[3, 3, 3, 3, 1, 2, 5]),
+        settings,
+        ..Schedule::default()
+    }
+}
+
+fn crash(target: Target, moment: Moment) -> What {
+    let index = IndexLoss::Suffix;
+    What::Crash {
+        target,
+        moment,
+        index,
+    }
+}
+
+fn purge(rng: &mut Rng, at_ms: u64) -> Fault {
+    Fault::new(at_ms, 0, What::Purge { keep: rng.below(3) })
+}
+
+/// Ends the leader's term in one of the ways that it can end.
+fn leader_change(rng: &mut Rng, at_ms: u64) -> Fault {
+    let (target, sides) = (
+        Target::Leader,
+        *rng.pick(&[Sides::Both, Sides::In, Sides::Out]),
+    );
+    let what = match rng.below(6) {
+        0 | 1 => What::TransferLeadership,
+        2 => crash(target, Moment::Now),
+        3 => crash(target, Moment::Syncing),
+        4 => What::Pause { target },
+        _ => What::Isolate { target, sides },
+    };
+    Fault::new(at_ms, rng.range(50, 2_500), what)
+}
+
+/// Every limit and every kind of pin, while the leader and the source change.
+fn retention(schedule: &mut Schedule, rng: &mut Rng) {
+    let (settings, nodes) = (&mut schedule.settings, schedule.nodes);
+    settings.rotate_ppm = *rng.pick(&[100_000, 300_000]);
+    settings.segment_bytes = 8 << 10;
+    settings.silence_ms_max = 20_000;
+    settings.admin = u64::from(rng.chance(600_000));
+    settings.requires_archive = settings.admin * u64::from(rng.chance(300_000));
+    settings.retain_slack_bytes = *rng.pick(&[0, 32 << 10, 1 << 40]);
+    match rng.below(6) {
+        0 | 1 => settings.retain_bytes = *rng.pick(&[4 << 10, 32 << 10]),
+        2 | 3 => {
+            settings.retain_s = rng.range(1, 8);
+            settings.grace_s = *rng.pick(&[0, 2, 3_600]);
+            settings.wrong_clock = rng.below(4);
+        }
+        4 => settings.retain_free_bytes = 1 << 20,
+        _ => {}
+    }
+    if rng.chance(400_000) {
+        // The replica stalls once it has used up its credit.
+        let (at_ms, by_ms) = (rng.range(2_000, 6_000), 12_000);
+        let (replica, bytes) = (rng.range(1, settings.replicas), 2_200_000);
+        schedule.faults.extend([
+            Fault::new(at_ms, by_ms, What::ReplicaSlow { replica, by_ms }),
+            Fault::new(at_ms + 1, 0, What::Transaction { bytes }),
+            Fault::new(at_ms + 2, 0, What::Transaction { bytes }),
+        ]);
+    }
+    let purges = rng.range(0, 6);
+    schedule.repeat(rng, 1_000, |rng, at_ms| {
+        let stuck = What::Hardware(Hardware::StuckDisk {
+            target: Target::Follower,
+        });
+        match rng.weighted(&[purges, 2, 1, 1, 1, 1, 3]) {
+            0 => vec![purge(rng, at_ms)],
+            1 => vec![leader_change(rng, at_ms)],
+            2 => vec![Fault::new(at_ms, rng.range(2_000, 6_000), stuck)],
+            3 => vec![misbehavior::low_disk(rng, at_ms, nodes)],
+            4 => upstream::promoted(rng, at_ms, 0),
+            5 => missed_purge(Target::Node(rng.range(1, nodes)), at_ms),
+            _ => vec![Fault::new(at_ms, 0, What::Rotate)],
+        }
+    });
+}
+
+/// A node is down during a purge, and crashes again while it installs the snapshot.
+fn missed_purge(target: Target, at_ms: u64) -> Vec<Fault> {
+    vec![
+        Fault::new(at_ms, 5_000, crash(target, Moment::Now)),
+        Fault::new(at_ms + 4_000, 0, What::Rotate),
+        Fault::new(at_ms + 4_600, 0, What::Purge { keep: 0 }),
+        Fault::new(at_ms + 5_001, 200, crash(target, Moment::Syncing)),
+    ]
+}
+
+/// One membership change after another, while some nodes lag or have been down for a while.
+fn membership(schedule: &mut Schedule, rng: &mut Rng) {
+    let settings = &mut schedule.settings;
+    settings.spares = rng.range(1, 2);
+    settings.stops_nodes = u64::from(rng.chance(700_000));
+    settings.learner_kib_s = *rng.pick(&[64, 100 << 10]);
+    settings.recent_rows_max = 4_096;
+    settings.segment_bytes = 16 << 10;
+    schedule.nodes += settings.spares;
+    let (settings, nodes) = (settings.clone(), schedule.nodes);
+    schedule.repeat(rng, 1_500, |rng, at_ms| {
+        let target = target(rng, nodes);
+        let stuck = What::Hardware(Hardware::StuckDisk { target });
+        match rng.weighted(&[8, 2, 1, 1, 1]) {
+            0 => members::story(rng, at_ms, nodes, &settings),
+            1 => vec![leader_change(rng, at_ms)],
+            2 => vec![Fault::new(at_ms, 12_000, crash(target, Moment::Now))],
+            3 => vec![Fault::new(at_ms, 4_000, stuck)],
+            _ => vec![purge(rng, at_ms)],
+        }
+    });
+}
+
+/// A source that is replaced, rewritten and purged several times, and that misbehaves in between.
+fn source_history(schedule: &mut Schedule, rng: &mut Rng) {
+    schedule.settings.rotate_ppm = *rng.pick(&[0, 30_000, 200_000]);
+    let replicas = schedule.settings.replicas;
+    // Most kinds are left out, because the first one that loses transactions ends replication.
+    let weights: Vec<u64> = (0..upstream::KINDS + 5)
+        .map(|_| rng.range(1, 5) * u64::from(rng.chance(400_000)))
+        .collect();
+    schedule.repeat(rng, 1_800, |rng, at_ms| {
+        let kind = rng.weighted(&weights);
+        let (gtids, bytes) = (rng.range(1, 30), rng.range(1_100_000, 1_300_000));
+        match kind.checked_sub(upstream::KINDS) {
+            None => upstream::upstream_event(rng, kind, at_ms, replicas),
+            Some(0) => misbehavior::of_the_source(rng, at_ms),
+            Some(1) => upstream::rewrite(rng, at_ms),
+            Some(2) => vec![Fault::new(
+                at_ms,
+                0,
+                What::Upstream(Upstream::SetPurged { gtids }),
+            )],
+            Some(3) => vec![leader_change(rng, at_ms)],
+            Some(_) => vec![
+                Fault::new(at_ms, 0, What::Transaction { bytes }),
+                Fault::new(at_ms + rng.range(1, 200), 300, What::SourceCrash),
+            ],
+        }
+    });
+}
+
+/// Every kind of reader, reconnecting all the time.
+fn readers(schedule: &mut Schedule, rng: &mut Rng) {
+    let settings = &mut schedule.settings;
+    (settings.varied_dumps, settings.consumer, settings.dba) = (1, 1, 1);
+    settings.replicas = 3;
+    settings.rotate_ppm = *rng.pick(&[3_000, 100_000]);
+    settings.commit_us = 20_000;
+    settings.faults_ms = 10_000;
+    schedule.repeat(rng, 150, |rng, at_ms| {
+        let (replica, moment) = (rng.range(1, 3), *rng.pick(&[Moment::Now, Moment::Inside]));
+        let what = match rng.weighted(&[60, 8, 4, 4, 4, 1, 2, 2, 1]) {
+            0 => What::ReplicaCut { replica, moment },
+            1 => What::ReplicaHole { replica },
+            2 => What::ReplicaFresh { replica },
+            3 => What::ReplicaLost { replica },
+            4 => SOURCE_CUT,
+            5 => What::Transaction { bytes: 1_200_000 },
+            6 => return vec![purge(rng, at_ms)],
+            7 => return vec![leader_change(rng, at_ms)],
+            _ => return upstream::promoted(rng, at_ms, 0),
+        };
+        vec![Fault::new(at_ms, 0, what)]
+    });
+}
+
+/// One election after another, on slow disks, under admin requests.
+fn elections(schedule: &mut Schedule, rng: &mut Rng) {
+    let nodes = schedule.nodes.max(3);
+    let settings = &mut schedule.settings;
+    settings.admin = rng.below(2);
+    settings.serves_alone = u64::from(rng.chance(300_000));
+    if rng.chance(150_000) {
+        // The leader measures its distance to the source once a minute.
+        (settings.near, settings.heal_ms_max) = (rng.range(1, nodes), 150_000);
+        (settings.client_us_max, settings.slow_ppm, settings.loss_ppm) = (200, 0, 0);
+    }
+    schedule.nodes = nodes;
+    schedule.repeat(rng, 800, |rng, at_ms| {
+        let (target, by_ms) = (target(rng, nodes), rng.range(20, 400));
+        vec![match rng.below(4) {
+            0 => Fault::new(at_ms, 3_000, What::SlowDisk { target, by_ms }),
+            _ => leader_change(rng, at_ms),
+        }]
+    });
+}
+
+/// Corruption on all nodes, while purges, restarts and old readers interfere with its repair.
+fn repair(schedule: &mut Schedule, rng: &mut Rng) {
+    let nodes = schedule.nodes;
+    let settings = &mut schedule.settings;
+    (settings.scrub_s, settings.hot_bytes) = (2, 0);
+    (settings.segment_bytes, settings.rotate_ppm) = (16 << 10, 50_000);
+    schedule.repeat(rng, 600, |rng, at_ms| {
+        let target = Target::Node(rng.range(1, nodes));
+        let what = match rng.weighted(&[6, 1, 1, 1]) {
+            0 => What::Hardware(Hardware::Rot {
+                target,
+                structure: rng.pick(&Structure::ALL).0,
+                harm: *rng.pick(&CorruptionKind::ALL),
+            }),
+            1 => What::ReplicaFresh { replica: 1 },
+            2 => return vec![purge(rng, at_ms)],
+            _ => return vec![Fault::new(at_ms, 500, crash(target, Moment::Now))],
+        };
+        vec![Fault::new(at_ms, 0, what)]
+    });
+}
+
+/// Other clusters with the same server UUID, while leaders come and go and leases expire.
+fn rivals(schedule: &mut Schedule, rng: &mut Rng) {
+    let settings = &mut schedule.settings;
+    (settings.lease, settings.faults_ms, settings.commit_us) = (1, 40_000, 400_000);
+    let target = Target::Leader;
+    schedule.repeat(rng, 3_000, |rng, at_ms| {
+        let is_stray = rng.chance(300_000);
+        let rival = What::Misbehavior(Misbehavior::Rival { is_stray });
+        let for_ms = rng.range(1_000, 12_000);
+        match rng.weighted(&[6, 3, 1, 1, 1]) {
+            0 => vec![Fault::new(at_ms, rng.range(1_000, 30_000), rival)],
+            1 => vec![leader_change(rng, at_ms)],
+            2 => vec![Fault::new(at_ms, for_ms, What::Pause { target })],
+            3 => vec![Fault::new(at_ms, for_ms, What::SourceWall { target })],
+            _ => misbehavior::of_the_source(rng, at_ms),
+        }
+    });
+}
+
+/// One fault that lasts for half a minute, or until every timeout and backoff has reached its limit.
+fn long_outage(schedule: &mut Schedule, rng: &mut Rng) {
+    schedule.nodes = 3;
+    let for_ms = *rng.pick(&[30_000, 30_000, LONG_OUTAGE_MS]);
+    let settings = &mut schedule.settings;
+    (settings.faults_ms, settings.heal_ms_max) = (for_ms + 4_000, 400_000);
+    (settings.commit_us, settings.admin, settings.dba) = (for_ms * 10, 0, 0);
+    let (target, sides) = (target(rng, 3), Sides::Both);
+    let stuck = What::Hardware(Hardware::StuckDisk { target });
+    let faults = match rng.below(9) {
+        0 => vec![crash(target, Moment::Now)],
+        1 => vec![What::Isolate { target, sides }],
+        2 => vec![
+            crash(Target::Node(1), Moment::Now),
+            crash(Target::Node(2), Moment::Now),
+        ],
+        3 => vec![What::SourceCrash],
+        4 => vec![What::Misbehavior(Misbehavior::RefuseLogins), SOURCE_CUT],
+        5 => vec![What::FullDisk { target }],
+        _ => vec![stuck],
+    };
+    let lasting = |what| Fault::new(3_000, for_ms, what);
+    schedule.faults.extend(faults.into_iter().map(lasting));
+}
