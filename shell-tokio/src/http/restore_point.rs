@@ -52,7 +52,8 @@ pub(super) async fn restore_point(
     wanted: Result<Query<WantedPoint>, QueryRejection>,
 ) -> Result<Json<RestorePoint>, Response> {
     let Query(wanted) = wanted.map_err(|rejection| bad_request(rejection.body_text()))?;
-    let parse = |text| Position::parse(text, &timestamp::clock());
+    let parse =
+        |text| Position::parse(text, &timestamp::clock()).map_err(|error| error.to_string());
     let node = port.node().await.map_err(node_refusal)?;
     stay.remove_deadline();
     let resolved = match (&wanted.before, &wanted.through) {

@@ -334,7 +334,7 @@ impl Connection {
                 read = read(&mut wire.stream, &mut session), if reads => match read {
                     Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
                     Ok(_) => Input::Received,
-                    Err(error) => Input::ConnectionLost(error.to_string()),
+                    Err(error) => connection_lost(&error),
                 },
             };
             if let Input::Committed { seq } = &input {
@@ -529,6 +529,14 @@ fn settings(identity: &Identity, definition: &SourceDefinition) -> Result<Settin
         ssl_mode: definition.encryption.mode,
         public_key: definition.encryption.public_key.clone(),
         rsa_encrypt: crate::secret::rsa::encrypt,
+    })
+}
+
+/// rustls reports a server that died with a paragraph about `close_notify`.
+fn connection_lost(error: &io::Error) -> Input {
+    Input::ConnectionLost(match error.kind() {
+        io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
+        _ => error.to_string(),
     })
 }
 

@@ -11,8 +11,8 @@ use kingbus_core::source::{Failure, Input, Output, Session};
 use tokio::time::timeout;
 
 use super::{
-    CONNECT_TIMEOUT, CloseReason, Identity, SourceStream, TRY_TIMEOUT, connect, read, session,
-    settings, unencrypted,
+    CONNECT_TIMEOUT, CloseReason, Identity, SourceStream, TRY_TIMEOUT, connect, connection_lost,
+    read, session, settings, unencrypted,
 };
 use crate::os;
 use crate::secret::Keys;
@@ -134,7 +134,7 @@ async fn ask(
         let input = match read(&mut wire.stream, &mut session).await {
             Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
             Ok(_) => Input::Received,
-            Err(error) => Input::ConnectionLost(error.to_string()),
+            Err(error) => connection_lost(&error),
         };
         session.step(input);
         while let Some(output) = session.poll() {

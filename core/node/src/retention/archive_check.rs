@@ -79,7 +79,7 @@ impl RetentionHandler<'_> {
             return self.read_checkpoint_before(check.request, check.file);
         }
         let text = format!(
-            "The binlog before {} is retained because its verification in the archive has not passed: {}",
+            "The binlog before {} is retained because its archived copy could not be verified: {}",
             check.file.name,
             error.as_deref().unwrap_or("it has to be uploaded again")
         );

@@ -351,7 +351,7 @@ impl RetentionHandler<'_> {
     fn purge_unless_pinned(&mut self, request: PurgeRequest, file: BinlogFile) {
         if file.first > self.first_pinned() {
             let text = format!(
-                "cannot purge: a reader or node still needs the binlog before {} ({}). Wait until it has \
+                "a reader or node still needs the binlog before {} ({}). Wait until it has \
                  caught up, or remove a reader that is no longer needed",
                 file.name,
                 self.holders_before(file.first)
