@@ -108,6 +108,12 @@ fn conditions(status: &Status, is_unarchived: bool) -> Vec<(Kind, Condition)> {
         }
     };
     let is_lost = matches!(source.state, SourceState::Failed | SourceState::Connecting);
+    let is_paused = source.state == SourceState::Paused;
+    // A cluster that has stood down reports that in place of its consequences.
+    let reason = status.not_serving_because.as_deref().unwrap_or_default();
+    let has_stood_down = reason.contains("stood down");
+    let is_standing_down = has_stood_down && (is_lost || is_paused);
+    let (is_lost, is_paused) = (is_lost && !has_stood_down, is_paused && !has_stood_down);
     vec![
         (Kind::DiskCorrupt, when(disk.state == DiskState::Corrupt)),
         (Kind::DiskFull, when(disk.state == DiskState::Full)),
@@ -121,7 +127,12 @@ fn conditions(status: &Status, is_unarchived: bool) -> Vec<(Kind, Condition)> {
         (Kind::NoLeader, when(takes_part && status.leader.is_none())),
         (
             Kind::NotServing,
-            with(status.not_serving_because.as_deref().filter(|_| has_binlog)),
+            with(
+                status
+                    .not_serving_because
+                    .as_deref()
+                    .filter(|_| has_binlog && !has_stood_down),
+            ),
         ),
         (Kind::ClusterMismatch, with(status.stranger.as_deref())),
         (Kind::IdentityMismatch, with(status.impostor.as_deref())),
@@ -129,10 +140,8 @@ fn conditions(status: &Status, is_unarchived: bool) -> Vec<(Kind, Condition)> {
             Kind::NoSource,
             of_leader(source.state == SourceState::Unconfigured),
         ),
-        (
-            Kind::SourcePaused,
-            of_leader(source.state == SourceState::Paused),
-        ),
+        (Kind::SourcePaused, of_leader(is_paused)),
+        (Kind::StoodDown, of_leader(is_standing_down)),
         (Kind::SourceRefused, of_leader(is_lost && source.refused)),
         (Kind::SourceLost, of_leader(is_lost && !source.refused)),
         (Kind::NotArchived, of_leader(is_unarchived)),
