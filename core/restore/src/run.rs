@@ -36,6 +36,7 @@ pub struct Restore<'a> {
 /// Fails with every reason not to restore this server. To see its filters, this creates a channel and
 /// removes it again without starting it.
 pub fn check(server: &mut Server<'_>, target: &Target, settings: &Settings) -> Result<(), String> {
+    server.lock()?;
     let last = |user| split_until(user).map(|(_, last)| last);
     // A target such as `2 hours ago` moves between two attempts.
     if let Some(earlier) = server.channel().and_then(|channel| last(&channel.user))
@@ -65,9 +66,7 @@ impl<'a> Restore<'a> {
         target: &Target,
         settings: &Settings,
     ) -> Result<Restore<'a>, String> {
-        if !server.lock()? {
-            return Err("Another `kingbus restore` is running on this server.".to_owned());
-        }
+        server.lock()?;
         remove_channel(&mut server, settings)?;
         check(&mut server, target, settings)?;
         let mut expected = local_gtids(&server.seen, target);

@@ -86,12 +86,15 @@ impl<'a> Server<'a> {
             .find(|channel| is_of_restore(channel))
     }
 
-    /// Takes the lock that a restore holds until its session ends. Returns false if another has it.
-    pub(crate) fn lock(&mut self) -> Result<bool, String> {
-        Ok(self
+    /// Takes the lock that a restore holds until its session ends, and reads the state again.
+    pub(crate) fn lock(&mut self) -> Result<(), String> {
+        match self
             .value("SELECT GET_LOCK('kingbus_restore', 5)")?
             .as_deref()
-            == Some("1"))
+        {
+            Some("1") => self.refresh(),
+            _ => Err("Another `kingbus restore` is running on this server.".to_owned()),
+        }
     }
 
     /// Returns the error of an applier worker, which is more specific than the channel's.

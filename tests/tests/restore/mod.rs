@@ -263,7 +263,7 @@ fn interrupted_restore_never_passes_its_target_and_resumes() {
     let mut first = node.spawn(&command, &stage.scratch.path().join("first.log"));
     let readers = || node.status().map(|status| status["replicas"].to_string());
     wait::until("the server has received everything", seconds(60), || {
-        readers()?.find("waiting")
+        readers().filter(|all| all.contains("repl@") && all.contains("waiting"))
     });
     assert_fails(
         restore(node, &server, &["--through", &last]),
