@@ -232,6 +232,14 @@ impl Server {
         Conn::new(self.options()).unwrap_or_else(|e| panic!("{}: cannot connect: {e}", self.name))
     }
 
+    /// Returns `read_only`. Fencing kills sessions, so this retries on a new connection.
+    pub fn is_read_only(&self) -> bool {
+        wait::until("the server answers", seconds(30), || {
+            let mut root = Conn::new(self.options()).ok()?;
+            root.query_first("SELECT @@GLOBAL.read_only").ok()?
+        })
+    }
+
     /// Executes statements in order on one new connection.
     ///
     /// # Panics

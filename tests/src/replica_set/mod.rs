@@ -233,7 +233,7 @@ impl ReplicaSet {
 
     /// Returns the indexes of the running servers with `read_only = OFF`. None may be frozen.
     pub fn writable(&self) -> Vec<usize> {
-        let is_writable = |server: &Server| server.is_running() && !is_on(server, "read_only");
+        let is_writable = |server: &Server| server.is_running() && !server.is_read_only();
         (0..self.servers.len())
             .filter(|&at| is_writable(&self.servers[at]))
             .collect()

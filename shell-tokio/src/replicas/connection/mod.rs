@@ -101,7 +101,10 @@ impl From<NodeGone> for CloseReason {
 
 impl From<io::Error> for CloseReason {
     fn from(error: io::Error) -> CloseReason {
-        CloseReason(error.to_string())
+        CloseReason(match error.kind() {
+            io::ErrorKind::UnexpectedEof => "the client closed the connection".to_owned(),
+            _ => error.to_string(),
+        })
     }
 }
 
