@@ -29,12 +29,9 @@ fn an_oracle_is_in_the_file_of_its_name() {
             "{name} reports another name"
         );
         let doc: String = text.lines().take_while(|l| l.starts_with("//!")).collect();
-        let check_source_error = ["Promise ", "Raft,", "docs/internals/"];
-        let check_source_error = check_source_error.iter().any(|word| doc.contains(word));
-        assert!(
-            check_source_error,
-            "{name} names neither a promise nor the paper"
-        );
+        let cites = ["Promise ", "Promises ", "Raft,", "docs/internals/"];
+        let cites = cites.iter().any(|word| doc.contains(word));
+        assert!(cites, "{name} names neither a promise nor the paper");
     }
 }
 

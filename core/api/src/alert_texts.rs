@@ -17,7 +17,7 @@ impl Kind {
             Kind::NodeUnreachable => (
                 "node-unreachable",
                 Warning,
-                "The cluster has less redundancy. It stops when it no longer has a quorum of voters.",
+                "The cluster has lost redundancy, and needs a quorum of voters to run.",
                 "Check that the host and `kingbus serve` are running, and that the other nodes can reach \
                  its address. If the node is permanently lost, replace it with `kingbus members replace`.",
             ),

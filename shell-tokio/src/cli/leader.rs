@@ -40,6 +40,10 @@ impl LeaderCommand {
             }
             LeaderCommand::Transfer { node, id } => {
                 let client = node.client()?;
+                if id.is_some() && id == fetch_status(&client)?.status.leader {
+                    let text = format!("Node {} is already the leader.", id.unwrap_or_default());
+                    return done(&text, json!({ "leader": id }));
+                }
                 let leader = match id {
                     Some(id) => client
                         .ask(Method::Post(json!({ "to": id })), "/v1/leader/transfer")

@@ -14,7 +14,8 @@ noun without a verb, such as `kingbus members`, means `list` or `show`. `KINGBUS
 
 Every command takes `--json`, and then prints one JSON document to standard output. A command that changes
 something prints an object with a `message` and, where it has any, its results. Progress and errors go to
-standard error as text. `changes` and `status --watch` print one document per line, and `serve` logs as JSON.
+standard error as text. `changes`, `events --follow` and `status --watch` print one document per line, and
+`serve` logs as JSON.
 ";
 
 const TO_OVERVIEW: &str = "

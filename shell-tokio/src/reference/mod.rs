@@ -22,7 +22,7 @@ const EXIT_CODES: &str = "
 | 2 | Invalid command line |
 
 `kingbus status --check` exits with 1 if there is a critical alert or a warning, and with 2 if the node is
-unreachable.
+unreachable. `kingbus doctor` exits with 1 if a check fails, and likewise with 2.
 ";
 
 #[test]

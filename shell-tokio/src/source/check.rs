@@ -37,8 +37,9 @@ fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
             false => "master",
         };
         out += &format!(
-            "  Its commits do not wait for kingbus. For that: INSTALL PLUGIN rpl_semi_sync_{word} SONAME \
-             'semisync_{word}.so'; and see docs/guides/sources.md\n"
+            "  Its commits do not wait for kingbus. To change that, run INSTALL PLUGIN \
+             rpl_semi_sync_{word} SONAME 'semisync_{word}.so'; and then enable semi-sync as in \
+             docs/guides/sources.md.\n"
         );
     }
     if !facts.purged.is_empty() {

@@ -73,7 +73,7 @@ fn voters(report: &mut Report, status: &Status) {
     let quorum = count / 2 + 1;
     report.otherwise_ok(
         "voters",
-        format!("{count} voters, with a quorum of {quorum}."),
+        format!("{count} voters are configured, and {quorum} form a quorum."),
     );
 
     let hosts = voters.iter().filter_map(|one| one.address.rsplit_once(':'));
