@@ -253,6 +253,7 @@ fn interrupted_restore_never_passes_its_target_and_resumes() {
     stage.catch_up();
     let expected = state(source);
     let last = expected.1.replace(":1-", ":");
+    let scn = node.status().expect("a status")["scn"].to_string();
 
     let mut blocker = server.connect();
     blocker
@@ -280,7 +281,7 @@ fn interrupted_restore_never_passes_its_target_and_resumes() {
     assert!(has_channel(&server));
     assert_fails(
         restore(node, &server, &["--through", "latest"]),
-        &["interrupted", "--through 25"],
+        &["interrupted", &format!("--through {scn}.")],
     );
     restore(node, &server, &["--through", &last]).expect("resumed");
     assert_eq!(state(&server), expected);
