@@ -66,7 +66,7 @@ pub struct TimelineEvent {
     pub severity: Severity,
     /// What happened.
     pub text: String,
-    /// Who requested it, and from where. Null for what the cluster did by itself.
+    /// Who requested it, and from where. Null for an automatic action.
     pub actor: Option<String>,
 }
 
@@ -82,7 +82,7 @@ pub struct NewEvent {
 }
 
 impl NewEvent {
-    /// Describes something that the cluster has just done by itself.
+    /// Describes an automatic action that the cluster has just taken.
     pub fn new(kind: EventKind, severity: Severity, text: impl Into<String>) -> NewEvent {
         NewEvent {
             kind,

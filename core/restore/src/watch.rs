@@ -19,7 +19,7 @@ pub struct Progress {
     pub left_s: Option<u64>,
 }
 
-/// Why a restore cannot go on.
+/// Why a restore cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// A transaction cannot be applied.

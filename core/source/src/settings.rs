@@ -126,7 +126,7 @@ impl NamedSettings {
 pub struct SourceChange {
     /// Changes the current source, together with the candidates that share its account.
     pub update: Option<SourceUpdate>,
-    /// Whether the source is then configured anew, which also ends a pause, a refusal and an operation.
+    /// Whether the source is then replaced, which also ends a pause, a refusal and an operation.
     pub names_server: bool,
     pub definition: SourceDefinition,
 }

@@ -34,7 +34,7 @@ impl NodeHandle {
             let has_candidates = !update.resealed.is_empty();
             match self.update_source(update).await {
                 Ok(()) if change.names_server => {}
-                // Before cluster version 3, the source can only be configured anew.
+                // Before cluster version 3, the source can only be replaced as a whole.
                 Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
                     if has_candidates {
                         warn!(

@@ -55,7 +55,7 @@ pub async fn serve_archived(
         match replay.choose(&seen.inventory, &RetainedStart::from(&*status)) {
             Next::Node(rest) => return Ok(Some(rest)),
             Next::Refuse(reason, text) if doubts => {
-                // The missing file may only be out of reach for now.
+                // The missing file may only be temporarily inaccessible.
                 let denied = seen.contents.inaccessible();
                 return Err(denied.map_or((reason, text), |text| unavailable(text.clone())));
             }

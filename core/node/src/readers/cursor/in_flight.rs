@@ -52,7 +52,7 @@ impl InFlight {
     }
 
     /// Returns the first entry that may still be in flight. `at_end` means that nothing more is
-    /// being sent for now, so the shell will not report the last drained bytes.
+    /// waiting to be sent, so the shell will not report the last drained bytes.
     pub(super) fn first(&self, at_end: bool) -> Option<Index> {
         let bytes = self.sent.saturating_sub(self.drained);
         let threshold = if at_end { REPLICA_DRAINED_BYTES } else { 1 };
