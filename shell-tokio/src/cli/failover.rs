@@ -122,8 +122,7 @@ impl SwitchoverArgs {
             detail(&(failover_text::candidates(&status) + "\n"))?;
             steps = failover_text::plan(&status, self.to.clone(), self.attach_old_source);
         }
-        let begun = client.ask(Method::Post(body), "/v1/source/switch")?;
-        let text = listings::wait_for_operation(&client, &begun)? + &steps;
+        let text = listings::run_operation(&client, "/v1/source/switch", body)? + &steps;
         done(&text, json!({ "dry_run": self.dry_run }))
     }
 }

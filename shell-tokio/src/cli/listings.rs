@@ -1,6 +1,7 @@
 //! Implements `kingbus binlogs`, and waits for long-running operations.
 
 use clap::Subcommand;
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::states::OperationState;
 
 use super::client::{Client, Method, encoded};
@@ -36,20 +37,32 @@ impl BinlogsCommand {
     }
 }
 
-/// Waits for an operation to finish. Returns its result text, or its error.
-pub fn wait_for_operation(client: &Client, begun: &serde_json::Value) -> Result<String, String> {
+/// Starts an operation and waits for it to finish. Returns its result text, or its error.
+pub fn run_operation(
+    client: &Client,
+    path: &str,
+    body: serde_json::Value,
+) -> Result<String, String> {
+    let start = Method::Post(body);
+    Ok(client.with_leader(|| wait_for_operation(client, &client.call_once(&start, path)?))?)
+}
+
+fn wait_for_operation(client: &Client, begun: &serde_json::Value) -> Result<String, Refusal> {
     let id = begun["id"]
         .as_str()
-        .ok_or("the node returned no operation ID")?;
+        .ok_or_else(|| Refusal::rejected("the node returned no operation ID"))?;
     let path = format!("/v1/operations/{}", encoded(id));
     loop {
         std::thread::sleep(std::time::Duration::from_millis(200));
-        let now = client.ask(Method::Get, &path)?;
+        let now = client.call_once(&Method::Get, &path)?;
         let text = now["text"].as_str().unwrap_or_default().to_owned();
         match now["state"].as_str().map(OperationState::from_name) {
             Some(OperationState::Running) => {}
             Some(OperationState::Done) => return Ok(text),
-            Some(OperationState::Failed | OperationState::Unknown) | None => return Err(text),
+            Some(OperationState::Failed | OperationState::Unknown) | None => {
+                let code = now["code"].as_str().map(ErrorCode::from_name);
+                return Err(Refusal::received(code, text));
+            }
         }
     }
 }

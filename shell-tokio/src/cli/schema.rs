@@ -30,9 +30,7 @@ impl SchemaCommand {
         match self {
             SchemaCommand::Show(node) => response(node.client()?.ask(Method::Get, PATH)?, tables),
             SchemaCommand::Snapshot(node) => {
-                let client = node.client()?;
-                let begun = client.ask(Method::Post(json!({})), PATH)?;
-                message(&listings::wait_for_operation(&client, &begun)?)
+                message(&listings::run_operation(&node.client()?, PATH, json!({}))?)
             }
             SchemaCommand::Remove(node) => {
                 node.client()?.ask(Method::Delete, PATH)?;

@@ -137,8 +137,11 @@ impl SourceCommand {
         match self {
             SourceCommand::Test { node, source } => {
                 let client = node.client()?;
-                let begun = client.ask(Method::Post(source.body()?), "/v1/source/test")?;
-                message(&listings::wait_for_operation(&client, &begun)?)
+                message(&listings::run_operation(
+                    &client,
+                    "/v1/source/test",
+                    source.body()?,
+                )?)
             }
             SourceCommand::Set { node, source } => {
                 let client = node.client()?;

@@ -16,6 +16,10 @@ Every command takes `--json`, and then prints one JSON document to standard outp
 something prints an object with a `message` and, where it has any, its results. Progress and errors go to
 standard error as text. `changes`, `events --follow` and `status --watch` print one document per line, and
 `serve` logs as JSON.
+
+A command that is refused because the cluster has no leader waits up to 10 s for an election, and then tries
+again. A command that times out is not repeated, because it may still take effect. That happens to one that is
+sent in the moment between a leader's failure and the start of the election.
 ";
 
 const TO_OVERVIEW: &str = "

@@ -1,5 +1,7 @@
 //! The HTTP client that the command line uses to talk to a node's admin port.
 
+mod election;
+
 use std::error::Error as StdError;
 use std::io::{self, Write};
 use std::time::Duration;
@@ -46,6 +48,8 @@ pub(crate) struct Client {
     token: Option<Secret>,
     /// Why no token could be loaded.
     token_error: Option<String>,
+    /// How long a request waits for an election.
+    leader_timeout: Duration,
     http: reqwest::Client,
     runtime: Runtime,
 }
@@ -140,6 +144,7 @@ impl Client {
             encryption,
             token,
             token_error,
+            leader_timeout: election::LEADER_TIMEOUT,
         })
     }
 
@@ -150,7 +155,12 @@ impl Client {
 
     /// Like [`Client::ask`], for callers that act on the error code.
     pub(crate) fn call(&self, method: Method, path: &str) -> Result<Value, Refusal> {
-        let answer = self.request(&method, path).map_err(Refusal::unavailable)?;
+        self.with_leader(|| self.call_once(&method, path))
+    }
+
+    /// Like [`Client::call`], but does not wait for an election.
+    pub(crate) fn call_once(&self, method: &Method, path: &str) -> Result<Value, Refusal> {
+        let answer = self.request(method, path).map_err(Refusal::unavailable)?;
         self.read(answer)
     }
 

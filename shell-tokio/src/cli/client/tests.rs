@@ -1,9 +1,12 @@
 //! Tests the admin client against local HTTP and HTTPS servers.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::header::LOCATION;
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use futures_util::{StreamExt, stream};
 use serde_json::json;
@@ -141,4 +144,68 @@ async fn bodies_are_streamed_and_redirects_are_not_followed() {
     tokio::task::spawn_blocking(asks)
         .await
         .expect("as it should be");
+}
+
+/// A node that refuses its first `refusals` requests with `code`.
+async fn refusing_node(
+    code: ErrorCode,
+    refusals: usize,
+    leader: Option<u64>,
+) -> (String, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let at = listener.local_addr().expect("an address").to_string();
+    let attempts = Arc::<AtomicUsize>::default();
+    let counted = attempts.clone();
+    let change = move || async move {
+        match counted.fetch_add(1, Ordering::SeqCst) < refusals {
+            true => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                Json(json!({ "code": code, "error": "refused" })),
+            ),
+            false => (StatusCode::OK, Json(json!({}))),
+        }
+    };
+    let routes = Router::new()
+        .route("/", post(change))
+        .route("/status", get(Json(json!({ "leader": leader }))));
+    tokio::spawn(async { axum::serve(listener, routes).await });
+    (at, attempts)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_request_without_effect_is_repeated_after_an_election() {
+    let (long, short) = (Duration::from_secs(120), Duration::from_millis(300));
+    for (code, leader, leader_timeout, expected) in [
+        (ErrorCode::NoLeader, Some(1), long, (Ok(()), 3)),
+        (ErrorCode::NotLeader, Some(1), long, (Ok(()), 3)),
+        (
+            ErrorCode::NoLeader,
+            None,
+            short,
+            (Err(ErrorCode::NoLeader), 1),
+        ),
+        (
+            ErrorCode::Timeout,
+            Some(1),
+            long,
+            (Err(ErrorCode::Timeout), 1),
+        ),
+    ] {
+        let (at, attempts) = refusing_node(code, 2, leader).await;
+        let change = move || {
+            let client = Client::new(at.clone(), at, Encryption::Never, None, None, None);
+            let client = Client {
+                leader_timeout,
+                ..client.expect("a client")
+            };
+            client.call(Method::Post(json!({})), "/")
+        };
+        let result = tokio::task::spawn_blocking(change).await.expect("no panic");
+        let result = result.map(drop).map_err(|refusal| refusal.code);
+        assert_eq!(
+            (result, attempts.load(Ordering::SeqCst)),
+            expected,
+            "{code:?}"
+        );
+    }
 }
