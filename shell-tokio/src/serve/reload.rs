@@ -25,6 +25,7 @@ pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
         Ok(asked) => asked,
         Err(error) => return warn!("cannot install the SIGHUP handler: {error}"),
     };
+    let mut reloads = 0;
     loop {
         warn_of_certificates(&config.borrow());
         config
@@ -36,7 +37,8 @@ pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
             () = sleep(DAY) => {}
             _ = asked.recv() => {
                 manager.reloading();
-                reload_config(&began, &config).await;
+                reloads += 1;
+                reload_config(&began, &config, reloads).await;
                 manager.ready();
             }
         }
@@ -50,7 +52,8 @@ fn warn_of_certificates(config: &Config) {
     }
 }
 
-async fn reload_config(began: &Config, config: &watch::Sender<Arc<Config>>) {
+/// `number` makes each result a distinct line, which the server log does not suppress as a repeat.
+async fn reload_config(began: &Config, config: &watch::Sender<Arc<Config>>, number: u64) {
     let file = began.file.clone();
     let load = move || {
         let read = Config::load(&file).map_err(|error| error.to_string());
@@ -59,14 +62,18 @@ async fn reload_config(began: &Config, config: &watch::Sender<Arc<Config>>) {
     let read = os::blocking(load).await;
     let read = match read {
         Some(Ok(read)) => read,
-        Some(Err(error)) => return error!("{error}. The previous configuration stays in effect"),
+        Some(Err(error)) => {
+            return error!(
+                "reload {number} failed: {error}. The previous configuration stays in effect"
+            );
+        }
         // The panic has already been reported.
         None => return,
     };
     let fixed = fixed(began, &read);
     logging::choose(&read.log);
     config.send_replace(Arc::new(read));
-    info!("reloaded the configuration; it applies to new connections and logins");
+    info!("reloaded the configuration (reload {number}); it applies to new connections and logins");
     if !fixed.is_empty() {
         warn!(
             "these changes take effect after a restart: {}",
@@ -121,11 +128,11 @@ mod tests {
         let (config, mut seen) = watch::channel(began.clone());
 
         write("data = ");
-        reload_config(&began, &config).await;
+        reload_config(&began, &config, 1).await;
         assert!(!seen.has_changed().expect("open"));
 
         write(&right.replace("\"p\"", "\"q\"").replace("/d", "/e"));
-        reload_config(&began, &config).await;
+        reload_config(&began, &config, 2).await;
         let read = seen.borrow_and_update().clone();
         assert!(read.replicas.password.is("q"));
         assert_eq!(fixed(&began, &read), ["data"]);
