@@ -224,6 +224,8 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
 
     #[test]
@@ -240,9 +242,20 @@ mod tests {
             }
         };
         let mut failed = Vec::new();
-        let told = |seed, failure: Option<&Failure>| failed.extend(failure.map(|_| seed));
-        let start = Instant::now();
-        let watch = (|| start.elapsed(), Duration::from_millis(200));
+        let (now, finished) = (Cell::new(Duration::ZERO), Cell::new(0));
+        let told = |seed, failure: Option<&Failure>| {
+            finished.set(finished.get() + 1);
+            failed.extend(failure.map(|_| seed));
+        };
+        let limit = Duration::from_millis(200);
+        // Time passes only while seed 3 is the one that runs.
+        let clock = || {
+            if finished.get() == 3 {
+                now.set(now.get() + limit);
+            }
+            now.get()
+        };
+        let watch = (clock, limit);
         let summary = soak_with(play, 0..20, 1, watch, told);
         assert_eq!((summary.seeds, summary.failed), (20, 1));
         assert_eq!(failed, [3]);

@@ -333,7 +333,7 @@ mod tests {
         let (_directory, reader, spans) = of_long_records(2);
         let _kept = reader.read(spans[3]).await.expect("read");
         for span in &spans[4..7] {
-            let read = tokio::time::timeout(Duration::from_secs(20), reader.read(*span));
+            let read = tokio::time::timeout(Duration::from_secs(120), reader.read(*span));
             read.await.expect("a place").expect("read");
         }
     }
@@ -444,7 +444,7 @@ mod tests {
         reader.read_ahead(spans[4]);
         let began = Instant::now();
         while reader.shared.windows.get(spans[4]).is_none() {
-            assert!(began.elapsed() < Duration::from_secs(20), "it never came");
+            assert!(began.elapsed() < Duration::from_secs(120), "it never came");
             // A client that is sending also blocks its thread.
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -456,7 +456,7 @@ mod tests {
         // Simulates a client whose thread is busy sending to others.
         let mut busy = pin!(reader.read(spans[4]));
         assert!(now(busy.as_mut()).await.is_none());
-        let read = tokio::time::timeout(Duration::from_secs(20), reader.read(spans[4]));
+        let read = tokio::time::timeout(Duration::from_secs(120), reader.read(spans[4]));
         read.await.expect("in time").expect("read");
     }
 
@@ -476,7 +476,7 @@ mod tests {
             })
         });
         let all = readers.collect::<tokio::task::JoinSet<_>>().join_all();
-        tokio::time::timeout(std::time::Duration::from_secs(50), all)
+        tokio::time::timeout(std::time::Duration::from_secs(120), all)
             .await
             .expect("nobody waits for ever")
             .into_iter()

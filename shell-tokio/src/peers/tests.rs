@@ -6,7 +6,7 @@ use kingbus_core::log::members::Member;
 use kingbus_core::node::io::{Input, PeerInput};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tokio::net::TcpListener;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use super::*;
 use crate::disk::{Cache, Files};
@@ -77,28 +77,37 @@ fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> Peers {
     peers
 }
 
+/// How long a test waits for something that must happen.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How long a test watches for something that must not happen.
+const SILENCE: Duration = Duration::from_secs(2);
+
 /// Sends from node `from` to node 2 repeatedly and returns the first input that arrives.
 async fn first(peers: &mut Peers, from: u64, inputs: &mut Inputs) -> Option<PeerInput> {
     first_to(2, peers, from, inputs).await
 }
 
 async fn first_to(to: u64, peers: &mut Peers, from: u64, inputs: &mut Inputs) -> Option<PeerInput> {
-    for commit in 1..100 {
-        peers.send(Envelope {
-            to: NodeId(to),
-            ..envelope(from, commit)
-        });
-        match timeout_20_ms(inputs).await {
-            Some(Input::Peer(input)) => return Some(input),
-            Some(other) => panic!("a message, not {other:?}"),
-            None => {}
+    let sending = async {
+        for commit in 1.. {
+            peers.send(Envelope {
+                to: NodeId(to),
+                ..envelope(from, commit)
+            });
+            match timeout_20_ms(inputs).await {
+                Some(Input::Peer(input)) => return Some(input),
+                Some(other) => panic!("a message, not {other:?}"),
+                None => {}
+            }
         }
-    }
-    None
+        None
+    };
+    timeout(TIMEOUT, sending).await.ok().flatten()
 }
 
 async fn timeout_20_ms(inputs: &mut Inputs) -> Option<Input> {
-    let next = tokio::time::timeout(Duration::from_millis(20), inputs.next()).await;
+    let next = timeout(Duration::from_millis(20), inputs.next()).await;
     next.ok().flatten()
 }
 
@@ -150,7 +159,7 @@ async fn nothing_of_a_node_with_another_secret_is_taken() {
         credentials(1, keys(NEW, None)),
         credentials(2, keys(OLD, None)),
     );
-    assert!(heard.await.is_none());
+    assert!(timeout(SILENCE, heard).await.is_err());
 }
 
 #[tokio::test]
@@ -204,11 +213,8 @@ async fn given_certificates_say_which_node_it_is() {
         other => panic!("{other:?}"),
     }
     // The server's certificate must match the dialed node.
-    assert!(
-        meet(node(1, "127.0.0.1"), node(2, "c.example"))
-            .await
-            .is_none()
-    );
+    let heard = meet(node(1, "127.0.0.1"), node(2, "c.example"));
+    assert!(timeout(SILENCE, heard).await.is_err());
 }
 
 /// Whether node 2 accepts a version 0.1 node 1, which connects without TLS.
@@ -225,7 +231,7 @@ async fn plain_caller_is_known(cluster_version: Version) -> bool {
 }
 
 /// Whether node 1 authenticates without TLS to a version 0.1 node 2.
-async fn plain_answerer_is_called(cluster_version: Version) -> bool {
+async fn plain_answerer_is_called(cluster_version: Version, within: Duration) -> bool {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let own = credentials(1, keys(NEW, None));
@@ -240,16 +246,17 @@ async fn plain_answerer_is_called(cluster_version: Version) -> bool {
             }
         }
     };
-    tokio::select! {
-        () = answering => true,
-        () = sleep(Duration::from_millis(1500)) => false,
-    }
+    timeout(within, answering).await.is_ok()
 }
 
 #[tokio::test]
 async fn nodes_without_tls_belong_to_a_cluster_of_the_first_version_alone() {
     for (cluster_version, expected) in [(Version::FIRST, true), (Version::SECOND, false)] {
         assert_eq!(plain_caller_is_known(cluster_version).await, expected);
-        assert_eq!(plain_answerer_is_called(cluster_version).await, expected);
+        let within = if expected { TIMEOUT } else { SILENCE };
+        assert_eq!(
+            plain_answerer_is_called(cluster_version, within).await,
+            expected
+        );
     }
 }

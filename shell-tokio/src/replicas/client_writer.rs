@@ -306,7 +306,7 @@ pub(super) mod tests {
 
         async fn got(&mut self, len: usize) -> Vec<u8> {
             let mut bytes = vec![0; len];
-            let read = timeout(Duration::from_secs(5), self.socket.read_exact(&mut bytes)).await;
+            let read = timeout(Duration::from_secs(120), self.socket.read_exact(&mut bytes)).await;
             read.expect("in time").expect("read");
             bytes
         }

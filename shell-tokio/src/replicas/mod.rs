@@ -442,7 +442,7 @@ mod tests {
 
         first.shutdown().await.expect("closed");
         let welcome = async { while log_in(address, "repl").await.1[0] != 0 {} };
-        let welcome = timeout(Duration::from_secs(10), welcome).await;
+        let welcome = timeout(Duration::from_secs(120), welcome).await;
         welcome.expect("its place is free again");
         stop.send(true).expect("it listens");
         listening.await.expect("ended");

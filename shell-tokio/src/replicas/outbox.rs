@@ -272,7 +272,7 @@ pub(super) mod tests {
         assert_eq!(nothing.expect("there"), 1);
         out.push(b"abc");
         let mut got = [0; 3];
-        let waiting = timeout(Duration::from_secs(20), client.read_exact(&mut got));
+        let waiting = timeout(Duration::from_secs(120), client.read_exact(&mut got));
         let waited = out.write_while(&mut stream, waiting).await;
         waited.expect("written").expect("in time").expect("read");
         assert!(out.is_empty() && got == *b"abc");

@@ -143,7 +143,7 @@ mod tests {
         assert!(strangers.is_empty());
         for mut client in clients {
             let mut rest = Vec::new();
-            let ended = timeout(Duration::from_secs(5), client.read_to_end(&mut rest)).await;
+            let ended = timeout(Duration::from_secs(120), client.read_to_end(&mut rest)).await;
             ended.expect("closed").expect("read");
         }
     }

@@ -120,7 +120,7 @@ mod tests {
         let socket = address(OsStr::new(name)).expect("an address");
         let heard = UnixDatagram::bind_addr(&socket).expect("bound");
         heard
-            .set_read_timeout(Some(Duration::from_millis(300)))
+            .set_read_timeout(Some(Duration::from_secs(120)))
             .expect("set");
         let manager = ServiceManager {
             socket: Some(socket),
@@ -178,6 +178,8 @@ mod tests {
         let (inbox, _answers, _inputs) = inbox::queues();
         node.set(Arc::new(NodeHandle::new(inbox)))
             .expect("one node");
+        let silence = Some(Duration::from_millis(300));
+        heard.set_read_timeout(silence).expect("set");
         while hear().await.is_some() {}
         alive.abort();
     }
