@@ -9,8 +9,8 @@ use crate::kingbus::Node;
 use crate::scratch::Scratch;
 use crate::{browser, http, wait};
 
-/// Maximum time for an alert to be raised or cleared.
-pub const ALERT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time within which an alert is raised or cleared on an idle machine.
+pub const ALERT_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the severity and text of the named alert.
 fn alert(node: &Node, name: &str) -> Option<(String, String)> {
@@ -30,55 +30,72 @@ pub fn metrics(node: &Node) -> String {
 /// Returns the alerts of the web UI's overview, without the events that also mention them.
 fn page(scratch: &Scratch, node: &Node) -> String {
     let dom = browser::page(&scratch.directory("browser"), node.admin(), "");
-    let alerts = dom
-        .split("<section id=\"alerts\"")
-        .nth(1)
-        .unwrap_or_default();
+    let (_, alerts) = dom
+        .split_once("<section id=\"alerts\"")
+        .unwrap_or_else(|| panic!("the overview has no alerts section: {dom}"));
     let alerts = alerts.split("</section>").next().unwrap_or_default();
     let text = alerts.replace("<code>", "`").replace("</code>", "`");
     let text = text.replace("&lt;", "<").replace("&gt;", ">");
     text.replace("&amp;", "&")
 }
 
+/// Removes the numbers from a text. Those of an alert change while it is raised.
+fn words(text: &str) -> String {
+    text.replace(|c: char| c.is_ascii_digit(), "")
+}
+
 /// Waits until the node shows the alert in the CLI, the metrics and the web UI. Returns its text.
 pub fn wait_raised(scratch: &Scratch, node: &Node, name: &str) -> String {
-    let said = |what: &str, has: &dyn Fn(&str, &str) -> bool| {
-        // The text may change between polls.
-        let what = format!("{what} of node {} tells of {name}", node.id);
-        wait::until(&what, ALERT_TIMEOUT, || {
+    let shows = |place: &str, has: &dyn Fn(&str, &str) -> bool| {
+        let what = format!("{name} is in the {place} of node {}", node.id);
+        wait::promptly(&what, ALERT_DELAY_MAX, || {
             let (severity, text) = alert(node, name)?;
             has(&severity, &text).then_some(text)
         })
     };
-    said("the command", &|severity, text| {
+    shows("CLI", &|severity, text| {
         let (all, done) = node.command(&["status"], None);
-        let text = text.trim_end_matches('.');
-        done && all.contains(text) && all.contains(&severity.to_uppercase())
+        let text = words(text.trim_end_matches('.'));
+        done && words(&all).contains(&text) && all.contains(&severity.to_uppercase())
     });
-    said("the metrics", &|severity, text| {
+    let before = shows("metrics", &|severity, text| {
         let labels = format!("{{name=\"{name}\",urgency=\"{severity}\"");
-        // The label keeps its old numbers for a while.
-        let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
         let text = words(&Value::from(text).to_string());
         metrics(node)
             .lines()
             .any(|line| line.contains(&labels) && words(line).contains(&format!("text={text}")))
     });
-    said("the page", &|_, text| page(scratch, node).contains(text))
+    // A browser is too expensive to poll with, and the text may change while it starts.
+    let page = page(scratch, node);
+    let after = shows("status", &|_, _| true);
+    let is_shown = |text: &str| words(&page).contains(&words(text));
+    assert!(
+        is_shown(&before) || is_shown(&after),
+        "`{after}` is not in the web UI: {page}"
+    );
+    after
 }
 
 /// Waits until the alert has cleared from the CLI, the metrics and the web UI. `text` is its former
 /// text.
 pub fn wait_cleared(scratch: &Scratch, node: &Node, name: &str, text: &str) {
-    let said = |what: &str, is: &dyn Fn() -> String, part: &str| {
-        let what = format!("{what} of node {} tells no more of {name}", node.id);
-        wait::until(&what, ALERT_TIMEOUT, || {
-            (!is().contains(part)).then_some(())
-        });
-    };
-    let status = || node.command(&["status"], None).0;
-    said("the command", &status, text.trim_end_matches('.'));
-    let label = format!("name=\"{name}\"");
-    said("the metrics", &|| metrics(node), &label);
-    said("the page", &|| page(scratch, node), text);
+    let (text, label) = (
+        words(text.trim_end_matches('.')),
+        format!("name=\"{name}\""),
+    );
+    wait::promptly(
+        &format!("{name} clears on node {}", node.id),
+        ALERT_DELAY_MAX,
+        || {
+            let is_raised = node.alerts()?.iter().any(|(raised, _)| raised == name)
+                || metrics(node).contains(&label)
+                || words(&node.command(&["status"], None).0).contains(&text);
+            (!is_raised).then_some(())
+        },
+    );
+    let page = page(scratch, node);
+    assert!(
+        !words(&page).contains(&text),
+        "{name} is still in the web UI: {page}"
+    );
 }

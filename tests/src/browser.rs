@@ -5,18 +5,25 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::{binaries, scratch, tree};
+use crate::{binaries, scratch, tree, wait};
+
+/// The exit code of `tests/web/browser.cjs` after a timeout.
+const TIMED_OUT: i32 = 75;
 
 /// Plays a scenario of `tests/web/scenarios.cjs` on the web UI at `port`, and panics if it fails.
 pub fn play(scenario: &str, port: u16, facts: &Value) {
     let mut facts = facts.clone();
     (facts["port"], facts["browser"]) = (json!(port), json!(binaries::browser()));
+    facts["timeoutMs"] = json!(wait::timeout().as_millis());
     let status = Command::new("node")
         .arg(tree::root().join("tests/web/browser.cjs"))
         .args([scenario, &facts.to_string()])
         .env("NODE_PATH", scratch::cache().join("web/node_modules"))
         .status()
         .expect("no Node.js: run ci/web, which installs it");
+    if status.code() == Some(TIMED_OUT) {
+        wait::timed_out(&format!("a step of the scenario {scenario}"));
+    }
     assert!(status.success(), "the scenario {scenario} failed");
 }
 

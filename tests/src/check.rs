@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use kingbus_core::binlog::gtid::GtidSet;
 use mysql::Row;
 
 use crate::kingbus::Cluster;
@@ -71,13 +72,12 @@ pub fn connected_port(replica: &Server) -> Option<u16> {
 ///
 /// # Panics
 /// On a timeout, or if replication has stopped with an error.
-pub fn wait_same_executed(source: &Server, replica: &Server, bound: Duration) {
+pub fn wait_same_executed(source: &Server, replica: &Server) {
     let wanted = source.executed();
-    let start = Instant::now();
-    loop {
+    let caught_up = wait::poll(|| {
         let query = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{wanted}', 1)");
         if replica.row::<i64>(&query) == Some(0) {
-            return;
+            return Some(());
         }
         for column in ["Last_SQL_Error", "Last_IO_Error"] {
             let error = replica_status(replica, column);
@@ -88,14 +88,32 @@ pub fn wait_same_executed(source: &Server, replica: &Server, bound: Duration) {
                 "replication stopped: {error}"
             );
         }
-        assert!(
-            start.elapsed() < bound,
-            "not on the replica after {bound:?}: wanted {wanted}, has {}, {} / {}",
-            replica.executed(),
+        None
+    });
+    if caught_up.is_none() {
+        let found = replica.executed();
+        assert_no_gap("the replica", &wanted, &found);
+        wait::timed_out(&format!(
+            "the replica has {wanted}. It has {found}: {} / {}",
             replica_status(replica, "Last_IO_Error"),
-            replica_status(replica, "Replica_SQL_Running_State"),
-        );
+            replica_status(replica, "Replica_SQL_Running_State")
+        ));
     }
+}
+
+/// Asserts that a server that has not caught up is only lagging, and has skipped no transaction.
+pub(crate) fn assert_no_gap(server: &str, wanted: &str, found: &str) {
+    let [wanted, found] = [wanted, found].map(|set| set.parse::<GtidSet>().expect("a GTID set"));
+    let missing = wanted.minus(&found);
+    let has_gap = missing.ranges().any(|(tsid, _, last)| {
+        found
+            .ranges()
+            .any(|(other, first, _)| other == tsid && first > last)
+    });
+    assert!(
+        !has_gap,
+        "{server} has {found}, but skipped part of {missing}"
+    );
 }
 
 /// Asserts that source and replica have the same executed set, the same tables and the same table
@@ -147,12 +165,30 @@ pub fn assert_same_events(scratch: &Scratch, source: &Server, cluster: &Cluster)
 }
 
 /// Waits until a `COUNT` query finds a row, and returns the time since `start`.
-pub fn wait_row(server: &Server, count: &str, start: Instant, bound: Duration) -> Duration {
+pub fn wait_row(server: &Server, count: &str, start: Instant) -> Duration {
     use mysql::prelude::Queryable;
     let mut conn = server.connect();
-    wait::until(count, bound, || {
+    wait::until(count, || {
         // The table may not have been replicated yet either.
         let found: Option<u64> = conn.query_first(count).ok()?;
         (found? > 0).then(|| start.elapsed())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
+
+    #[test]
+    fn lag_is_no_gap() {
+        assert_no_gap("it", &format!("{UUID}:1-9"), &format!("{UUID}:1-4"));
+    }
+
+    #[test]
+    #[should_panic(expected = "skipped part of")]
+    fn skipped_transaction_is_a_gap() {
+        assert_no_gap("it", &format!("{UUID}:1-9"), &format!("{UUID}:1-4:6-9"));
+    }
 }

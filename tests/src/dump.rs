@@ -1,9 +1,9 @@
 //! Implements a binlog reader that consumes a dump as fast as it arrives and parses only the event
 //! headers.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use kingbus_core::base::reader::Reader;
 use kingbus_core::binlog::event::{Checksum, GtidEvent, kind};
@@ -15,6 +15,7 @@ use socket2::SockRef;
 
 use crate::compressed::Wire;
 use crate::mysqld::REPL;
+use crate::wait;
 
 /// Buffer size for one socket read.
 const READ_BYTES: usize = 256 * 1024;
@@ -22,8 +23,6 @@ const READ_BYTES: usize = 256 * 1024;
 const NARROW_BYTES: usize = 64 * 1024;
 /// Size of the packet header and status byte before each event.
 const FRAME_BYTES: usize = HEADER_LEN + 1;
-/// Read timeout.
-const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// LONG_PASSWORD, LONG_FLAG, PROTOCOL_41, TRANSACTIONS, SECURE_CONNECTION, PLUGIN_AUTH.
 const CAPABILITIES: u32 = 0x0008_a205;
@@ -146,7 +145,7 @@ impl Dump {
     fn of(stream: TcpStream) -> Dump {
         stream.set_nodelay(true).expect("an option of the socket");
         stream
-            .set_read_timeout(Some(READ_TIMEOUT))
+            .set_read_timeout(Some(wait::timeout()))
             .expect("an option of the socket");
         Dump {
             stream: Wire::new(stream),
@@ -356,7 +355,10 @@ impl Dump {
         self.buffer.copy_within(self.ready.clone(), 0);
         self.ready = 0..self.ready.len();
         let read = self.stream.read(&mut self.buffer[self.ready.end..]);
-        let read = read.unwrap_or_else(|e| panic!("nothing came for {READ_TIMEOUT:?}: {e}"));
+        let read = read.unwrap_or_else(|error| match error.kind() {
+            ErrorKind::WouldBlock => wait::timed_out("the dump continues"),
+            _ => panic!("cannot read the dump: {error}"),
+        });
         assert!(read > 0, "the server closed the connection");
         self.ready.end += read;
         self.bytes += read as u64;

@@ -1,15 +1,15 @@
 //! Measures how long replicas stall when the leader of three nodes is killed or transfers
 //! leadership.
 
+use std::panic::resume_unwind;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use mysql::prelude::Queryable;
 
 use crate::check::{connected_port, move_to, wait_row};
 use crate::kingbus::Cluster;
 use crate::mysqld::Server;
-use crate::wait::seconds;
 use crate::{http, wait};
 
 /// Seconds from the start of a leader change until a row committed after it arrives on each
@@ -86,9 +86,10 @@ fn measure_gap(source: &Server, replicas: [&Server; 2], number: u64, start: Inst
     thread::scope(|scope| {
         let waits = replicas.map(|replica| {
             let count = &count;
-            scope.spawn(move || wait_row(replica, count, start, seconds(60)).as_secs_f64())
+            scope.spawn(move || wait_row(replica, count, start).as_secs_f64())
         });
-        let [at_leader, elsewhere] = waits.map(|wait| wait.join().expect("the row arrives"));
+        let [at_leader, elsewhere] =
+            waits.map(|wait| wait.join().unwrap_or_else(|panic| resume_unwind(panic)));
         Gap {
             at_leader,
             elsewhere,
@@ -101,11 +102,9 @@ pub fn attach_replica(replica: &Server, port: u16) {
     if connected_port(replica) != Some(port) {
         move_to(replica, port);
     }
-    wait::until(
-        "a replica reads from the node it was sent to",
-        Duration::from_secs(30),
-        || (connected_port(replica)? == port).then_some(()),
-    );
+    wait::until("a replica reads from the node it was sent to", || {
+        (connected_port(replica)? == port).then_some(())
+    });
 }
 
 /// Returns the median.

@@ -2,16 +2,23 @@
 
 use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
-/// Timeout for one request.
-const TIMEOUT: Duration = Duration::from_secs(5);
+use serde_json::Value;
+
+use crate::wait;
 
 /// A response: status code and body.
 #[derive(Debug)]
 pub struct Response {
     pub code: u16,
     pub body: String,
+}
+
+impl Response {
+    /// Returns the body as JSON, or null if it is not JSON.
+    pub fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap_or_default()
+    }
 }
 
 /// Sends one request to 127.0.0.1 and reads the response to its end.
@@ -23,9 +30,9 @@ pub fn request(port: u16, method: &str, path: &str, body: &str) -> Result<Respon
 pub fn request_with(port: u16, request: &str, headers: &[&str], body: &str) -> Result<Response> {
     let headers: String = headers.iter().flat_map(|header| [header, "\r\n"]).collect();
     let address = SocketAddr::from(([127, 0, 0, 1], port));
-    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
+    let mut stream = TcpStream::connect_timeout(&address, wait::timeout())?;
+    stream.set_read_timeout(Some(wait::timeout()))?;
+    stream.set_write_timeout(Some(wait::timeout()))?;
     write!(
         stream,
         "{request} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n{headers}\
@@ -33,7 +40,12 @@ pub fn request_with(port: u16, request: &str, headers: &[&str], body: &str) -> R
         body.len(),
     )?;
     let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
+    match stream.read_to_end(&mut answer) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            wait::timed_out(&format!("port {port} responds to {request}"))
+        }
+        result => result?,
+    };
     parse(&answer).ok_or_else(|| Error::new(ErrorKind::InvalidData, "not an HTTP response"))
 }
 

@@ -3,7 +3,8 @@
 //!
 //! A failure is a panic whose message says what was being waited for. Every process is killed and
 //! every directory removed when its value is dropped (`KEEP=1` keeps the directories). Binaries are
-//! located by [`binaries`], and [`matrix`] decides which MySQL versions a test uses.
+//! located by [`binaries`], [`matrix`] decides which MySQL versions a test uses, and [`report`] tells
+//! the gate how a test ended.
 
 pub mod alerts;
 pub mod backlog;
@@ -28,6 +29,7 @@ pub mod ports;
 pub mod process;
 pub mod proxy;
 pub mod replica_set;
+pub mod report;
 pub mod s3;
 pub mod scratch;
 pub mod side_by_side;

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 use std::sync::{LazyLock, Mutex};
 
+use crate::report;
 use crate::scratch::cache;
 
 /// The first port. All ports are below the kernel's ephemeral range.
@@ -47,6 +48,17 @@ pub fn free() -> u16 {
         taken.next = first;
         taken.end = first + BLOCK;
     }
+}
+
+/// Listens on a [free] port, without blocking.
+pub fn listen() -> (TcpListener, u16) {
+    let port = free();
+    let listener = TcpListener::bind(("127.0.0.1", port))
+        .unwrap_or_else(|e| report::transient(&format!("lost the race for port {port}: {e}")));
+    listener
+        .set_nonblocking(true)
+        .expect("a non-blocking listener");
+    (listener, port)
 }
 
 /// Returns the bytes in flight to and from the local server on this port, that is, written by one
@@ -108,7 +120,7 @@ mod tests {
         server.write_all(&[1; 5000]).expect("written");
         client.read_exact(&mut [0; 2000]).expect("read");
         // Bytes count at both ends until the kernel has acknowledged them.
-        wait::until("3000 bytes are left", wait::seconds(5), || {
+        wait::until("3000 bytes are left", || {
             (queued_bytes(port) == 3000).then_some(())
         });
     }

@@ -3,6 +3,7 @@
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -15,6 +16,7 @@ pub struct Process {
     child: Child,
     name: String,
     log: PathBuf,
+    is_frozen: AtomicBool,
 }
 
 impl Process {
@@ -36,6 +38,7 @@ impl Process {
             child,
             name: name.to_owned(),
             log: log.to_owned(),
+            is_frozen: AtomicBool::new(false),
         }
     }
 
@@ -57,22 +60,27 @@ impl Process {
     }
 
     /// Sends SIGTERM and waits for the process to exit.
-    pub fn terminate(&mut self, bound: Duration) -> ExitStatus {
+    pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         let name = self.name.clone();
-        wait::until(&format!("{name} ends after SIGTERM"), bound, || {
-            self.ended()
-        })
+        wait::until(&format!("{name} ends after SIGTERM"), || self.ended())
     }
 
     /// Suspends the process (SIGSTOP). Its connections stay open.
     pub fn freeze(&self) {
+        self.is_frozen.store(true, Ordering::SeqCst);
         self.signal(Signal::STOP);
     }
 
     /// Resumes the process (SIGCONT).
     pub fn thaw(&self) {
         self.signal(Signal::CONT);
+        self.is_frozen.store(false, Ordering::SeqCst);
+    }
+
+    /// Whether the process is suspended.
+    pub fn is_frozen(&self) -> bool {
+        self.is_frozen.load(Ordering::SeqCst)
     }
 
     /// Makes the process reload its configuration (SIGHUP).

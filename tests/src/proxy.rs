@@ -86,11 +86,7 @@ impl Proxy {
 
     /// Like [`start`](Self::start). If a process is given, only its connections are cut or delayed.
     pub fn start_for(target: u16, process: Option<u32>) -> Proxy {
-        let port = ports::free();
-        let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
-        listener
-            .set_nonblocking(true)
-            .expect("a listener that does not block");
+        let (listener, port) = ports::listen();
         let shared = Shared::passing();
         let for_thread = Arc::clone(&shared);
         thread::spawn(move || accept(&listener, target, &for_thread, process));

@@ -49,7 +49,7 @@ impl S3 {
             .args(["-H", "127.0.0.1", "-p", &port.to_string()])
             .env("PYTHONPATH", packages);
         let process = Process::start("S3", command, &scratch.path().join("s3.log"));
-        wait::until("S3 has a bucket", seconds(60), || {
+        wait::until("S3 has a bucket", || {
             let made = http::request(port, "PUT", &format!("/{bucket}"), "").ok()?;
             (made.code == 200).then_some(())
         });

@@ -2,7 +2,9 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::{env, fs, thread};
+
+use crate::report;
 
 /// A temporary directory, removed on drop unless the `KEEP` environment variable is set.
 #[derive(Debug)]
@@ -23,6 +25,7 @@ impl Scratch {
         // A killed process with the same PID may have left it behind.
         let _ = fs::remove_dir_all(&path);
         fs::create_dir_all(&path).unwrap_or_else(|e| panic!("cannot make {}: {e}", path.display()));
+        report::directory(&path);
         Scratch { path }
     }
 
@@ -42,7 +45,7 @@ impl Drop for Scratch {
     fn drop(&mut self) {
         if env::var_os("KEEP").is_some() {
             eprintln!("kept: {}", self.path.display());
-        } else {
+        } else if !(thread::panicking() && report::is_collected()) {
             let _ = fs::remove_dir_all(&self.path);
         }
     }

@@ -7,7 +7,6 @@ use crate::kingbus::Cluster;
 use crate::matrix::Versions;
 use crate::mysqld::{REPL, Server, Version};
 use crate::scratch::Scratch;
-use crate::wait::seconds;
 
 /// A running source and a node that replicates from it.
 #[derive(Debug)]
@@ -48,8 +47,7 @@ impl SideBySide {
     /// Executes statements on the source, and waits until the node has their transactions.
     pub fn run(&self, statements: &[&str]) {
         self.source.run(statements);
-        self.cluster
-            .wait_executed(&self.source.executed(), seconds(60));
+        self.cluster.wait_executed(&self.source.executed());
     }
 
     /// Returns the node's MySQL port.

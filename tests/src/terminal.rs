@@ -5,7 +5,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-use crate::wait::{self, seconds};
+use crate::wait;
 
 /// A command running on its own pseudo-terminal.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl Terminal {
             let new = seen.get(self.before..)?;
             (new.contains(question) && new.ends_with(": ")).then_some(seen.len())
         };
-        self.before = wait::until(question, seconds(30), is_asked);
+        self.before = wait::until(question, is_asked);
         self.keys.write_all(answer.as_bytes()).expect("typed");
     }
 

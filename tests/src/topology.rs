@@ -6,7 +6,7 @@ use crate::kingbus::Cluster;
 use crate::matrix::Versions;
 use crate::mysqld::{Server, Version};
 use crate::scratch::Scratch;
-use crate::wait::seconds;
+use crate::wait;
 
 /// A running source, cluster and replica.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl Topology {
         version: Version,
     ) -> Topology {
         cluster.follow(port, "earliest");
-        cluster.wait_source("streaming", seconds(30));
+        cluster.wait_source("streaming");
         cluster.wait_serving();
         let replica = Server::start_version(
             &scratch,
@@ -67,4 +67,35 @@ impl Topology {
             scratch,
         }
     }
+
+    /// Identifies the leader's current connection to the source.
+    pub fn source_connection(&self) -> SourceConnection {
+        let current_term = || self.cluster.wait_source("streaming")["term"].as_u64();
+        let query =
+            "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
+        wait::until("the source has a dump thread", || {
+            let (term, dumps) = (current_term()?, self.source.rows(query));
+            (current_term()? == term && !dumps.is_empty())
+                .then_some(SourceConnection { term, dumps })
+        })
+    }
+
+    /// Asserts that this connection is still open, unless an election has replaced it.
+    #[track_caller]
+    pub fn assert_undisturbed(&self, before: &SourceConnection) {
+        let now = self.source_connection();
+        let is_open = before.dumps.iter().any(|id| now.dumps.contains(id));
+        assert!(
+            is_open || now.term != before.term,
+            "the source connection was replaced: {before:?}, then {now:?}"
+        );
+    }
+}
+
+/// A leader's connection to the source.
+#[derive(Debug)]
+pub struct SourceConnection {
+    term: u64,
+    /// The source's dump threads: the leader's, and any of a probe or a former leader that have yet to end.
+    dumps: Vec<u64>,
 }

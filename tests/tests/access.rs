@@ -11,7 +11,7 @@ use kingbus_tests::mysqld::REPL;
 use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::side_by_side::output;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 /// Edits the node's configuration file.
 fn edit(node: &Node, from: &str, to: &str) {
@@ -55,7 +55,7 @@ fn clients_are_known_by_their_certificates() {
         ca.display()
     );
     edit(&cluster.nodes[0], "[replicas]", &with);
-    cluster.start_all();
+    cluster.bootstrap();
     cluster.follow(source.port(), "earliest");
     cluster.wait_serving();
     let node = &cluster.nodes[0];
@@ -68,7 +68,7 @@ fn clients_are_known_by_their_certificates() {
     make_certificate(&other, &its_key, "v3_req");
     let foreign = ask(node, &certificate_options(&other, &its_key));
     assert!(!foreign.contains("let in"), "{foreign}");
-    wait::until("the log says why", seconds(10), || {
+    wait::until("the log says why", || {
         let log = node.log();
         let told = log.contains("presented no certificate") && log.contains("not issued by a CA");
         told.then_some(())
@@ -86,7 +86,7 @@ fn clients_are_known_by_their_certificates() {
         "START REPLICA",
     ]);
     source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]);
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
 }
 
 /// Generates a certificate that is valid for five days, and its key. `kind` is `v3_ca` for a CA,
@@ -116,12 +116,12 @@ fn configuration_is_reloaded_without_a_restart() {
     cluster.wait_serving();
     follow(&replica, &cluster.ports());
     source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]);
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
 
     let read_again = |cluster: &mut Cluster, said: &str| {
         let before = cluster.nodes[0].log().matches(said).count();
         cluster.nodes[0].process().hang_up();
-        wait::until(&format!("the log says {said}"), seconds(10), || {
+        wait::until(&format!("the log says {said}"), || {
             let count = cluster.nodes[0].log().matches(said).count();
             (count > before).then_some(())
         });
@@ -144,7 +144,7 @@ fn configuration_is_reloaded_without_a_restart() {
         log.contains("after a restart: replicas.connections_max"),
         "{log}"
     );
-    wait::until("the end of the certificate is told", seconds(10), || {
+    wait::until("the end of the certificate is told", || {
         let log = cluster.nodes[0].log();
         log.contains("days. Renew it").then_some(())
     });
@@ -166,6 +166,15 @@ fn configuration_is_reloaded_without_a_restart() {
 
     // The replica still has the old password, but keeps its connection.
     source.run(&["INSERT INTO d.t VALUES (1)"]);
-    wait_same_executed(&source, &replica, seconds(30));
+    wait_same_executed(&source, &replica);
     assert_same_data(&source, &replica);
+}
+
+#[test]
+fn every_reload_is_confirmed_in_the_server_log() {
+    let scratch = Scratch::new("reloads");
+    let mut cluster = Cluster::start(&scratch, 1);
+    // More than the server log allows for a line that repeats.
+    (0..7).for_each(|_| cluster.nodes[0].reload());
+    assert!(cluster.nodes[0].log().contains("(reload 7)"));
 }

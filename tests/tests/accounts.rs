@@ -10,7 +10,7 @@ use kingbus_tests::mysqld::Server;
 use kingbus_tests::mysqld::Version::{V8_0, V8_4};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::side_by_side::command;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use mysql::prelude::Queryable;
 use mysql::{Conn, OptsBuilder, Row};
 
@@ -39,7 +39,7 @@ fn account_created_on_one_node_works_on_all() {
         let config = fs::read_to_string(node.config()).expect("a configuration");
         fs::write(node.config(), config + OPERATOR).expect("written");
     }
-    cluster.start_all();
+    cluster.bootstrap();
     let source = versions.start_source(&scratch, &[]);
     cluster.follow(source.port(), "earliest");
     cluster.wait_serving();
@@ -69,7 +69,7 @@ fn account_created_on_one_node_works_on_all() {
     let plain = ["--ssl-mode=DISABLED", "--get-server-public-key"];
     let binlogs = "SHOW BINARY LOGS";
     for port in &ports {
-        let of_dc2 = wait::until("the account is there", seconds(20), || {
+        let of_dc2 = wait::until("the account is there", || {
             let output = ask(*port, "dc2", "hunter2", &[], binlogs);
             output.status.success().then(|| says(&output))
         });
@@ -78,8 +78,10 @@ fn account_created_on_one_node_works_on_all() {
         assert!(plainly.status.success(), "{}", says(&plainly));
         let wrong = says(&ask(*port, "dc2", "hunter3", &[], binlogs));
         assert!(wrong.contains("ERROR 1045"), "{wrong}");
-        let first = ask(*port, "copied", "of the source", &plain, "SELECT 1");
-        assert!(first.status.success(), "{}", says(&first));
+        wait::until("the copied account is there", || {
+            let first = ask(*port, "copied", "of the source", &plain, "SELECT 1");
+            first.status.success().then_some(())
+        });
         // The account has no privileges.
         let refused = says(&ask(*port, "copied", "of the source", &[], binlogs));
         assert!(refused.contains("ERROR 1227"), "{refused}");
@@ -99,7 +101,7 @@ fn account_created_on_one_node_works_on_all() {
         "CREATE TABLE d.t (v INT)",
         "INSERT INTO d.t VALUES (1)",
     ]);
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
     assert_same_data(&source, &replica);
     let executed = source.executed();
     for (set, seconds, answer) in [(executed.as_str(), 20, "0"), (&replica.uuid(), 1, "1")] {
@@ -125,7 +127,7 @@ fn account_created_on_one_node_works_on_all() {
         let dump = listed.lines().find(|line| line.contains("Binlog Dump"))?;
         dump.split('\t').next().map(str::to_owned)
     };
-    let killed = dump_id().expect("the replica's dump");
+    let killed = wait::until("the replica's dump is listed", dump_id);
     let kill = format!("KILL {killed}");
     let denied = says(&ask(ports[1], "copied", "of the source", &[], &kill));
     assert!(denied.contains("ERROR 1095"), "{denied}");
@@ -134,9 +136,7 @@ fn account_created_on_one_node_works_on_all() {
             .status
             .success()
     );
-    wait::until("a new dump", seconds(20), || {
-        dump_id().filter(|id| *id != killed)
-    });
+    wait::until("a new dump", || dump_id().filter(|id| *id != killed));
 
     // KILL QUERY ends a wait, and the connection runs its next statement.
     let operator = || {
@@ -154,7 +154,7 @@ fn account_created_on_one_node_works_on_all() {
         assert!(error.to_string().contains("1317"), "{error}");
         waiter
     });
-    wait::until("the wait is interrupted", seconds(20), || {
+    wait::until("the wait is interrupted", || {
         killer.query_drop(&kill).expect("KILL QUERY");
         waiting.is_finished().then_some(())
     });

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use kingbus_tests::{binaries, http};
 
 /// Adds a line to the node's `[admin]` section.
@@ -38,7 +38,7 @@ fn run(node: &Node, arguments: &[&str]) -> (String, bool) {
 /// Waits until the node has opened its log and reports its status.
 fn wait_open(node: &Node) {
     let config = node.config().display().to_string();
-    wait::until("a status", seconds(20), || {
+    wait::until("a status", || {
         // The command runs in the data directory, which the node creates.
         (node.data().exists() && status(node, &["--config", &config]).1).then_some(())
     });
@@ -57,6 +57,16 @@ fn node_makes_a_token_that_the_command_line_finds_on_the_same_machine() {
     let node = &cluster.nodes[0];
     wait_open(node);
     assert!(token.exists());
+    // The web UI's files need no token, under the paths of version 0.2 either.
+    for (path, code) in [
+        ("/page.js", 307),
+        ("/ui/main.js", 200),
+        ("/page.css", 307),
+        ("/ui/style.css", 200),
+    ] {
+        let response = http::request(node.admin(), "GET", path, "").expect("a response");
+        assert_eq!(response.code, code, "{path}");
+    }
 
     let (at, config) = (
         format!("127.0.0.1:{}", node.admin()),

@@ -1,8 +1,6 @@
 //! Tests that every node raises the cluster's alerts, and clears them when the problem is resolved.
 
-use std::time::Duration;
-
-use kingbus_tests::alerts::{self, ALERT_TIMEOUT};
+use kingbus_tests::alerts::{self, ALERT_DELAY_MAX};
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::{V5_7, V8_4};
@@ -25,7 +23,7 @@ fn wait_alerts(cluster: &Cluster, at: &[usize], wanted: &[(&str, Option<u64>)]) 
         .collect();
     for at in at {
         let what = format!("node {} says {wanted:?}", at + 1);
-        wait::until(&what, ALERT_TIMEOUT, || {
+        wait::promptly(&what, ALERT_DELAY_MAX, || {
             alerts(cluster, *at)
                 .filter(|found| *found == wanted)
                 .map(drop)
@@ -107,7 +105,7 @@ fn disabled_semi_sync_raises_an_alert() {
     let stage = Topology::with(scratch, cluster, source, port);
     let commit = |name: &str| stage.source.run(&[&format!("CREATE DATABASE {name}")]);
     commit("first");
-    wait::until("the source waits", ALERT_TIMEOUT, || {
+    wait::until("the source waits", || {
         let status = stage.cluster.nodes[0].status()?;
         (status["source"]["waits"] == true).then_some(())
     });
@@ -115,7 +113,7 @@ fn disabled_semi_sync_raises_an_alert() {
         .source
         .run_translated(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]);
     let mut number = 0;
-    wait::until("it is told of", Duration::from_secs(40), || {
+    wait::until("it is told of", || {
         // Only a commit reveals this, after the cluster has been caught up for a while.
         number += 1;
         commit(&format!("d{number}"));
@@ -125,7 +123,7 @@ fn disabled_semi_sync_raises_an_alert() {
     stage
         .source
         .run_translated(&["SET GLOBAL rpl_semi_sync_source_enabled = ON"]);
-    wait::until("it is over", Duration::from_secs(40), || {
+    wait::until("it is over", || {
         number += 1;
         commit(&format!("d{number}"));
         alerts(&stage.cluster, 0)?.is_empty().then_some(())

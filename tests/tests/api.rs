@@ -3,30 +3,36 @@
 
 use std::fs;
 
-use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::kingbus::{Cluster, Node, is_try_again};
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::REPL;
 use kingbus_tests::mysqld::Version::V5_7;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use kingbus_tests::{http, ports};
 use serde_json::{Value, json};
 
-fn get(port: u16, path: &str) -> Value {
-    let answer = http::request(port, "GET", path, "").expect("an answer");
+fn get(node: &Node, path: &str) -> Value {
+    let answer = node.call("GET", path, "");
     assert_eq!(answer.code, 200, "{path}: {answer:?}");
     serde_json::from_str(&answer.body).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Starts an operation and waits until it finishes.
-fn done(port: u16, path: &str, body: &Value) -> Value {
-    let begun = http::request(port, "POST", path, &body.to_string()).expect("an answer");
+/// Runs an operation, again if it fails with a request to try again, and returns its result.
+fn done(node: &Node, path: &str, body: &Value) -> Value {
+    wait::until("the operation is accepted", || {
+        Some(operation(node, path, body)).filter(|ended| !is_try_again(ended))
+    })
+}
+
+fn operation(node: &Node, path: &str, body: &Value) -> Value {
+    let begun = node.call("POST", path, &body.to_string());
     assert_eq!(begun.code, 202, "{path}: {begun:?}");
     let begun: Value = serde_json::from_str(&begun.body).expect("JSON");
     let at = format!("/v1/operations/{}", begun["id"].as_str().expect("a name"));
-    wait::until("it is over", seconds(30), || {
-        let now = get(port, &at);
+    wait::until("it is over", || {
+        let now = get(node, &at);
         (now["state"] != "running").then_some(now)
     })
 }
@@ -101,19 +107,17 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
         ]);
     }
     let executed = source.executed();
-    stage.cluster.wait_executed(&executed, seconds(20));
+    stage.cluster.wait_executed(&executed);
 
     let leader = stage.cluster.leader();
     let follower = &stage.cluster.nodes[(leader + 1) % 3];
-    let port = follower.admin();
+
     source.run(&["GRANT REFERENCES ON *.* TO repl"]);
     let (text, is_read) = follower.command(&["schema", "read"], None);
     assert!(is_read, "{text}");
-    stage.cluster.wait_executed(&source.executed(), seconds(20));
-    wait::until("the follower has the history", seconds(20), || {
-        follower.command(&["schema", "show"], None).1.then_some(())
-    });
-    let described = get(port, "/v1/openapi.json");
+    stage.cluster.wait_executed(&source.executed());
+    follower.eventually(&["schema", "show"]);
+    let described = get(follower, "/v1/openapi.json");
     let paths = described["paths"].as_object().expect("paths").iter();
     let mut asked = 0;
     for (path, methods) in paths {
@@ -122,7 +126,7 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
         if answer.is_null() || path.contains('{') || needs_query {
             continue;
         }
-        let differences = differences(&described, answer, &get(port, path), path);
+        let differences = differences(&described, answer, &get(follower, path), path);
         assert!(differences.is_empty(), "{differences:#?}");
         asked += 1;
     }
@@ -138,13 +142,13 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
                 continue;
             };
             let gtid = gtid.trim_end_matches('\'');
-            let found = get(port, &format!("/v1/transaction?gtid={gtid}"));
+            let found = get(follower, &format!("/v1/transaction?gtid={gtid}"));
             assert_eq!(
                 (&found["file"], &found["position"]),
                 (&json!(file), &json!(position))
             );
             let committed = found["committed"].as_str().expect("a time");
-            let by_time = get(port, &format!("/v1/transaction?time={committed}"));
+            let by_time = get(follower, &format!("/v1/transaction?time={committed}"));
             assert_eq!(by_time["gtid"], gtid);
             let (text, ended_well) = follower.command(&["find", gtid], None);
             assert!(
@@ -158,18 +162,25 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
     let (text, found) = follower.command(&["find", "2099-01-01"], None);
     assert!(!found && text.contains("at or after that time"), "{text}");
 
-    let purged = done(port, "/v1/purge", &json!({ "to": "binlog.000003" }));
+    let purged = wait::until("the replica no longer needs the files", || {
+        let ended = done(follower, "/v1/purge", &json!({ "to": "binlog.000003" }));
+        (ended["code"] != "purge_blocked").then_some(ended)
+    });
     assert_eq!(purged["state"], "done", "{purged}");
-    let (text, _) = follower.command(&["binlogs"], None);
-    assert!(
-        !text.contains("binlog.000002") && text.contains("binlog.000003"),
-        "{text}"
-    );
+    wait::until("the follower has purged", || {
+        let text = follower.eventually(&["binlogs"]);
+        (!text.contains("binlog.000002") && text.contains("binlog.000003")).then_some(())
+    });
+    let leader = stage.cluster.leader();
     let (text, ended_well) = follower.command(&["hand-over"], None);
     assert!(ended_well, "{text}");
-    assert_ne!(stage.cluster.leader(), leader);
-    let gone = done(port, "/v1/members", &json!([{ "remove": 9 }]));
-    assert_eq!(gone["state"], "failed", "{gone}");
+    stage.cluster.leader_other_than(leader);
+    let gone = done(follower, "/v1/members", &json!([{ "remove": 9 }]));
+    assert_eq!(
+        [&gone["state"], &gone["code"]],
+        ["failed", "not_found"],
+        "{gone}"
+    );
 }
 
 #[test]
@@ -191,12 +202,12 @@ fn source_is_tested_before_it_is_configured() {
         ];
         node.command(&arguments, Some(password))
     };
+    let before = stage.source_connection();
     let (text, done) = test(REPL);
     assert!(done && text.contains("is usable"), "{text}");
     let (text, done) = test("wrong");
     assert!(!done && text.contains("refused the login"), "{text}");
-    // The active connection was not disturbed.
-    stage.cluster.wait_source("streaming", seconds(1));
+    stage.assert_undisturbed(&before);
 
     let set = [
         "source",
@@ -221,7 +232,7 @@ fn source_is_tested_before_it_is_configured() {
     for (what, state) in [("pause", "paused"), ("resume", "streaming")] {
         let (text, done) = node.command(&["source", what], None);
         assert!(done, "{text}");
-        stage.cluster.wait_source(state, seconds(20));
+        stage.cluster.wait_source(state);
     }
 }
 
@@ -234,8 +245,7 @@ fn kingbus_0_8_scripts_still_work() {
     let text = fs::read_to_string(&config).expect("a configuration");
     let line = format!("[admin]\nlisten_08 = \"127.0.0.1:{port}\"\n");
     fs::write(&config, text.replace("[admin]\n", &line)).expect("written");
-    cluster.start_all();
-    cluster.leader();
+    cluster.bootstrap();
     let source = versions.start_source(&scratch, &[]);
     let ask = |method, path, body: Value| {
         let answer = http::request(port, method, path, &body.to_string()).expect("an answer");

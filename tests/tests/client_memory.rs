@@ -71,7 +71,7 @@ fn survives<T>(node: &mut Node, what: &str, load: T) {
     eprintln!("{what}: {mib} MiB resident, peak so far {peak_mib} MiB");
     assert!(peak_mib < 1024, "{what}: {peak_mib} MiB");
     drop(load);
-    wait::until("the load is released", seconds(30), || {
+    wait::until("the load is released", || {
         let held = ["client_memory_used_bytes", "change_streams", "connections"];
         held.iter()
             .all(|name| metric(node, name) == 0.0)
@@ -96,14 +96,14 @@ fn abuse_of_every_connection_slot_stays_below_1_gib() {
     source.run(&statements);
     let before_large_row = source.executed();
     source.run(&["INSERT INTO d.t VALUES (REPEAT('x', 30000000))"]);
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
     let node = &mut cluster.nodes[0];
 
     let load = stalled_readers(node, READERS, &before_small_rows);
     survives(node, "stalled readers, rows of 20 kB", load);
 
     let load = stalled_readers(node, READERS, &before_large_row);
-    wait::until("memory is denied", seconds(60), || {
+    wait::until("memory is denied", || {
         (metric(node, "client_memory_denials_total") > 0.0).then_some(())
     });
     survives(node, "stalled readers, a row of 30 MB", load);

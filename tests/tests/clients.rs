@@ -14,7 +14,7 @@ use kingbus_tests::mysqld::Server;
 use kingbus_tests::mysqld::Version::V8_0;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use kingbus_tests::{binaries, http};
 
 /// Runs statements on one `mysql` client connection, continuing after errors. Returns all output.
@@ -54,7 +54,7 @@ fn errant_gtids_are_reported_and_other_clients_get_clear_errors() {
     stage
         .source
         .run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]);
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    wait_same_executed(&stage.source, &stage.replica);
 
     // Unknown statements return errors, and the connection stays open.
     let text = sql(
@@ -78,7 +78,7 @@ fn errant_gtids_are_reported_and_other_clients_get_clear_errors() {
     errant.run(&["CREATE DATABASE its_own"]);
     let own = format!("{}:1", errant.uuid());
     follow(&errant, &[node.port()]);
-    wait::until("the status names what it has more", seconds(20), || {
+    wait::until("the status names what it has more", || {
         let status = node.status()?;
         let replicas = status["replicas"].as_array()?;
         replicas
@@ -87,7 +87,7 @@ fn errant_gtids_are_reported_and_other_clients_get_clear_errors() {
             .then_some(())
     });
     stage.source.run(&["INSERT INTO d.t VALUES (1)"]);
-    wait_same_executed(&stage.source, &errant, seconds(20));
+    wait_same_executed(&stage.source, &errant);
     let rows: Option<u64> = errant.row("SELECT COUNT(*) FROM d.t");
     assert_eq!(rows, Some(1));
 
@@ -112,7 +112,7 @@ fn errant_gtids_are_reported_and_other_clients_get_clear_errors() {
             "{path}: {answer:?}"
         );
     }
-    wait_same_executed(&stage.source, &stage.replica, seconds(20));
+    wait_same_executed(&stage.source, &stage.replica);
     assert_same_data(&stage.source, &stage.replica);
 }
 
@@ -124,7 +124,7 @@ fn unauthenticated_connection_times_out() {
         TcpStream::connect(("127.0.0.1", stage.cluster.nodes[0].port())).expect("taken");
     let pause = Duration::from_millis(500);
     stranger.set_read_timeout(Some(pause)).expect("an option");
-    wait::until("the stranger is sent away", seconds(30), || {
+    wait::until("the stranger is sent away", || {
         // Send the header of a long packet, then its payload one byte at a time.
         let sent = stranger.write_all(&[0xff]);
         let mut bytes = [0; 256];
@@ -144,7 +144,7 @@ fn connection_over_the_limit_gets_an_error() {
     let text = fs::read_to_string(&config).expect("a configuration");
     let text = text.replace("[replicas]", "[replicas]\nconnections_max = 1");
     fs::write(&config, text).expect("a configuration");
-    cluster.start_all();
+    cluster.bootstrap();
     let source = Server::start(&scratch, "source", &[]);
     cluster.follow(source.port(), "earliest");
     cluster.wait_serving();

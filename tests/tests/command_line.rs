@@ -2,11 +2,13 @@
 
 use std::process::Command;
 
+use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::REPL;
+use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::seconds;
+use kingbus_tests::wait;
 use kingbus_tests::{binaries, http};
-use serde_json::{Value, json};
+use serde_json::{Deserializer, Value, json};
 
 #[test]
 fn every_command_prints_one_json_document() {
@@ -18,8 +20,8 @@ fn every_command_prints_one_json_document() {
         "FLUSH BINARY LOGS",
         "CREATE TABLE d.t (a INT PRIMARY KEY)",
     ]);
-    stage.cluster.wait_executed(&source.executed(), seconds(20));
-    node.wait_cluster_version(3);
+    stage.cluster.wait_executed(&source.executed());
+
     let stdout = |line: &str| {
         let output = Command::new(binaries::kingbus())
             .args(line.split(' '))
@@ -36,6 +38,7 @@ fn every_command_prints_one_json_document() {
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{line}: {error}\n{text}"))
     };
 
+    node.eventually(&["status", "--check"]);
     assert_eq!(run("status --check"), json!([]));
     assert_eq!(run("health")["serving"], true);
     assert_eq!(run("leader")["leader"], 1);
@@ -56,7 +59,10 @@ fn every_command_prints_one_json_document() {
         run("purge --before binlog.000002 --dry-run")["dry_run"],
         true
     );
-    let purged = run("purge --before binlog.000002");
+    // The replica pins the file until it has received it.
+    let output = node.eventually(&["purge", "--before", "binlog.000002", "--json"]);
+    let purged = Deserializer::from_str(&output).into_iter::<Value>().next();
+    let purged = purged.and_then(Result::ok).expect(&output);
     assert_eq!(purged["first_file"], "binlog.000002");
     assert_eq!(run("retention set --age 7d")["seconds"], 7 * 86_400);
     assert_eq!(run("consumers set cache scn:3")["scn"], 3);
@@ -105,4 +111,22 @@ fn every_command_prints_one_json_document() {
         let response = http::request(node.admin(), "GET", path, "").expect("a response");
         assert_eq!(response.code, 200, "{path}");
     }
+}
+
+#[test]
+fn command_that_needs_a_leader_fails_without_quorum_and_is_recorded_once() {
+    let scratch = Scratch::new("no-leader");
+    let mut cluster = Cluster::prepare(&scratch, 3, false);
+    cluster.nodes[0].start();
+    let node = &cluster.nodes[0];
+    node.eventually(&["status"]);
+    let (text, succeeded) = node.command(&["leader", "transfer"], None);
+    assert!(!succeeded && text.contains("no leader"), "{text}");
+    let events = wait::until("the refusal is in the timeline", || {
+        let text = node.eventually(&["events", "--kind", "operator", "--json"]);
+        serde_json::from_str::<Vec<Value>>(&text)
+            .ok()
+            .filter(|events| !events.is_empty())
+    });
+    assert_eq!(events.len(), 1, "{events:?}");
 }

@@ -11,7 +11,7 @@ use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 /// Number of short transactions: more than fit in one compressed packet.
 const SHORT: usize = 2_000;
@@ -33,8 +33,7 @@ fn node_for_compressed(scratch: &Scratch) -> Cluster {
     let text = fs::read_to_string(&config).expect("a configuration");
     let only = "[replicas]\ncompression_algorithms = \"zlib,zstd\"";
     fs::write(&config, text.replace("[replicas]", only)).expect("a configuration");
-    cluster.start_all();
-    cluster.leader();
+    cluster.bootstrap();
     cluster
 }
 
@@ -47,7 +46,7 @@ fn replicas_follow_by_each_algorithm_and_uncompressed_ones_can_be_forbidden() {
     write(&source);
     let cluster = node_for_compressed(&scratch);
     cluster.follow(source.port(), "earliest");
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
 
     let replica = |name: &str, choice: &str| {
         let replica = versions.start_replica(&scratch, name, &["--max-allowed-packet=64M"]);
@@ -67,18 +66,18 @@ fn replicas_follow_by_each_algorithm_and_uncompressed_ones_can_be_forbidden() {
         replica("old", "SET GLOBAL replica_compressed_protocol = ON"),
     ];
     for replica in &replicas {
-        wait_same_executed(&source, replica, seconds(60));
+        wait_same_executed(&source, replica);
     }
     // A transaction that arrives after they have caught up.
     source.run(&["INSERT INTO d.t (v) VALUES ('last')"]);
     for replica in &replicas {
-        wait_same_executed(&source, replica, seconds(20));
+        wait_same_executed(&source, replica);
         assert_same_data(&source, replica);
     }
     drop(replicas);
 
     let plain = replica("plain", "");
-    wait::until("the replica says why it is refused", seconds(20), || {
+    wait::until("the replica says why it is refused", || {
         let error = replica_status(&plain, "Last_IO_Error");
         error
             .contains("Invalid compression algorithm")
@@ -94,7 +93,7 @@ fn mysqlbinlog_and_other_readers_get_the_same_compressed() {
     write(&source);
     let cluster = Cluster::start(&scratch, 1);
     cluster.follow(source.port(), "earliest");
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
     let port = cluster.nodes[0].port();
     let [wanted, found] = ["wanted", "found"].map(|name| scratch.directory(name));
     binlog::fetch(source.port(), "binlog.000001", &wanted);
@@ -148,12 +147,12 @@ fn source_connection_supports_each_algorithm() {
         .iter()
         .enumerate()
     {
-        wait::until("the source is named", seconds(20), || {
+        wait::until("the source is named", || {
             set(&["--compression-algorithms", algorithms])
                 .1
                 .then_some(())
         });
-        cluster.wait_source("streaming", seconds(30));
+        cluster.wait_source("streaming");
         source.semi_sync_on();
         let sent = || {
             let row: Option<(String, u64)> = source.row("SHOW GLOBAL STATUS LIKE 'Bytes_sent'");
@@ -166,7 +165,7 @@ fn source_connection_supports_each_algorithm() {
             &format!("CREATE TABLE d{number}.t (v LONGTEXT)"),
             &format!("INSERT INTO d{number}.t VALUES (REPEAT('x', 20000000))"),
         ]);
-        cluster.wait_executed(&source.executed(), seconds(30));
+        cluster.wait_executed(&source.executed());
         let sent = sent() - before;
         let is_short = sent < 2_000_000;
         assert_eq!(
@@ -184,7 +183,7 @@ fn source_connection_supports_each_algorithm() {
     source.run(&["SET GLOBAL protocol_compression_algorithms = 'zlib'"]);
     let (text, done) = set(&["--compression-algorithms", "zstd"]);
     assert!(done, "{text}");
-    cluster.wait_source("failed", seconds(30));
+    cluster.wait_source("failed");
     let error = node.text("/source/error").expect("the reason");
     assert!(error.contains("--compression-algorithms"), "{error}");
 }

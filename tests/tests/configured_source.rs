@@ -8,7 +8,6 @@ use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::{V5_7, V8_4};
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 use serde_json::json;
 
 /// Writes this source and password to the node's configuration file.
@@ -38,8 +37,8 @@ fn password_changed_in_the_file_takes_effect_and_an_unchanged_file_does_not() {
     for node in &cluster.nodes {
         configure_in_file(node, &source, REPL);
     }
-    cluster.start_all();
-    cluster.wait_source("streaming", seconds(30));
+    cluster.bootstrap();
+    cluster.wait_source("streaming");
 
     // Changing the file on one node is enough, whichever node is the leader.
     change_password(&source, "second");
@@ -47,8 +46,8 @@ fn password_changed_in_the_file_takes_effect_and_an_unchanged_file_does_not() {
     configure_in_file(&cluster.nodes[1], &source, "second");
     cluster.nodes[1].start();
     source.run(&["CREATE DATABASE second_"]);
-    cluster.wait_source("streaming", seconds(30));
-    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.wait_source("streaming");
+    cluster.wait_executed(&source.executed());
 
     let follower = &cluster.nodes[(cluster.leader() + 1) % 3];
     let (text, _) = follower.command(&["source", "set"], Some("wrong"));
@@ -67,8 +66,8 @@ fn password_changed_in_the_file_takes_effect_and_an_unchanged_file_does_not() {
         cluster.wait_serving();
     }
     source.run(&["CREATE DATABASE third_"]);
-    cluster.wait_source("streaming", seconds(30));
-    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.wait_source("streaming");
+    cluster.wait_executed(&source.executed());
 }
 
 #[test]
@@ -92,11 +91,11 @@ fn one_cluster_replicates_from_another_through_restarts() {
             "FLUSH BINARY LOGS",
             &format!("CREATE DATABASE e{number}"),
         ]);
-        second.wait_executed(&source.executed(), seconds(30));
+        second.wait_executed(&source.executed());
         let restarts = if number == 0 { &mut second } else { &mut first };
         restarts.nodes[0].kill();
         restarts.nodes[0].start();
     }
-    second.wait_source("streaming", seconds(30));
-    second.wait_executed(&source.executed(), seconds(30));
+    second.wait_source("streaming");
+    second.wait_executed(&source.executed());
 }

@@ -12,7 +12,7 @@ use kingbus_tests::process::Process;
 use kingbus_tests::proxy::Proxy;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 /// Maximum payload of one MySQL packet. An event is split if it exceeds this together with its
 /// status byte.
@@ -29,10 +29,8 @@ fn corpus(name: &str) -> PathBuf {
 }
 
 fn assert_arrived(stage: &Topology) -> u64 {
-    wait_same_executed(&stage.source, &stage.replica, seconds(120));
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(20));
+    wait_same_executed(&stage.source, &stage.replica);
+    stage.cluster.wait_executed(&stage.source.executed());
     assert_same_data(&stage.source, &stage.replica);
     assert_same_events(&stage.scratch, &stage.source, &stage.cluster)
 }
@@ -161,10 +159,8 @@ fn a_300_mb_transaction_survives_a_cut_in_its_middle_in_bounded_memory() {
     stage
         .source
         .run(&[rows, "INSERT INTO huge.h VALUES (-2, 'after')"]);
-    wait::until("the connection is cut", seconds(60), || {
-        proxy.was_closed().then_some(())
-    });
-    wait::until("all of it is on the replica", seconds(120), || {
+    wait::until("the connection is cut", || proxy.was_closed().then_some(()));
+    wait::until("all of it is on the replica", || {
         (stage.replica.row::<u64>("SELECT COUNT(*) FROM huge.h")? == 302).then_some(())
     });
     let transactions = assert_arrived(&stage);

@@ -15,15 +15,14 @@ use mysql::prelude::Queryable;
 
 /// Rounds of kills, unless the environment variable `KILL_ROUNDS` says otherwise.
 const ROUNDS_DEFAULT: u64 = 2;
-/// Rounds from which the median failover time is reliable enough to be checked.
-const TIMED_ROUNDS_MIN: u64 = 10;
+
 /// Pause between two inserts by one client: steady load that leaves CPU for elections.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// Waits until clients have seen some more commits.
 fn wait_progress(load: &Load) {
     let before = load.committed();
-    wait::until("commits go on", seconds(30), || {
+    wait::until("commits go on", || {
         (load.committed() > before + 10).then_some(())
     });
 }
@@ -67,15 +66,13 @@ fn kills_of_leader_follower_and_all_lose_and_repeat_nothing() {
         stage.cluster.wait_serving();
         wait_progress(&load);
     }
+    wait::until("enough rows are committed", || {
+        (load.committed() > 100 * rounds).then_some(())
+    });
     let committed = load.stop();
-    assert!(
-        committed.len() as u64 > 100 * rounds,
-        "only {} rows were committed",
-        committed.len()
-    );
 
     for replica in [&stage.replica, &second] {
-        wait_same_executed(&stage.source, replica, seconds(60));
+        wait_same_executed(&stage.source, replica);
         let there = load::rows(replica);
         let lost: Vec<_> = committed.difference(&there).take(5).collect();
         assert!(
@@ -84,25 +81,21 @@ fn kills_of_leader_follower_and_all_lose_and_repeat_nothing() {
         );
         assert_same_data(&stage.source, replica);
     }
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(20));
+    stage.cluster.wait_executed(&stage.source.executed());
     // Every node serves each transaction exactly once, in source order and byte for byte.
     assert_same_events(&stage.scratch, &stage.source, &stage.cluster);
 
-    if rounds < TIMED_ROUNDS_MIN {
-        return;
-    }
-    let at_leader = median(gaps.iter().map(|gap| gap.at_leader));
-    let elsewhere = median(gaps.iter().map(|gap| gap.elsewhere));
-    eprintln!("medians of {rounds}: {at_leader:.2} s at the leader, {elsewhere:.2} s elsewhere");
-    assert!(
-        at_leader < 2.5,
-        "streaming again after {at_leader:.2} s: {gaps:.2?}"
+    let at_leader = Duration::from_secs_f64(median(gaps.iter().map(|gap| gap.at_leader)));
+    let elsewhere = Duration::from_secs_f64(median(gaps.iter().map(|gap| gap.elsewhere)));
+    wait::assert_fast(
+        "the median gap at the leader",
+        at_leader,
+        Duration::from_millis(2_500),
     );
-    assert!(
-        elsewhere < 1.5,
-        "on other nodes after {elsewhere:.2} s: {gaps:.2?}"
+    wait::assert_fast(
+        "the median gap at other nodes",
+        elsewhere,
+        Duration::from_millis(1_500),
     );
 }
 
@@ -119,11 +112,10 @@ fn a_commit_waits_while_two_of_three_nodes_are_stopped() {
     wait_progress(&load);
 
     stage.cluster.nodes[two].kill();
-    // A commit that had already reached two nodes may still be acknowledged.
-    thread::sleep(Duration::from_millis(500));
-    let stuck = load.committed();
+    // The client's current commit may have reached two nodes already.
+    let committed_max = load.committed() + 1;
     wait::throughout("no commit is answered", seconds(5), || {
-        load.committed() == stuck
+        load.committed() <= committed_max
     });
 
     stage.cluster.nodes[one].start();
@@ -131,7 +123,7 @@ fn a_commit_waits_while_two_of_three_nodes_are_stopped() {
     stage.cluster.nodes[two].start();
     stage.cluster.wait_serving();
     let committed = load.stop();
-    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    wait_same_executed(&stage.source, &stage.replica);
     assert!(load::rows(&stage.replica).is_superset(&committed));
     assert_same_data(&stage.source, &stage.replica);
 }
@@ -146,11 +138,10 @@ fn a_leader_killed_inside_a_large_transaction_leaves_no_trace_of_its_part() {
         "CREATE DATABASE large",
         "CREATE TABLE large.l (id INT PRIMARY KEY, v LONGBLOB)",
     ]);
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    wait_same_executed(&stage.source, &stage.replica);
     // A stalled replica must not increase the nodes' memory use either.
     stage.replica.process().freeze();
-    let leader = stage.cluster.leader();
-    let last = |stage: &Topology| stage.cluster.nodes[leader].status()?["last"].as_u64();
+    let last = |stage: &Topology| stage.cluster.leader_node().status()?["last"].as_u64();
     let before = last(&stage).expect("a status");
     let mut writer = stage.source.connect();
     let writes = thread::spawn(move || {
@@ -159,11 +150,10 @@ fn a_leader_killed_inside_a_large_transaction_leaves_no_trace_of_its_part() {
              WHERE i < 99) SELECT i, REPEAT(SHA2(i, 256), 1048576 / 64) FROM n",
         )
     });
-    wait::until(
-        "a part of the transaction is in the log",
-        seconds(60),
-        || (last(&stage)? > before + 20).then_some(()),
-    );
+    wait::until("a part of the transaction is in the log", || {
+        (last(&stage)? > before + 20).then_some(())
+    });
+    let leader = stage.cluster.leader();
     stage.cluster.nodes[leader].kill();
     stage.cluster.leader_other_than(leader);
     stage.cluster.nodes[leader].start();
@@ -176,11 +166,9 @@ fn a_leader_killed_inside_a_large_transaction_leaves_no_trace_of_its_part() {
         .run(&["INSERT INTO large.l VALUES (-1, 'after')"]);
     stage.replica.process().thaw();
 
-    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    wait_same_executed(&stage.source, &stage.replica);
     stage.cluster.wait_serving();
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
+    stage.cluster.wait_executed(&stage.source.executed());
     assert_same_data(&stage.source, &stage.replica);
     assert_eq!(
         assert_same_events(&stage.scratch, &stage.source, &stage.cluster),

@@ -9,6 +9,7 @@ use kingbus_tests::check::{
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::Server;
+use kingbus_tests::report;
 use kingbus_tests::scratch::{Scratch, copy_directory};
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
@@ -18,10 +19,8 @@ use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 /// Asserts that every node has all transactions and serves them byte for byte.
 fn assert_intact(stage: &Topology) {
     stage.cluster.wait_serving();
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    stage.cluster.wait_executed(&stage.source.executed());
+    wait_same_executed(&stage.source, &stage.replica);
     assert_same_data(&stage.source, &stage.replica);
     assert_same_events(&stage.scratch, &stage.source, &stage.cluster);
 }
@@ -32,9 +31,7 @@ fn a_torn_record_and_a_lost_index_are_repaired_and_a_flipped_bit_is_refused() {
     load::prepare(&stage.source);
     let write = |stage: &Topology, worker| {
         let load = Load::start(&stage.source, worker, 2, Duration::ZERO);
-        wait::until("some rows", seconds(30), || {
-            (load.committed() > 2000).then_some(())
-        });
+        wait::until("some rows", || (load.committed() > 2000).then_some(()));
         load
     };
 
@@ -64,7 +61,7 @@ fn a_torn_record_and_a_lost_index_are_repaired_and_a_flipped_bit_is_refused() {
     disk::flip_bit(&segment, middle);
     stage.cluster.nodes[victim].start();
     let node = &mut stage.cluster.nodes[victim];
-    wait::until("the node tells of the damage", seconds(30), || {
+    wait::until("the node tells of the damage", || {
         let told = node.log() + &node.text("/disk/error").unwrap_or_default();
         let told = told.to_lowercase();
         (told.contains("segment") && told.contains("offset")).then_some(())
@@ -72,14 +69,12 @@ fn a_torn_record_and_a_lost_index_are_repaired_and_a_flipped_bit_is_refused() {
     let running = node.is_running();
     assert!(!running || node.text("/disk/state").as_deref() == Some("damaged"));
     let of_victim = Some(victim as u64 + 1);
-    assert_eq!(
-        node.alerts(),
-        Some(vec![("disk-damaged".to_owned(), of_victim)])
-    );
-    wait::until("the others tell of it, too", seconds(10), || {
-        let found = stage.cluster.nodes[(victim + 1) % 3].alerts()?;
-        (found == [("disk-damaged".to_owned(), of_victim)]).then_some(())
-    });
+    for at in [victim, (victim + 1) % 3] {
+        wait::until("the corruption is the only alert", || {
+            let found = stage.cluster.nodes[at].alerts()?;
+            (found == [("disk-damaged".to_owned(), of_victim)]).then_some(())
+        });
+    }
     let other = &stage.cluster.nodes[(victim + 1) % 3];
     alerts::wait_raised(&stage.scratch, other, "disk-damaged");
     let node = &mut stage.cluster.nodes[victim];
@@ -91,12 +86,7 @@ fn a_torn_record_and_a_lost_index_are_repaired_and_a_flipped_bit_is_refused() {
         .source
         .run(&["INSERT INTO load_.rows_ VALUES (99, 1, 'with two nodes')"]);
     let count = "SELECT COUNT(*) FROM load_.rows_ WHERE worker = 99";
-    wait_row(
-        &stage.replica,
-        count,
-        std::time::Instant::now(),
-        seconds(20),
-    );
+    wait_row(&stage.replica, count, std::time::Instant::now());
 }
 
 /// Starts the first node on a private 700 MiB tmpfs that disappears with it, with 16 MiB segments.
@@ -115,7 +105,7 @@ fn start_on_small_disk(cluster: &mut Cluster) -> Option<PathBuf> {
         .args(["mount", "-t", "tmpfs", "tmpfs", "/mnt"])
         .status();
     if !possible.is_ok_and(|status| status.success()) {
-        eprintln!("not tried: this machine lets nobody mount a tmpfs (unshare --mount)");
+        report::skipped("cannot mount a tmpfs with `unshare --mount`");
         return None;
     }
     let config = std::fs::read_to_string(node.config()).expect("just written");
@@ -139,7 +129,7 @@ fn write_mib(source: &Server, from: u32, count: u32) {
 }
 
 fn wait_disk(cluster: &Cluster, what: &str, is: impl Fn(&str) -> bool) {
-    wait::until(what, seconds(60), || {
+    wait::until(what, || {
         is(&cluster.nodes[0].text("/disk/state")?).then_some(())
     });
 }
@@ -153,9 +143,9 @@ fn a_full_disk_alerts_corrupts_nothing_and_resumes_when_space_is_freed() {
         return;
     };
     cluster.follow(source.port(), "earliest");
-    cluster.wait_source("streaming", seconds(30));
+    cluster.wait_source("streaming");
     load::prepare(&source);
-    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.wait_executed(&source.executed());
 
     disk::fill(&seen.join("ballast"), 0);
     write_mib(&source, 0, 300);
@@ -163,7 +153,7 @@ fn a_full_disk_alerts_corrupts_nothing_and_resumes_when_space_is_freed() {
     wait_disk(&cluster, "the status says that the disk is full", |state| {
         state.ends_with("full")
     });
-    wait::until("the log tells of the space", seconds(5), || {
+    wait::until("the log tells of the space", || {
         let log = cluster.nodes[0].log();
         (log.contains("no space") || log.contains("of disk space is left")).then_some(())
     });
@@ -177,7 +167,7 @@ fn a_full_disk_alerts_corrupts_nothing_and_resumes_when_space_is_freed() {
     assert_ne!(cluster.nodes[0].text("/executed"), Some(source.executed()));
 
     std::fs::remove_file(seen.join("ballast")).expect("the ballast to remove");
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
     wait_disk(&cluster, "space is available again", |state| state == "ok");
     alerts::wait_cleared(&scratch, &cluster.nodes[0], name, &text);
 
@@ -187,11 +177,11 @@ fn a_full_disk_alerts_corrupts_nothing_and_resumes_when_space_is_freed() {
     cluster.nodes[0].kill();
     copy_directory(&copy, &cluster.nodes[0].data()).expect("a copy of the node's files");
     cluster.nodes[0].wrap(&[]);
-    cluster.start_all();
+    cluster.bootstrap();
     cluster.wait_serving();
     let replica = Server::start(&scratch, "replica", &[]);
     follow(&replica, &cluster.ports());
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
     assert_same_data(&source, &replica);
     assert_same_events(&scratch, &source, &cluster);
 }
@@ -215,9 +205,9 @@ fn one_full_node_of_three_frees_itself() {
         source.run(&["FLUSH BINARY LOGS"]);
     };
     (0..3).for_each(|n| write(n * 1_000));
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
 
-    wait::until("the node with the small disk leads", seconds(120), || {
+    wait::until("the node with the small disk leads", || {
         let leader = cluster.leader();
         if leader != 0 {
             cluster.nodes[leader].kill();
@@ -231,7 +221,7 @@ fn one_full_node_of_three_frees_itself() {
     disk::fill(&seen.join("other"), 24 << 20);
     cluster.leader_other_than(0);
     (3..6).for_each(|n| write(n * 1_000));
-    wait::until("the others have all", seconds(60), || {
+    wait::until("the others have all", || {
         let all = Some(source.executed());
         (1..3)
             .all(|at| cluster.nodes[at].text("/executed") == all)
@@ -244,7 +234,7 @@ fn one_full_node_of_three_frees_itself() {
     // nearly-full threshold.
     let (text, done) = cluster.nodes[1].command(&["retention", "set", "--size", "30MB"], None);
     assert!(done, "{text}");
-    cluster.wait_executed(&source.executed(), seconds(90));
+    cluster.wait_executed(&source.executed());
     wait_disk(&cluster, "space is available again", |state| state == "ok");
 }
 
@@ -261,7 +251,7 @@ fn a_purge_frees_a_nearly_full_disk() {
     write_mib(&source, 0, 200);
     source.run(&["FLUSH BINARY LOGS"]);
     let newest = source.newest_binlog();
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
 
     disk::fill(&seen.join("other"), 40 << 20);
     wait_disk(&cluster, "it is nearly full", |state| {
@@ -272,12 +262,8 @@ fn a_purge_frees_a_nearly_full_disk() {
         cluster.nodes[0].text("/disk/state").as_deref() == Some("nearly full")
             && cluster.nodes[0].text("/executed") != Some(source.executed())
     });
-    wait::until("it is purged", seconds(30), || {
-        let (text, done) = cluster.nodes[0].command(&["purge", "--to", &newest], None);
-        assert!(done || text.contains("still needs"), "{text}");
-        done.then_some(())
-    });
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.nodes[0].eventually(&["purge", "--to", &newest]);
+    cluster.wait_executed(&source.executed());
     wait_disk(&cluster, "space is available again", |state| state == "ok");
 }
 
@@ -294,7 +280,7 @@ fn too_many_open_files_are_no_corruption() {
     };
     let before = prlimit(pid, Resource::Nofile, none).expect("a lower limit");
     stage.source.run(&["FLUSH BINARY LOGS"]);
-    wait::until("the node tells of it", seconds(30), || {
+    wait::until("the node tells of it", || {
         node.log()
             .contains("suspended until this error clears")
             .then_some(())

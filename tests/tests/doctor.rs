@@ -2,7 +2,7 @@
 
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version;
-use kingbus_tests::replica_set::{Layout, ReplicaSet, TIMEOUT};
+use kingbus_tests::replica_set::{Layout, ReplicaSet};
 use kingbus_tests::wait;
 use serde_json::Value;
 
@@ -49,7 +49,7 @@ fn printed_statements_fix_the_servers() {
     }
 
     for (at, remaining) in [(0, &["tls"][..]), (1, &[])] {
-        wait::until("the fixes leave no problem", TIMEOUT, || {
+        wait::until("the fixes leave no problem", || {
             let problems = problems(&set, at);
             let fixes = problems.iter().filter_map(|one| one["fix"].as_str());
             let quoted = fixes.flat_map(|fix| fix.split('`'));

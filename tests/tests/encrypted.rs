@@ -8,7 +8,7 @@ use kingbus_tests::mysqld::REPL;
 use kingbus_tests::mysqld::Version::V8_0;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::side_by_side::{command, output};
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use serde_json::json;
 
 /// A marker that appears only in the binlog.
@@ -34,7 +34,7 @@ fn source_that_requires_tls_is_replicated_without_plaintext() {
     cluster.put_source(&json!({
         "host": "127.0.0.1", "port": port, "user": "tls", "password": "a long password"
     }));
-    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.wait_executed(&source.executed());
     let status = cluster.nodes[0].status().expect("a status");
     assert_eq!(status["source"]["encrypted"], true, "{status}");
     assert!(!contains_text(&seen, MARKER) && !contains_text(&seen, "a long password"));
@@ -53,10 +53,10 @@ fn source_that_requires_tls_is_replicated_without_plaintext() {
             "ssl_ca": ca, "ssl_mode": mode,
         }));
         let Some(error) = error else {
-            cluster.wait_source("streaming", seconds(30));
+            cluster.wait_source("streaming");
             continue;
         };
-        wait::until("the reason is told", seconds(30), || {
+        wait::until("the reason is told", || {
             let said = cluster.nodes[0].text("/source/error")?;
             said.contains(error).then_some(())
         });
@@ -95,14 +95,14 @@ fn replicas_and_clients_verify_a_node_with_the_cluster_ca() {
         ]);
     };
     follow(port);
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
     assert!(!contains_text(&seen, MARKER) && !contains_text(&seen, "xxxxxxxx"));
 
     // The same CA signs every node's certificate.
     cluster.nodes[0].kill();
     follow(cluster.ports()[1]);
     source.run(&["INSERT INTO d.t VALUES ('from another node')"]);
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
     assert_same_data(&source, &replica);
 
     let identity = [
@@ -130,7 +130,7 @@ fn replicas_and_clients_verify_a_node_with_the_cluster_ca() {
     )
     .output();
     assert!(!refused.expect("mysql").status.success());
-    wait::until("the replica is well", seconds(30), || {
+    wait::until("the replica is well", || {
         let error = replica_status(&replica, "Last_IO_Error");
         error.is_empty().then_some(())
     });

@@ -1,26 +1,22 @@
 //! Tests the timeline of events on a cluster without a source.
 
 use kingbus_tests::http;
-use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::kingbus::{Cluster, Node, is_try_again};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use serde_json::Value;
 
 /// Waits until `kingbus events` lists an event that contains `part`, and returns it.
 fn wait_event(node: &Node, part: &str) -> Value {
-    wait::until(
-        &format!("node {} lists: {part}", node.id),
-        seconds(60),
-        || {
-            let (text, _) = node.command(&["events", "--json", "--since", "1 hour ago"], None);
-            let all: Vec<Value> = serde_json::from_str(&text).ok()?;
-            all.into_iter().find(|event| {
-                event["text"]
-                    .as_str()
-                    .is_some_and(|text| text.contains(part))
-            })
-        },
-    )
+    wait::until(&format!("node {} lists: {part}", node.id), || {
+        let (text, _) = node.command(&["events", "--json", "--since", "1 hour ago"], None);
+        let all: Vec<Value> = serde_json::from_str(&text).ok()?;
+        all.into_iter().find(|event| {
+            event["text"]
+                .as_str()
+                .is_some_and(|text| text.contains(part))
+        })
+    })
 }
 
 #[test]
@@ -29,17 +25,16 @@ fn every_node_keeps_who_did_what_across_restarts() {
     let mut cluster = Cluster::start(&scratch, 3);
     let leader = cluster.leader();
     let (asked, absent) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster
-        .nodes
-        .iter()
-        .for_each(|node| node.wait_cluster_version(3));
+
     let output = scratch.path().join("followed");
     let _following = cluster.nodes[leader].spawn(&["events", "--follow"], &output);
     cluster.nodes[absent].stop();
-
     let send = |request, body| {
         let port = cluster.nodes[asked].admin();
-        http::request_with(port, request, &["Kingbus-User: ann"], body).expect("a response")
+        wait::until(request, || {
+            let response = http::request_with(port, request, &["Kingbus-User: ann"], body).ok()?;
+            (!is_try_again(&response.json())).then_some(response)
+        })
     };
     let user = r#"{"name": "cdc", "password": "top-secret"}"#;
     assert_eq!(send("POST /v1/users", user).code, 200);
@@ -50,7 +45,7 @@ fn every_node_keeps_who_did_what_across_restarts() {
     );
     let failed = wait_event(&cluster.nodes[leader], "Failed to purge");
     assert_eq!(failed["actor"], "ann (no token, localhost)");
-    wait::until("--follow prints it once", seconds(60), || {
+    wait::until("--follow prints it once", || {
         let text = std::fs::read_to_string(&output).ok()?;
         assert!(!text.contains("-secret"), "{text}");
         let once = |part| text.matches(part).count() == 1;

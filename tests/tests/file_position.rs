@@ -7,7 +7,7 @@ use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::V5_7;
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 /// Starts a replica at a binlog file and position.
 fn follow_at(replica: &Server, port: u16, file: &str, position: &str) {
@@ -42,7 +42,7 @@ fn replica_by_file_and_position_resumes_at_another_node_and_at_the_source() {
 
     let replica = versions.start_replica(&scratch, "replica", &[]);
     follow_at(&replica, cluster.ports()[0], "", "4");
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
 
     // The replica can resume from its applier's position on any other node.
     let mut ports = cluster.ports()[1..].to_vec();
@@ -56,14 +56,14 @@ fn replica_by_file_and_position_resumes_at_another_node_and_at_the_source() {
             "FLUSH BINARY LOGS",
         ]);
         follow_at(&replica, port, &file, &position);
-        wait_same_executed(&source, &replica, seconds(60));
+        wait_same_executed(&source, &replica);
     }
     assert_same_data(&source, &replica);
 
     // A position that does not exist is reported after a grace period in which it could still
     // arrive.
     follow_at(&replica, cluster.ports()[1], "binlog.000099", "4");
-    wait::until("the replica is told so", seconds(30), || {
+    wait::until("the replica is told so", || {
         let error = replica_status(&replica, "Last_IO_Error");
         error
             .contains("Could not find first log file name")

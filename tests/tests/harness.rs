@@ -22,21 +22,17 @@ fn replica_behind_a_proxy_stops_and_resumes() {
     load::prepare(&source);
     let load = load::Load::start(&source, 1, 2, Duration::ZERO);
     std::thread::sleep(Duration::from_millis(300));
-    wait_same_executed(&source, &replica, seconds(20));
+    wait_same_executed(&source, &replica);
     proxy.set(Mode::Closed);
     let mut rows = load.stop();
     let moved = || connected_port(&replica).filter(|&port| port == second.port());
-    wait::until(
-        "the replica moved to the second address",
-        seconds(10),
-        moved,
-    );
+    wait::until("the replica moved to the second address", moved);
     second.set(Mode::Closed);
     source.run(&["INSERT INTO load_.rows_ VALUES (9, 9, 'while nothing passes')"]);
     std::thread::sleep(seconds(5));
     assert_ne!(source.executed(), replica.executed());
     second.set(Mode::Pass);
-    wait_same_executed(&source, &replica, seconds(20));
+    wait_same_executed(&source, &replica);
     assert_same_data(&source, &replica);
     rows.insert((9, 9));
     assert_eq!(load::rows(&replica), rows);

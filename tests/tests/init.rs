@@ -11,7 +11,7 @@ use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::terminal::Terminal;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use kingbus_tests::{binaries, http, ports};
 
 /// Contains characters that need escaping in the configuration file or in SQL.
@@ -101,7 +101,7 @@ fn assert_connects(scratch: &Scratch, statements: &str, source: &Server) {
     let file = scratch.path().join("replica.sql");
     fs::write(&file, statements).expect("written");
     replica.run_file(&file);
-    wait_same_executed(source, &replica, seconds(60));
+    wait_same_executed(source, &replica);
     assert_same_data(source, &replica);
 }
 
@@ -272,7 +272,7 @@ fn three_configurations_are_one_cluster() {
 
     fs::write(&files[0], text.replace(monitor, "rotated")).expect("written");
     running[0].hang_up();
-    wait::until("the old token is refused", seconds(10), || {
+    wait::until("the old token is refused", || {
         (ask(first, "GET /metrics", monitor).code == 401).then_some(())
     });
     let metrics = ask(first, "GET /metrics", "rotated").body;
@@ -280,7 +280,7 @@ fn three_configurations_are_one_cluster() {
         metrics.contains("kingbus_tokens_refused_total{reason=\"invalid\"} 1\n"),
         "{metrics}"
     );
-    wait::until("the refusal is logged", seconds(10), || {
+    wait::until("the refusal is logged", || {
         let log = fs::read_to_string(scratch.path().join("kingbus.log")).ok()?;
         log.contains("refused GET /metrics: the token is invalid")
             .then_some(())

@@ -24,15 +24,11 @@ fn refused(name: &str, config: &str) -> String {
         .stdout(std::process::Stdio::piped())
         .spawn()
         .expect("kingbus starts");
-    let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        wait::until("kingbus refuses and ends", wait::seconds(10), || {
-            child.try_wait().expect("a child can be asked for")
-        })
-    }));
+    let ended = wait::poll(|| child.try_wait().expect("a child can be asked for"));
     let _ = child.kill();
     let output = child.wait_with_output().expect("its output");
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    let status = ended.unwrap_or_else(|_| panic!("{name}: it runs: {text}"));
+    let status = ended.unwrap_or_else(|| panic!("{name}: it runs: {text}"));
     assert!(!status.success(), "{name}: ended well: {text}");
     assert!(!text.contains("panicked"), "{name}: {text}");
     text
@@ -131,8 +127,7 @@ fn a_port_in_use_and_a_data_directory_in_use_are_named() {
 
     let scratch = Scratch::new("wrong-shared");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
-    cluster.start_all();
-    cluster.leader();
+    cluster.bootstrap();
     let data = cluster.nodes[0].data().display().to_string();
     let text = refused("data-in-use", &valid_config().replace("DATA", &data));
     assert!(text.contains(&data), "{text}");

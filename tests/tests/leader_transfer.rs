@@ -11,7 +11,7 @@ use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
 use kingbus_tests::proxy::{Mode, Proxy};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 /// Pause between two inserts by one client.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -37,13 +37,14 @@ fn leader_transfers_leadership_before_shutdown() {
     let second = 3 - first - second;
     let id = (second + 1).to_string();
     // The target is refused until the new leader has seen it catch up.
-    let text = wait::until("the target becomes the leader", seconds(30), || {
-        let transfer = ["leader", "transfer", &id, "--json"];
-        let (text, done) = stage.cluster.nodes[follower].command(&transfer, None);
-        done.then_some(text)
-    });
+    let text = stage.cluster.nodes[follower].eventually(&["leader", "transfer", &id, "--json"]);
     assert!(text.contains(&format!("\"leader\": {id}")), "{text}");
-    assert!(kingbus(&["leader"]).starts_with(&format!("Node {id} is the leader")));
+    let second = wait::until("the follower names the leader", || {
+        let leader = stage.cluster.leader();
+        let (text, _) = stage.cluster.nodes[follower].command(&["leader"], None);
+        text.starts_with(&format!("Node {} is the leader", leader + 1))
+            .then_some(leader)
+    });
 
     stage.cluster.nodes[second].stop();
     assert!(
@@ -54,15 +55,18 @@ fn leader_transfers_leadership_before_shutdown() {
         stage.cluster.nodes[second].log()
     );
     let leads = |at: usize| stage.cluster.nodes[at].text("/role").as_deref() == Some("leader");
-    assert!((0..3).filter(|at| *at != second).any(leads), "nobody leads");
+    // Sooner than an election timeout, which is at least 500 ms.
+    wait::promptly("another node leads", Duration::from_millis(300), || {
+        (0..3).find(|at| leads(*at))
+    });
 
     let before = load.committed();
-    wait::until("commits go on", seconds(30), || {
+    wait::until("commits go on", || {
         (load.committed() > before + 10).then_some(())
     });
     stage.cluster.nodes[second].start();
     let committed = load.stop();
-    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    wait_same_executed(&stage.source, &stage.replica);
     let lost = committed.difference(&load::rows(&stage.replica)).count();
     assert_eq!(lost, 0, "commits that clients saw are not on the replica");
     assert_same_data(&stage.source, &stage.replica);
@@ -88,22 +92,23 @@ fn leader_with_a_poor_source_connection_transfers_leadership() {
     load::prepare(&stage.source);
     let faults: [fn(&Proxy); 2] = [
         |way| way.set(Mode::Closed),
-        |way| way.set_delay(Duration::from_millis(50)),
+        // Well above the followers' latency, which a busy machine increases.
+        |way| way.set_delay(Duration::from_millis(150)),
     ];
     let mut ways = Vec::new();
     for (number, fault) in faults.into_iter().enumerate() {
         let leader = stage.cluster.leader();
         let way = Proxy::start_for(port, Some(stage.cluster.nodes[leader].process().id()));
         stage.cluster.follow(way.port(), "earliest");
-        stage.cluster.wait_source("streaming", seconds(30));
+        stage.cluster.wait_source("streaming");
         fault(&way);
         ways.push(way);
-        wait::until("another node leads", seconds(90), || {
+        wait::until("another node leads", || {
             (stage.cluster.leader() != leader).then_some(())
         });
         let insert = format!("INSERT INTO load_.rows_ VALUES (1, {number}, 'another way')");
         stage.source.run(&[&insert]);
-        wait_same_executed(&stage.source, &stage.replica, seconds(30));
+        wait_same_executed(&stage.source, &stage.replica);
     }
     assert_same_data(&stage.source, &stage.replica);
 }

@@ -3,7 +3,7 @@
 use kingbus_tests::kingbus::{Cluster, SERVER_UUID};
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 #[test]
 fn missing_lease_is_reported_and_taken_as_soon_as_possible() {
@@ -18,7 +18,7 @@ fn missing_lease_is_reported_and_taken_as_soon_as_possible() {
         )])
     };
     let wait_alert = |is_raised: bool| {
-        wait::until("the alert no-lease changes", seconds(60), || {
+        wait::until("the alert no-lease changes", || {
             let alerts = cluster.nodes[0].alerts()?;
             (alerts.iter().any(|(name, _)| name == "no-lease") == is_raised).then_some(())
         })
@@ -28,12 +28,12 @@ fn missing_lease_is_reported_and_taken_as_soon_as_possible() {
     limit(1);
     cluster.follow(source.port(), "earliest");
     wait_alert(true);
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
     limit(0);
     wait_alert(false);
     let first = holder().expect("the lease is held");
     source.run(&[&format!("KILL {first}")]);
-    wait::until("the lease is taken again", seconds(60), || {
+    wait::until("the lease is taken again", || {
         holder().filter(|id| *id != first)
     });
 }

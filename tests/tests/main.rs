@@ -22,6 +22,7 @@ mod encrypted;
 mod events;
 mod failover;
 mod file_position;
+mod gate;
 mod harness;
 mod init;
 mod invalid_input;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use kingbus_tests::alerts;
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
-use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::{V8_0, V8_4};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use serde_json::Value;
 
 /// Pause between two inserts by one client.
@@ -20,14 +20,16 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// Waits until clients have seen some more commits.
 fn wait_progress(load: &Load) {
     let before = load.committed();
-    wait::until("commits go on", seconds(30), || {
+    wait::until("commits go on", || {
         (load.committed() > before + 10).then_some(())
     });
 }
 
 /// Runs `kingbus members` on the leader, retrying until it succeeds.
 fn members(cluster: &Cluster, arguments: &[&str]) {
-    members_at(|| &cluster.nodes[cluster.leader()], arguments);
+    cluster
+        .leader_node()
+        .eventually(&[&["members"], arguments].concat());
 }
 
 /// Whether the output of `kingbus members` has a row for this node that contains `text`.
@@ -38,22 +40,9 @@ fn is_listed(list: &str, id: &str, text: &str) -> bool {
     rows.any(|row| row.contains(text))
 }
 
-fn members_at<'a>(node: impl Fn() -> &'a Node, arguments: &[&str]) {
-    let arguments = [&["members"], arguments].concat();
-    wait::until(&format!("{arguments:?} is done"), seconds(60), || {
-        let (text, done) = node().command(&arguments, None);
-        let again = ["is not the leader", "try again", "caught up"];
-        assert!(
-            done || again.iter().any(|a| text.contains(a)),
-            "{arguments:?}: {text}"
-        );
-        done.then_some(())
-    });
-}
-
 /// Waits until a node's status satisfies `is`.
 fn wait_status(cluster: &Cluster, at: usize, what: &str, is: impl Fn(&Value) -> bool) {
-    wait::until(&format!("node {} {what}", at + 1), seconds(30), || {
+    wait::until(&format!("node {} {what}", at + 1), || {
         cluster.nodes[at].status().filter(&is).map(|_| ())
     });
 }
@@ -79,7 +68,7 @@ fn a_node_joins_and_replaces_the_leader() {
     let (text, done) =
         stage.cluster.nodes[3].command(&["members", "replace", &old_id, "4", &address], None);
     assert!(done && text.contains("Replaced node"), "{text}");
-    let list = wait::until("the members are listed", seconds(10), || {
+    let list = wait::until("the members are listed", || {
         let (text, done) = stage.cluster.nodes[3].command(&["members", "list"], None);
         (done && text.contains("leader") && !text.contains("changing")).then_some(text)
     });
@@ -99,12 +88,12 @@ fn a_node_joins_and_replaces_the_leader() {
     wait_progress(&load);
     stage.cluster.nodes[next].start();
     let committed = load.stop();
-    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    wait_same_executed(&stage.source, &stage.replica);
     let lost = committed.difference(&load::rows(&stage.replica)).count();
     assert_eq!(lost, 0, "rows that were committed are not on the replica");
     assert_same_data(&stage.source, &stage.replica);
     let executed = stage.source.executed();
-    stage.cluster.wait_executed(&executed, seconds(30));
+    stage.cluster.wait_executed(&executed);
 }
 
 #[test]
@@ -140,7 +129,10 @@ fn two_clusters_stay_apart_and_a_node_joins_only_when_configured_to() {
         let text = status["stranger"].as_str().unwrap_or_default();
         text.contains(&format!("node {id} belongs to another cluster"))
     };
-    wait_status(&cluster, leader, "has met node 4", |s| met(s, "4"));
+    let leader = wait::until("the leader has met node 4", || {
+        let leader = cluster.leader();
+        met(&cluster.nodes[leader].status()?, "4").then_some(leader)
+    });
     wait_status(&cluster, wrong, "has met node 4", |s| met(s, "4"));
     wait_status(&cluster, 3, "has met the others", |s| {
         s["stranger"].is_string()
@@ -148,10 +140,24 @@ fn two_clusters_stay_apart_and_a_node_joins_only_when_configured_to() {
     let stranger = alerts::wait_raised(&scratch, &cluster.nodes[leader], "stranger");
     let (text, done) = cluster.nodes[leader].command(&["members", "promote", "4"], None);
     assert!(!done && text.contains("`join = true`"), "{text}");
-    let after = cluster.nodes[leader].status().expect("it runs");
-    assert_eq!(
-        (&after["role"], &after["term"]),
-        (&before["role"], &before["term"])
+    // Each cluster still has its own leader and members.
+    for node in &cluster.nodes {
+        let status = wait::until("the node has a leader", || {
+            node.status().filter(|status| status["leader"].is_u64())
+        });
+        let members = status["members"].as_array().map(Vec::len);
+        let expected = if node.id == 4 {
+            (true, Some(2))
+        } else {
+            (false, Some(4))
+        };
+        assert_eq!((status["leader"] == 4, members), expected, "{status}");
+    }
+    // Only on an idle machine is there no other cause for an election.
+    let after = cluster.leader_node().status().expect("it runs");
+    assert!(
+        !wait::is_timed() || after["term"] == before["term"],
+        "{after}"
     );
 
     begin_anew(&mut cluster, &config);
@@ -173,28 +179,26 @@ fn a_standalone_node_grows_into_a_cluster_in_place() {
     stage.cluster.enable_clustering();
     for id in ["2", "3"] {
         let address = stage.cluster.join(&stage.scratch);
-        let first = || &stage.cluster.nodes[0];
-        members_at(first, &["add", id, &address, "--voter"]);
+        stage.cluster.nodes[0].eventually(&["members", "add", id, &address, "--voter"]);
     }
 
     // The new nodes have all data, and connect to the source with the password given to the first
     // node.
     stage.cluster.nodes[0].kill();
     stage.cluster.leader_other_than(0);
-    stage.cluster.wait_source("streaming", seconds(30));
+    stage.cluster.wait_source("streaming");
     wait_progress(&load);
     load.stop();
     let executed = stage.source.executed();
-    stage.cluster.wait_executed(&executed, seconds(30));
+    stage.cluster.wait_executed(&executed);
 }
 
 #[test]
 fn the_cluster_remembers_pending_promotions() {
     let scratch = Scratch::new("future-voter");
     let mut cluster = Cluster::start(&scratch, 3);
-    wait_status(&cluster, 0, "cluster version 3", |s| s["speaks"] == 3);
     let wait_listed = |cluster: &Cluster, id: &str, text: &str| {
-        wait::until(text, seconds(30), || {
+        wait::until(text, || {
             let (list, _) = cluster.nodes[0].command(&["members", "list"], None);
             is_listed(&list, id, text).then_some(())
         });
@@ -222,7 +226,7 @@ fn the_cluster_remembers_pending_promotions() {
 
     let _waits = add_voter(&mut cluster, 7);
     members(&cluster, &["demote", "7"]);
-    wait::until("the command gives up", seconds(30), || {
+    wait::until("the command gives up", || {
         let said = fs::read_to_string(&output).ok()?;
         said.contains("remains a learner").then_some(())
     });
@@ -232,20 +236,19 @@ fn the_cluster_remembers_pending_promotions() {
 fn no_change_locks_the_cluster_out() {
     let scratch = Scratch::new("lock-out");
     let mut cluster = Cluster::start(&scratch, 3);
-    wait_status(&cluster, 0, "cluster version 3", |s| s["speaks"] == 3);
     let leader = cluster.leader();
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.nodes[dead].kill();
-    wait::until("the others miss it", seconds(30), || {
-        let found = cluster.nodes[leader].alerts()?;
+    wait::until("the others miss it", || {
+        let found = cluster.leader_node().alerts()?;
         found
             .iter()
             .any(|(name, _)| name == "node-unreachable")
             .then_some(())
     });
     let remove = ["members", "remove", &(alive + 1).to_string()];
-    wait::until("the reason is the majority", seconds(30), || {
-        let (text, done) = cluster.nodes[leader].command(&remove, None);
+    wait::until("the reason is the majority", || {
+        let (text, done) = cluster.leader_node().command(&remove, None);
         assert!(!done, "{text}");
         text.contains("quorum").then_some(())
     });

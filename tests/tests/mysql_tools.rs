@@ -8,7 +8,7 @@ use kingbus_tests::binlog;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
 use kingbus_tests::side_by_side::{SideBySide, command_of, output_of};
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 /// The binlog dump protocols, as mysqlbinlog options.
 const BY_GTID: &str = "--read-from-remote-source=BINLOG-DUMP-GTIDS";
@@ -84,17 +84,13 @@ fn mysqlbinlog_that_never_stops_gets_what_is_written_later() {
         let mut places = bytes.windows(text.len());
         places.any(|bytes| bytes == text.as_bytes()).then_some(())
     };
-    wait::until("it has the first one", seconds(20), || {
-        has("binlog.000002", "d")
-    });
+    wait::until("it has the first one", || has("binlog.000002", "d"));
     both.run(&[
         "CREATE DATABASE later",
         "FLUSH BINARY LOGS",
         "CREATE DATABASE last",
     ]);
-    wait::until("it has the open one", seconds(20), || {
-        has("binlog.000004", "last")
-    });
+    wait::until("it has the open one", || has("binlog.000004", "last"));
     reader.kill().expect("it runs");
     reader.wait().expect("it ended");
     assert_eq!(has("binlog.000003", "later"), Some(()));
@@ -201,7 +197,7 @@ fn mysql_shows_what_the_source_shows() {
             "mysql",
             &["--ssl-mode=PREFERRED", "--execute=SELECT 1"],
         );
-        wait::until(&format!("the log explains {refused}"), seconds(10), || {
+        wait::until(&format!("the log explains {refused}"), || {
             node.log().contains("--ssl-mode=DISABLED").then_some(())
         });
     }
@@ -271,13 +267,8 @@ fn an_operator_sees_how_a_node_is() {
 #[test]
 fn what_is_left_after_a_purge_is_the_same_too() {
     let both = start("purged", Versions::all(V8_4));
-    both.source.run(&["PURGE BINARY LOGS TO 'binlog.000002'"]);
-    wait::until("it is purged", seconds(30), || {
-        let purge = ["purge", "--to", "binlog.000002"];
-        let (text, done) = both.cluster.nodes[0].command(&purge, None);
-        assert!(done || text.contains("still needs"), "{text}");
-        done.then_some(())
-    });
+    both.source.purge("binlog.000002");
+    both.cluster.purge("binlog.000002");
     both.assert_same_output(
         "mysqlbinlog",
         &[

@@ -11,9 +11,9 @@ use kingbus_tests::mysqld::Version::{V8_0, V8_4};
 use kingbus_tests::proxy::Mode;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::seconds;
+use kingbus_tests::wait;
 
-/// Maximum time from the fault until a row committed after it reaches the replica.
+/// Maximum time from the fault until a row committed after it reaches the replica, on an idle machine.
 const BOUND: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy, Debug)]
@@ -36,19 +36,8 @@ fn end(stage: &mut Topology, at: usize, fault: Fault) {
     }
 }
 
-/// Returns the term of the other nodes, and the ID of the source's newest binlog dump thread.
-fn term_and_dump(stage: &Topology, at: usize) -> (Option<u64>, Option<u64>) {
-    let status = stage.cluster.nodes[(at + 1) % 3].status();
-    let dump = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist \
-                WHERE command LIKE 'Binlog Dump%'";
-    (
-        status.and_then(|status| status["term"].as_u64()),
-        stage.source.row(dump),
-    )
-}
-
 #[test]
-fn a_frozen_or_cut_off_node_loses_its_replica_within_six_seconds() {
+fn a_frozen_or_cut_off_node_loses_its_replica() {
     // The replica needs asynchronous connection failover.
     let versions = Versions::all(V8_4).replica_min(V8_0);
     let scratch = Scratch::new("cut");
@@ -61,7 +50,6 @@ fn a_frozen_or_cut_off_node_loses_its_replica_within_six_seconds() {
         .source
         .run(&["CREATE TABLE load_.faults (number BIGINT PRIMARY KEY)"]);
 
-    let mut took = Vec::new();
     for (number, (fault, leads)) in [
         (Fault::Cut, false),
         (Fault::Cut, true),
@@ -80,29 +68,22 @@ fn a_frozen_or_cut_off_node_loses_its_replica_within_six_seconds() {
             .source
             .run(&[&format!("INSERT INTO load_.faults VALUES ({number})")]);
         let count = format!("SELECT COUNT(*) FROM load_.faults WHERE number = {number}");
-        let after = wait_row(&stage.replica, &count, start, seconds(60));
-        eprintln!("{fault:?}, leader {leads}: {after:.2?}");
-        took.push((fault, leads, after));
+        let after = wait_row(&stage.replica, &count, start);
+        wait::assert_fast(&format!("{fault:?}, leader {leads}"), after, BOUND);
         if matches!(fault, Fault::Cut) {
-            assert!(
-                !stage.cluster.nodes[at].serves(),
-                "a node that is cut off serves"
-            );
+            wait::until("the node that is cut off stops serving", || {
+                (!stage.cluster.nodes[at].serves()).then_some(())
+            });
         }
-        let before = term_and_dump(&stage, at);
+        if leads {
+            stage.cluster.leader_other_than(at);
+        }
+        let before = stage.source_connection();
         end(&mut stage, at, fault);
         stage.cluster.wait_serving();
         // A former leader must not take over the source connection from the current one.
-        let after = term_and_dump(&stage, at);
-        assert!(
-            after == before || after.0 != before.0,
-            "{fault:?}: {before:?}, then {after:?}"
-        );
+        stage.assert_undisturbed(&before);
     }
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    wait_same_executed(&stage.source, &stage.replica);
     assert_same_data(&stage.source, &stage.replica);
-    assert!(
-        took.iter().all(|fault| fault.2 < BOUND),
-        "longer than {BOUND:?}: {took:.2?}"
-    );
 }

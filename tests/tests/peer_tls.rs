@@ -8,7 +8,7 @@ use kingbus_tests::kingbus::{Cluster, Node, SECRET};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 fn change_config(node: &Node, change: impl Fn(String) -> String) {
     let config = fs::read_to_string(node.config()).expect("a configuration");
@@ -42,8 +42,7 @@ fn nobody_between_two_nodes_can_read_the_binlog() {
             })
         });
     }
-    cluster.start_all();
-    cluster.leader();
+    cluster.bootstrap();
     let source = Server::start(&scratch, "source", &[]);
     cluster.follow(source.port(), "earliest");
     source.run(&[
@@ -51,7 +50,7 @@ fn nobody_between_two_nodes_can_read_the_binlog() {
         "CREATE TABLE d.t (v TEXT)",
         &format!("INSERT INTO d.t VALUES ('{MARKER}')"),
     ]);
-    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.wait_executed(&source.executed());
     let bytes = heard
         .iter()
         .map(|(_, seen)| seen.lock().expect("no panic").len());
@@ -84,15 +83,15 @@ fn rolling_secret_rotation_under_load() {
             change_config(node, |config| config.replace(old, new));
             node.start();
             cluster.wait_serving();
-            cluster.wait_source("streaming", seconds(30));
+            cluster.wait_source("streaming");
             let committed = load.committed();
-            wait::until("the source writes on", seconds(20), || {
+            wait::until("the source writes on", || {
                 (load.committed() > committed).then_some(())
             });
         }
     }
     let rows = load.stop();
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
     assert_eq!(load::rows(&replica), rows);
     assert_same_data(&source, &replica);
 }

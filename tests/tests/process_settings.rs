@@ -11,8 +11,8 @@ use std::process::Command;
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
+use kingbus_tests::report;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 use kingbus_tests::{binaries, disk, http, wait};
 
 /// The scheduling policy constant from `linux/sched.h`.
@@ -22,14 +22,14 @@ const SCHED_BATCH: u64 = 3;
 fn commit_path_threads_have_short_time_slices() {
     // Before Linux 6.12 all threads have the same time slice, and the kernel does not report it.
     if time_slice("/proc/thread-self".as_ref()).is_none() {
-        return;
+        return report::skipped("the kernel reports no time slices before Linux 6.12");
     }
     let scratch = Scratch::new("threads");
     let mut cluster = Cluster::start(&scratch, 1);
     let tasks = format!("/proc/{}/task", cluster.nodes[0].process().id());
     let wait_until_short = |names: &[&str]| {
         // A thread sets its own name and time slice shortly after it starts.
-        wait::until("short turns, and no others", wait::seconds(10), || {
+        wait::until("short turns, and no others", || {
             (short(&tasks)? == names).then_some(())
         });
     };
@@ -98,8 +98,7 @@ fn segments_are_not_world_accessible() {
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     let data = cluster.nodes[0].data();
     fs::create_dir_all(&data).expect("a folder that was there before");
-    cluster.start_all();
-    cluster.leader();
+    cluster.bootstrap();
     // After a clean stop, all files have been written.
     cluster.nodes[0].stop();
     for segment in disk::segments(&data) {
@@ -124,7 +123,7 @@ fn a_node_whose_log_takes_long_to_open_says_so() {
     assert!(made.expect("mkfifo").success());
     node.start();
 
-    let healthy = wait::until("an answer", seconds(20), || {
+    let healthy = wait::until("an answer", || {
         http::request(node.admin(), "GET", "/healthz", "").ok()
     });
     assert_eq!(healthy.code, 503, "{healthy:?}");
@@ -133,7 +132,7 @@ fn a_node_whose_log_takes_long_to_open_says_so() {
     assert!(!done && text.contains("opening its Raft log"), "{text}");
     // An error instead of the handshake makes a replica move on to its next source.
     let mut client = TcpStream::connect(("127.0.0.1", node.port())).expect("a connection");
-    client.set_read_timeout(Some(seconds(20))).expect("set");
+    client.set_read_timeout(Some(wait::timeout())).expect("set");
     let mut told = Vec::new();
     client.read_to_end(&mut told).expect("an answer");
     assert_eq!(told.get(4), Some(&0xff));

@@ -109,12 +109,12 @@ fn warnings_fire_while_their_text_changes_and_resolve() {
     for node in &cluster.nodes {
         node.configure("segment_mib = 8");
     }
-    cluster.start_all();
+    cluster.bootstrap();
     let source = Server::start(&scratch, "source", &[]);
     let port = source.port();
     let mut stage = Topology::with(scratch, cluster, source, port);
     fill(&stage.source);
-    check::wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    check::wait_same_executed(&stage.source, &stage.replica);
     require_tokens(&mut stage.cluster);
     let token_file = stage.scratch.path().join("admin.token");
     fs::write(&token_file, "admin").expect("written");
@@ -126,7 +126,7 @@ fn warnings_fire_while_their_text_changes_and_resolve() {
         text
     };
     let prometheus = Prometheus::start(&stage.scratch, &stage.cluster);
-    wait::until("all nodes are scraped", seconds(60), || {
+    wait::until("all nodes are scraped", || {
         (prometheus.value("sum(up)")? == 3.0).then_some(())
     });
 
@@ -141,7 +141,7 @@ fn warnings_fire_while_their_text_changes_and_resolve() {
     };
     take_turns();
     run(&["retention", "set", "--size", "1MB"]);
-    let alert = wait::until("the warning fires", seconds(120), || {
+    let alert = wait::until("the warning fires", || {
         take_turns();
         let alert = prometheus.alert("purge-hindered");
         alert.filter(|alert| alert["state"] == "firing")
@@ -155,7 +155,7 @@ fn warnings_fire_while_their_text_changes_and_resolve() {
     }
 
     stage.replica.run(&["STOP REPLICA"]);
-    wait::until("the replica is missed", seconds(90), || {
+    wait::until("the replica is missed", || {
         prometheus.alert("replica-disconnected")
     });
     assert_eq!(
@@ -165,7 +165,7 @@ fn warnings_fire_while_their_text_changes_and_resolve() {
     assert!(run(&["replicas"]).contains("disconnected for"));
     assert!(run(&["status"]).contains("disconnected for"));
     run(&["replicas", "forget", &stage.replica.port().to_string()]);
-    wait::until("both alerts resolve", seconds(30), || {
+    wait::until("both alerts resolve", || {
         let mut names = ["purge-hindered", "replica-disconnected"].into_iter();
         names
             .all(|name| prometheus.alert(name).is_none())

@@ -31,9 +31,8 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
     let versions = Versions::all(V8_0).replica_min(V8_0);
     let mut stage = Topology::start("purge", 3, versions, &[]);
     stage.source.run(&["CREATE DATABASE early_"]);
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
-    let leader = stage.cluster.leader();
-    let away = (leader + 1) % 3;
+    wait_same_executed(&stage.source, &stage.replica);
+    let away = (stage.cluster.leader() + 1) % 3;
     stage.cluster.nodes[away].stop();
 
     for number in 0..20 {
@@ -47,15 +46,15 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
         "CREATE TABLE later_.kept (number BIGINT PRIMARY KEY)",
     ]);
     insert(&stage.source, 1);
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    wait_same_executed(&stage.source, &stage.replica);
 
-    let (text, done) =
-        stage.cluster.nodes[leader].command(&["purge", "--to", "nosuch.000001"], None);
+    stage.cluster.wait_executed(&stage.source.executed());
+    let node = &stage.cluster.nodes[(away + 1) % 3];
+    let (text, done) = node.command(&["purge", "--to", "nosuch.000001"], None);
     assert!(
         !done && text.contains("binlog file nosuch.000001 does not exist"),
         "{text}"
     );
-    let node = &stage.cluster.nodes[leader];
     let dry_run = |arguments: &[&str], expected: &str| {
         let (text, done) = node.command(&[arguments, &["--dry-run"]].concat(), None);
         assert!(done && text.contains(expected), "{arguments:?}: {text}");
@@ -74,21 +73,17 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
     assert_eq!(status["retention_agreed"], false);
     assert_eq!(status["members"].as_array().map(Vec::len), Some(3));
 
-    wait::until("it is purged", seconds(30), || {
-        let purge = ["purge", "--to", &newest];
-        let (text, done) = stage.cluster.nodes[leader].command(&purge, None);
-        assert!(done || text.contains("still needs"), "{text}");
-        done.then_some(())
+    node.eventually(&["purge", "--to", &newest]);
+    wait::until("the node has purged", || {
+        node.text("/purged").filter(|set| *set == purged)
     });
-    let node = &stage.cluster.nodes[leader];
-    assert_eq!(node.text("/purged").as_deref(), Some(&*purged));
     assert_eq!(node.text("/first_file").as_deref(), Some(&*newest));
 
     // An empty replica gets an error listing the missing GTIDs, and continues once they are in its
     // `gtid_purged`.
     let fresh = versions.start_replica(&stage.scratch, "fresh", &[]);
     follow(&fresh, &[node.port()]);
-    let error = wait::until("it is refused", seconds(30), || {
+    let error = wait::until("it is refused", || {
         let error = replica_status(&fresh, "Last_IO_Error");
         error.contains("missing transactions").then_some(error)
     });
@@ -98,22 +93,20 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
         &format!("SET GLOBAL gtid_purged = '{purged}'"),
         "START REPLICA",
     ]);
-    wait_row(&fresh, &count(1), Instant::now(), seconds(30));
+    wait_row(&fresh, &count(1), Instant::now());
 
     // The node that was down receives a snapshot and the remaining log, and serves it.
     stage.cluster.nodes[away].start();
     stage.cluster.wait_serving();
     insert(&stage.source, 2);
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
+    stage.cluster.wait_executed(&stage.source.executed());
     let node = &stage.cluster.nodes[away];
     assert_eq!(node.text("/purged").as_deref(), Some(&*purged));
     assert_eq!(node.text("/first_file").as_deref(), Some(&*newest));
     move_to(&fresh, node.port());
     insert(&stage.source, 3);
-    wait_row(&fresh, &count(3), Instant::now(), seconds(30));
-    wait_same_executed(&stage.source, &fresh, seconds(30));
+    wait_row(&fresh, &count(3), Instant::now());
+    wait_same_executed(&stage.source, &fresh);
 
     // With a retention period, older files are purged automatically on all nodes.
     for node in &mut stage.cluster.nodes {
@@ -126,11 +119,11 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
     insert(&stage.source, 4);
     let newest = stage.source.newest_binlog();
     for node in &stage.cluster.nodes {
-        wait::until("old files are purged", seconds(30), || {
+        wait::until("old files are purged", || {
             (node.text("/first_file")? == newest).then_some(())
         });
     }
-    wait_same_executed(&stage.source, &fresh, seconds(30));
+    wait_same_executed(&stage.source, &fresh);
 }
 
 /// A stalled reader pins the binlog that it has not received, for a grace period.
@@ -164,7 +157,7 @@ fn alert_names_the_reader_that_pins_old_binlog() {
         .stderr(Stdio::null())
         .spawn()
         .expect("mysqlbinlog");
-    wait::until("it reads", seconds(20), || {
+    wait::until("it reads", || {
         let status = node.status()?;
         (status["replicas"].as_array()?.len() == 2).then_some(())
     });
@@ -174,7 +167,7 @@ fn alert_names_the_reader_that_pins_old_binlog() {
         let insert = format!("INSERT INTO held_.big VALUES ({number}, REPEAT('x', 20000000))");
         stage.source.run(&[&insert, "FLUSH BINARY LOGS"]);
     }
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    wait_same_executed(&stage.source, &stage.replica);
     let (text, done) = node.command(&["purge", "--to", "now"], None);
     assert!(!done && text.contains("(replica repl@"), "{text}");
     let set = ["retention", "set", "--age", "1s", "--held-age", "1h"];
@@ -186,7 +179,7 @@ fn alert_names_the_reader_that_pins_old_binlog() {
 
     kill_process(reads, Signal::CONT).expect("it runs");
     let newest = stage.source.newest_binlog();
-    wait::until("old files are purged", seconds(30), || {
+    wait::until("old files are purged", || {
         (node.text("/first_file")? == newest).then_some(())
     });
     alerts::wait_cleared(&stage.scratch, node, "purge-hindered", &text);
@@ -201,7 +194,7 @@ fn old_binlog_is_purged_only_while_free_space_is_low() {
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     // Nothing is purged unless it frees at least one segment.
     cluster.nodes[0].configure("segment_mib = 8");
-    cluster.start_all();
+    cluster.bootstrap();
     let source = versions.start_source(&scratch, &[]);
     cluster.follow(source.port(), "earliest");
     let (node, first) = (&cluster.nodes[0], source.newest_binlog());
@@ -217,14 +210,14 @@ fn old_binlog_is_purged_only_while_free_space_is_low() {
     for number in 0..3 {
         let insert = format!("INSERT INTO free_.big VALUES ({number}, REPEAT('x', 10000000))");
         source.run(&["FLUSH BINARY LOGS", &insert]);
-        cluster.wait_executed(&source.executed(), seconds(30));
+        cluster.wait_executed(&source.executed());
     }
     // The leader checks once a second, beginning ten seconds after it starts.
     thread::sleep(seconds(11));
     assert_eq!(node.text("/first_file").as_ref(), Some(&first));
     keep_free("100000TB");
     let newest = source.newest_binlog();
-    wait::until("old files are purged", seconds(60), || {
+    wait::until("old files are purged", || {
         (node.text("/first_file")? == newest).then_some(())
     });
 }
@@ -234,15 +227,14 @@ fn retention_changes_only_as_requested_and_confirmed() {
     let scratch = Scratch::new("confirmed");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     cluster.nodes[0].configure("retain_for = \"3M\"");
-    cluster.start_all();
-    cluster.leader();
+    cluster.bootstrap();
     let node = &cluster.nodes[0];
-    node.wait_cluster_version(3);
+
     let limits = || {
         let status = node.status().expect("a status");
         ["bytes", "seconds"].map(|name| status["retention"][name].as_u64())
     };
-    wait::until("the value is reported", seconds(10), || {
+    wait::until("the value is reported", || {
         let alert = ("ambiguous-setting".to_owned(), Some(1));
         node.alerts()?.contains(&alert).then_some(())
     });

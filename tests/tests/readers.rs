@@ -1,6 +1,5 @@
 //! Tests many readers on one node, including stalled readers and readers at nearby positions.
 
-use std::sync::mpsc;
 use std::thread;
 
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
@@ -34,20 +33,19 @@ fn stalled_clients_do_not_block_other_readers() {
     source.run(&rows.iter().map(String::as_str).collect::<Vec<_>>());
     let cluster = Cluster::start(&scratch, 1);
     cluster.follow(source.port(), "earliest");
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
 
     let (port, uuid) = (cluster.nodes[0].port(), source.uuid());
     let stalled =
         (0..STALLED).map(|n| Dump::start_narrow(port, 1_000 + n, &format!("{uuid}:1-{}", n + 2)));
     let stalled: Vec<Dump> = stalled.collect();
-    let (done, all_read) = mpsc::channel();
-    thread::spawn(move || {
-        let bytes = Dump::start(port, 2_000, "").read_transactions(TRANSACTIONS + 2);
-        // The test may have timed out.
-        let _ = done.send(bytes);
+    let reader =
+        thread::spawn(move || Dump::start(port, 2_000, "").read_transactions(TRANSACTIONS + 2));
+    wait::promptly("everything is read", seconds(45), || {
+        reader.is_finished().then_some(())
     });
-    let bytes = all_read.recv_timeout(seconds(45));
-    assert!(bytes.expect("everything is read in time") > (TRANSACTIONS - 1) * 1_000_000);
+    let bytes = reader.join().expect("the reader succeeds");
+    assert!(bytes > (TRANSACTIONS - 1) * 1_000_000);
     assert_eq!(stalled.len(), STALLED as usize);
 }
 
@@ -63,7 +61,7 @@ fn nearby_readers_each_get_their_missing_transactions() {
     let cluster = Cluster::start(&scratch, 1);
     cluster.follow(source.port(), "earliest");
     let executed = source.executed();
-    cluster.wait_executed(&executed, seconds(60));
+    cluster.wait_executed(&executed);
 
     let (port, uuid) = (cluster.nodes[0].port(), source.uuid());
     let all: GtidSet = executed.parse().expect("a GTID set");
@@ -95,7 +93,7 @@ fn mysqlbinlog_gets_the_files_from_the_one_that_it_names() {
     }
     let cluster = Cluster::start(&scratch, 1);
     cluster.follow(source.port(), "earliest");
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
     let port = cluster.nodes[0].port();
 
     let (wanted, found) = (scratch.directory("wanted"), scratch.directory("found"));
@@ -119,7 +117,7 @@ fn a_replica_that_starts_at_a_node_that_does_not_serve_goes_to_another() {
     let mut nodes = Cluster::prepare(&scratch, 2, false);
     // The other voter is down, so this node has no leader.
     nodes.nodes[0].start();
-    wait::until("it answers", seconds(20), || nodes.nodes[0].status());
+    wait::until("it answers", || nodes.nodes[0].status());
     let of_other = Scratch::new("serves");
     let other = Cluster::start(&of_other, 1);
     let source = versions.start_source(&scratch, &[]);
@@ -129,5 +127,5 @@ fn a_replica_that_starts_at_a_node_that_does_not_serve_goes_to_another() {
 
     let replica = versions.start_replica(&scratch, "replica", &[]);
     follow(&replica, &[nodes.nodes[0].port(), other.nodes[0].port()]);
-    wait_same_executed(&source, &replica, seconds(30));
+    wait_same_executed(&source, &replica);
 }

@@ -8,7 +8,6 @@ use kingbus_tests::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 
 /// Runs `kingbus-sim replay --recorded`, and returns its output and exit code.
 fn replay(file: &Path) -> (String, Option<i32>) {
@@ -28,9 +27,9 @@ fn recorded_nodes_come_to_the_same_state_again() {
     let source = Server::start(&directory, "source", &[]);
     let mut cluster = Cluster::prepare(&directory, 3, false);
     let files: Vec<_> = cluster.nodes.iter_mut().map(|node| node.record()).collect();
-    cluster.start_all();
+    cluster.bootstrap();
     cluster.follow(source.port(), "earliest");
-    cluster.wait_source("streaming", seconds(30));
+    cluster.wait_source("streaming");
     source.run(&[
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY, v LONGBLOB)",
@@ -45,7 +44,7 @@ fn recorded_nodes_come_to_the_same_state_again() {
     let replica = Server::start(&directory, "replica", &[]);
     cluster.wait_serving();
     follow(&replica, &cluster.ports());
-    wait_same_executed(&source, &replica, seconds(30));
+    wait_same_executed(&source, &replica);
     assert_same_data(&source, &replica);
 
     // One node is killed, restarts and writes a second recording next to its first. Then all nodes
@@ -55,7 +54,7 @@ fn recorded_nodes_come_to_the_same_state_again() {
     cluster.leader_other_than(leader);
     source.run(&["INSERT INTO d.t VALUES (101, 'after')"]);
     cluster.nodes[leader].start();
-    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.wait_executed(&source.executed());
     cluster.nodes.iter_mut().for_each(|node| node.stop());
 
     for (at, file) in files.iter().enumerate() {

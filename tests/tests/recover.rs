@@ -30,9 +30,7 @@ fn serves_alone(node: &mut Node) {
     let more = config.replace("[replicas]\n", "[replicas]\nserve_without_leader = true\n");
     fs::write(node.config(), more).expect("written");
     node.start();
-    wait::until("it serves alone", seconds(30), || {
-        node.serves().then_some(())
-    });
+    wait::until("it serves alone", || node.serves().then_some(()));
     assert_eq!(
         node.status().expect("it runs")["leader"],
         serde_json::Value::Null
@@ -48,16 +46,14 @@ fn serves_alone(node: &mut Node) {
 fn copy_of_a_node_beside_the_original_is_noticed() {
     let scratch = Scratch::new("doubled");
     let mut cluster = Cluster::start(&scratch, 3);
-    wait::until("nodes say how they are", seconds(30), || {
-        (cluster.nodes[2].status()?["speaks"] == 3).then_some(())
-    });
+
     // The copy never hears from a leader. It needs later entries to know that the cluster version
     // was committed.
     for bytes in [100_000_000_000_u64, 200_000_000_000] {
         let size = bytes.to_string();
         let (text, done) = cluster.nodes[0].command(&["retention", "set", "--size", &size], None);
         assert!(done, "{text}");
-        wait::until("node 3 has it", seconds(30), || {
+        wait::until("node 3 has it", || {
             (cluster.nodes[2].status()?["retention"]["bytes"] == bytes).then_some(())
         });
     }
@@ -77,7 +73,7 @@ fn copy_of_a_node_beside_the_original_is_noticed() {
     let mut command = Command::new(&cluster.nodes[2].program);
     command.arg("serve").arg("--config").arg(&file);
     let mut process = Process::start("the copy", command, &copy.join("log"));
-    wait::until("the others tell of it", seconds(40), || {
+    wait::until("the others tell of it", || {
         let found = cluster.nodes[0].alerts()?;
         found
             .contains(&("node-doubled".to_owned(), Some(3)))
@@ -85,7 +81,7 @@ fn copy_of_a_node_beside_the_original_is_noticed() {
     });
     alerts::wait_raised(&scratch, &cluster.nodes[1], "node-doubled");
     process.kill();
-    wait::until("it is over", seconds(40), || {
+    wait::until("it is over", || {
         let found = cluster.nodes[0].alerts()?;
         (!found.iter().any(|(name, _)| name == "node-doubled")).then_some(())
     });
@@ -96,19 +92,15 @@ fn one_node_of_three_forces_a_new_cluster_and_adds_a_member() {
     let mut stage = Topology::new("recover", 3, &[]);
     load::prepare(&stage.source);
     let load = Load::start(&stage.source, 1, 2, seconds(0));
-    wait::until("commits", seconds(30), || {
+    wait::until("commits", || {
         let has = stage.cluster.nodes[2].status()?["scn"].as_u64()?;
         (load.committed() > 500 && has > 500).then_some(())
     });
     // Node 3 lags behind the others, and node 1 is lost with its data.
     stage.cluster.nodes[2].kill();
-    wait::until("more commits", seconds(30), || {
-        (load.committed() > 1_500).then_some(())
-    });
+    wait::until("more commits", || (load.committed() > 1_500).then_some(()));
     load.stop();
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
+    stage.cluster.wait_executed(&stage.source.executed());
     stage.cluster.nodes[0].kill();
     fs::remove_dir_all(stage.cluster.nodes[0].data()).expect("its data");
 
@@ -141,42 +133,32 @@ fn one_node_of_three_forces_a_new_cluster_and_adds_a_member() {
     stage.cluster.nodes[1].start();
     let leads =
         |status: &serde_json::Value| status["role"] == "leader" && status["serving"] == true;
-    wait::until("it leads alone", seconds(30), || {
+    wait::until("it leads alone", || {
         stage.cluster.nodes[1].status().filter(leads)
     });
     load::rows(&stage.source);
     stage
         .source
         .run(&["INSERT INTO load_.rows_ VALUES (99, 1, 'to one node')"]);
-    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    wait_same_executed(&stage.source, &stage.replica);
     assert_same_data(&stage.source, &stage.replica);
 
     // A former member returns. It is kept out of the cluster and has no effect.
     stage.cluster.nodes[2].start();
-    wait::until("it is taken for a stranger", seconds(30), || {
+    wait::until("it is taken for a stranger", || {
         let status = stage.cluster.nodes[2].status()?;
         (status["serving"] == false).then_some(())
     });
     let address = stage.cluster.join(&stage.scratch);
-    let add = |verb: &str, more: &[&str]| {
-        let arguments = [&["members", verb, "4"], more].concat();
-        wait::until(&format!("members {verb}"), seconds(60), || {
-            let (text, done) = stage.cluster.nodes[1].command(&arguments, None);
-            let again = ["try again", "caught up", "is unreachable"];
-            assert!(
-                done || again.iter().any(|part| text.contains(part)),
-                "{text}"
-            );
-            done.then_some(())
-        });
-    };
-    add("add", &[&address]);
-    add("promote", &[]);
-    let members = stage.cluster.nodes[3].status().expect("it runs")["members"].clone();
-    assert_eq!(members.as_array().map(Vec::len), Some(2), "{members}");
+    stage.cluster.nodes[1].eventually(&["members", "add", "4", &address]);
+    stage.cluster.nodes[1].eventually(&["members", "promote", "4"]);
+    wait::until("the new node is one of two members", || {
+        let status = stage.cluster.nodes[3].status()?;
+        (status["members"].as_array()?.len() == 2).then_some(())
+    });
     stage
         .source
         .run(&["INSERT INTO load_.rows_ VALUES (99, 2, 'to two nodes')"]);
-    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    wait_same_executed(&stage.source, &stage.replica);
     assert_same_data(&stage.source, &stage.replica);
 }

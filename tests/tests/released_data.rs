@@ -5,10 +5,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use kingbus_tests::kingbus::{Cluster, Node, SECRET, SERVER_UUID};
+
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{binlog, http, tree};
+use kingbus_tests::wait;
+use kingbus_tests::{binlog, tree};
 use mysql::{Conn, OptsBuilder};
+use serde_json::Value;
+
+/// The request whose responses are in the corpus.
+const CHANGES: &str = "/v1/changes?tables=g.t&after=earliest&until=latest";
 
 #[test]
 fn data_of_db0419e_opens_and_is_served_unchanged() {
@@ -27,34 +32,91 @@ fn data_of_db0419e_opens_and_is_served_unchanged() {
 
 #[test]
 fn data_and_archive_of_296c620_open_and_are_served_unchanged() {
-    let (release, scratch) = unpack("296c620");
-    let root = scratch.path().display();
-    let mut cluster = Cluster::prepare(&scratch, 3, false);
-    for node in &mut cluster.nodes {
-        let data = scratch.path().join(format!("n{}/data", node.id));
-        adopt(
-            node,
-            &data,
-            "e7168ce6-3680-82d5-b71f-67cba68bea62",
-            2_042_995_513,
-        );
-        replace_in_config(node, SECRET, "secret of the cluster in /tmp/kb.p9KlNR");
-        node.configure("segment_mib = 8");
-        node.archive(&format!(
-            "url = \"{root}/archive\"\nkey_file = \"{root}/archive.key\"\n"
-        ));
-    }
+    let identity = ("e7168ce6-3680-82d5-b71f-67cba68bea62", 2_042_995_513);
+    open_archived(
+        "296c620",
+        identity,
+        "secret of the cluster in /tmp/kb.p9KlNR",
+        |_| {},
+    );
+}
+
+#[test]
+fn data_and_archive_of_03723650_open_and_are_served_unchanged() {
+    let identity = ("720f5158-c48b-812b-bc4a-33574a5fd899", 1_552_143_446);
+    open_archived(
+        "03723650",
+        identity,
+        "secret of the cluster in /tmp/kb.b7rn7Z",
+        |node| {
+            let failover = wait::until("the leader has reported the former source", || {
+                let failover = node.call("GET", "/v1/source/candidates", "").json();
+                failover["candidates"][1].is_object().then_some(failover)
+            });
+            assert_eq!(failover["candidates"][0]["port"], 14726, "{failover}");
+            assert_eq!(failover["after_ms"], 3_600_000, "{failover}");
+            assert_eq!(
+                failover["candidates"][1]["port"], 30547,
+                "the former source: {failover}"
+            );
+            let timeline = node.call("GET", "/v1/events?kind=failover", "").body;
+            assert!(timeline.contains("Operation 1 has ended"), "{timeline}");
+        },
+    );
+}
+
+#[test]
+fn archive_of_03723650_restores_the_open_file_and_the_schema_history() {
+    let (release, scratch) = unpack("03723650");
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    let node = &mut cluster.nodes[0];
+    node.archive(&archive_section(&scratch));
+    let (output, succeeded) = node.command(
+        &["import", "--archive", "--config", text(&node.config())],
+        None,
+    );
+    assert!(succeeded, "{output}");
     start_twice(&mut cluster, &release, |node, directory| {
-        // The first two files are purged, so they come from the archive.
-        wait::until("the archive is listed", seconds(30), || {
-            binlog::try_fetch(node.port(), "binlog.000001", directory).ok()
-        });
-        assert_catalog_of_296c620(node);
-        assert_changes_of_296c620(node, &release);
+        binlog::fetch(node.port(), "binlog.000001", directory);
+        let expected =
+            fs::read_to_string(release.join("changes.jsonl")).expect("a file of the corpus");
+        assert_eq!(rows(&node.call("GET", CHANGES, "").body), rows(&expected));
     });
 }
 
-fn assert_catalog_of_296c620(node: &Node) {
+/// Opens a release's cluster of three nodes with its archive, and checks each node.
+fn open_archived(
+    commit: &str,
+    (uuid, server_id): (&str, u32),
+    secret: &str,
+    check: impl Fn(&Node),
+) {
+    let (release, scratch) = unpack(commit);
+    let mut cluster = Cluster::prepare(&scratch, 3, false);
+    for node in &mut cluster.nodes {
+        let data = scratch.path().join(format!("n{}/data", node.id));
+        adopt(node, &data, uuid, server_id);
+        replace_in_config(node, SECRET, secret);
+        node.configure("segment_mib = 8");
+        node.archive(&archive_section(&scratch));
+    }
+    start_twice(&mut cluster, &release, |node, directory| {
+        // The first two files are purged, so they come from the archive.
+        wait::until("the archive is listed", || {
+            binlog::try_fetch(node.port(), "binlog.000001", directory).ok()
+        });
+        assert_catalog(node);
+        assert_changes(node, &release);
+        check(node);
+    });
+}
+
+fn archive_section(scratch: &Scratch) -> String {
+    let root = scratch.path().display();
+    format!("url = \"{root}/archive\"\nkey_file = \"{root}/archive.key\"\n")
+}
+
+fn assert_catalog(node: &Node) {
     let status = node.status().expect("a status");
     assert_eq!(status["source"]["state"], "paused", "{status}");
     assert_eq!(status["retention_agreed"], true, "{status}");
@@ -62,7 +124,12 @@ fn assert_catalog_of_296c620(node: &Node) {
     let cache = consumers
         .iter()
         .find(|consumer| consumer["name"] == "cache");
-    assert_eq!(cache.expect("the stored consumer")["scn"], 30, "{status}");
+    // It has read the last transaction.
+    assert_eq!(
+        cache.expect("the stored consumer")["scn"],
+        status["scn"],
+        "{status}"
+    );
     let account = OptsBuilder::new()
         .ip_or_hostname(Some("127.0.0.1"))
         .tcp_port(node.port())
@@ -73,14 +140,13 @@ fn assert_catalog_of_296c620(node: &Node) {
 }
 
 /// Checks the change stream, whose column names come from the stored schema history.
-fn assert_changes_of_296c620(node: &Node, release: &Path) {
+fn assert_changes(node: &Node, release: &Path) {
     for (format, file) in [
         ("", "changes.jsonl"),
         ("&format=debezium", "changes-debezium.jsonl"),
         ("&format=maxwell", "changes-maxwell.jsonl"),
     ] {
-        let path = format!("/v1/changes?tables=g.t&after=earliest&until=latest{format}");
-        let response = http::request(node.admin(), "GET", &path, "").expect("a response");
+        let response = node.call("GET", &format!("{CHANGES}{format}"), "");
         let expected = fs::read_to_string(release.join(file)).expect("a file of the corpus");
         assert_eq!(changes(&response.body), changes(&expected), "{file}");
     }
@@ -90,6 +156,12 @@ fn assert_changes_of_296c620(node: &Node, release: &Path) {
 fn changes(stream: &str) -> Vec<&str> {
     let lines = stream.lines();
     lines.filter(|line| !line.contains("heartbeat")).collect()
+}
+
+/// Returns the row after each change.
+fn rows(stream: &str) -> Vec<Value> {
+    let parse = |line| serde_json::from_str::<Value>(line).expect(line)["after"].take();
+    changes(stream).into_iter().map(parse).collect()
 }
 
 /// Returns the release's directory in the corpus, and a temporary directory with its data.
@@ -128,12 +200,12 @@ fn start_twice(cluster: &mut Cluster, release: &Path, fetch: impl Fn(&Node, &Pat
     for start in ["first", "second"] {
         cluster.start_all();
         cluster.wait_serving();
-        cluster.wait_executed(executed.trim(), seconds(30));
+        cluster.wait_executed(executed.trim());
         for node in &cluster.nodes {
             let directory = node.config().with_file_name(start);
             fetch(node, &directory);
             run("sha256sum", &["-c", text(&sums)], &directory);
-            node.wait_cluster_version(3);
+            node.wait_ready();
         }
         cluster.nodes.iter_mut().for_each(Node::stop);
     }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use kingbus_tests::binaries;
 use kingbus_tests::check::{assert_same_data, assert_same_events, follow, wait_same_executed};
-use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 #[test]
 fn from_db0419e() {
@@ -45,6 +45,11 @@ fn from_296c620() {
     upgrade_under_load("296c620", 2);
 }
 
+#[test]
+fn from_03723650() {
+    upgrade_under_load("03723650", 3);
+}
+
 /// Upgrades a cluster from the release of this commit, whose highest cluster version is `version`.
 fn upgrade_under_load(commit: &str, version: u64) {
     let old = binaries::released(commit);
@@ -76,10 +81,7 @@ fn upgrade_under_load(commit: &str, version: u64) {
         node.program.clone_from(program);
         if *program == new {
             // A node that has just restarted has no health reports of the others yet.
-            let text = wait::until("the upgrade check passes", seconds(10), || {
-                let (text, done) = node.command(&["upgrade", "check"], None);
-                done.then_some(text)
-            });
+            let text = node.eventually(&["upgrade", "check"]);
             assert!(
                 text.contains("can join") && text.contains("can roll back"),
                 "{text}"
@@ -88,9 +90,9 @@ fn upgrade_under_load(commit: &str, version: u64) {
         node.stop();
         node.start();
         stage.cluster.wait_serving();
-        stage.cluster.wait_source("streaming", seconds(30));
+        stage.cluster.wait_source("streaming");
         let committed = load.committed();
-        wait::until("the source writes on", seconds(20), || {
+        wait::until("the source writes on", || {
             (load.committed() > committed).then_some(())
         });
         if number < 4 {
@@ -102,13 +104,9 @@ fn upgrade_under_load(commit: &str, version: u64) {
             );
         }
     }
-    stage
-        .cluster
-        .nodes
-        .iter()
-        .for_each(|node| node.wait_cluster_version(3));
+    stage.cluster.nodes.iter().for_each(Node::wait_ready);
     let rows = load.stop();
-    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    wait_same_executed(&stage.source, &stage.replica);
     assert_eq!(load::rows(&stage.replica), rows);
     assert_same_data(&stage.source, &stage.replica);
     assert_same_events(&stage.scratch, &stage.source, &stage.cluster);
@@ -116,6 +114,6 @@ fn upgrade_under_load(commit: &str, version: u64) {
     // A new replica reads what was stored before, during and after the upgrade.
     let late = Server::start(&stage.scratch, "late", &[]);
     follow(&late, &stage.cluster.ports()[..1]);
-    wait_same_executed(&stage.source, &late, seconds(60));
+    wait_same_executed(&stage.source, &late);
     assert_same_data(&stage.source, &late);
 }

@@ -6,7 +6,7 @@ use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::mysqld::Version::{V5_7, V8_0};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use serde_json::Value;
 
 /// More than 256, so that packet sequence numbers wrap around.
@@ -16,7 +16,7 @@ const TRANSACTIONS: usize = 300;
 /// Returns the position.
 fn wait_acknowledged(source: &Server, node: &Node, replica: &Server) -> String {
     let (file, position) = source.binlog_end();
-    wait::until("the status says so", seconds(20), || {
+    wait::until("the status says so", || {
         let at = &of(node, replica)?["acknowledged"];
         (at["file"] == file.as_str() && at["position"] == position).then_some(())
     });
@@ -55,7 +55,7 @@ fn follow_semi_sync(
         )]);
     }
     replica.run_translated(&["START REPLICA IO_THREAD"]);
-    wait::until("the replica is semi-synchronous", seconds(30), || {
+    wait::until("the replica is semi-synchronous", || {
         let query = "SHOW STATUS LIKE 'Rpl_semi_sync_replica_status'";
         let status: Option<(String, String)> = replica.row(&replica.version().translate(query));
         (status?.1 == "ON").then_some(())
@@ -74,7 +74,7 @@ fn semi_synchronous_replicas_acknowledge_and_stay_connected() {
     ]);
     let cluster = Cluster::start(&scratch, 1);
     cluster.follow(source.port(), "earliest");
-    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.wait_executed(&source.executed());
     let node = &cluster.nodes[0];
     let replicas = [
         follow_semi_sync(&scratch, versions, node, None),
@@ -113,7 +113,7 @@ fn semi_synchronous_replicas_acknowledge_and_stay_connected() {
         "{text}"
     );
     for replica in replicas.iter().chain([&plain]) {
-        wait_same_executed(&source, replica, seconds(30));
+        wait_same_executed(&source, replica);
         assert_same_data(&source, replica);
     }
     assert!(of(node, &plain).expect("a replica")["acknowledged"].is_null());

@@ -19,22 +19,20 @@ const OUTAGE: Duration = Duration::from_secs(60);
 
 /// Returns the source error that the leader reports.
 fn source_error(cluster: &Cluster) -> String {
-    cluster.nodes[cluster.leader()]
+    cluster
+        .leader_node()
         .text("/source/error")
         .unwrap_or_default()
 }
 
 /// Waits until `word` appears in the leader's source error and in its server log.
 fn wait_error(cluster: &Cluster, word: &str) -> String {
-    let error = wait::until(&format!("the status names {word}"), seconds(30), || {
+    let error = wait::until(&format!("the status names {word}"), || {
         let error = source_error(cluster);
         error.contains(word).then_some(error)
     });
-    wait::until(&format!("the log names {word}"), seconds(5), || {
-        cluster.nodes[cluster.leader()]
-            .log()
-            .contains(word)
-            .then_some(())
+    wait::until(&format!("the log names {word}"), || {
+        cluster.leader_node().log().contains(word).then_some(())
     });
     error
 }
@@ -61,7 +59,7 @@ fn replication_resumes_after_a_source_restart_or_outage() {
         load.stop();
         wait_error(&stage.cluster, "127.0.0.1");
         stage.source.resume();
-        wait_same_executed(&stage.source, &stage.replica, seconds(60));
+        wait_same_executed(&stage.source, &stage.replica);
     }
 
     proxy.set(Mode::Closed);
@@ -78,8 +76,8 @@ fn replication_resumes_after_a_source_restart_or_outage() {
         std::thread::sleep(seconds(2));
     }
     proxy.set(Mode::Pass);
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
-    stage.cluster.wait_source("streaming", seconds(10));
+    wait_same_executed(&stage.source, &stage.replica);
+    stage.cluster.wait_source("streaming");
     assert_eq!(source_error(&stage.cluster), "");
     assert_same_data(&stage.source, &stage.replica);
     assert_same_events(&stage.scratch, &stage.source, &stage.cluster);
@@ -114,8 +112,8 @@ fn a_wrong_password_and_gtid_mode_off_are_reported_and_clear_when_fixed() {
         source.run(&[&format!("SET GLOBAL gtid_mode = {mode}")]);
     }
     source.run(&["CREATE DATABASE now_with_gtids"]);
-    cluster.wait_executed(&source.executed(), seconds(60));
-    cluster.wait_source("streaming", seconds(10));
+    cluster.wait_executed(&source.executed());
+    cluster.wait_source("streaming");
     assert_eq!(source_error(&cluster), "");
 }
 
@@ -128,7 +126,7 @@ fn a_source_that_purged_what_is_needed_is_refused_and_nothing_is_skipped() {
     let proxy = Proxy::start(source.port());
     let stage = Topology::with(scratch, cluster, source, proxy.port());
     stage.source.run(&["CREATE DATABASE before_the_gap"]);
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    wait_same_executed(&stage.source, &stage.replica);
     let before = stage.source.executed();
 
     proxy.set(Mode::Closed);
@@ -138,13 +136,7 @@ fn a_source_that_purged_what_is_needed_is_refused_and_nothing_is_skipped() {
     stage
         .source
         .run(&["CREATE DATABASE after_the_gap", "FLUSH BINARY LOGS"]);
-    let newest = stage.source.newest_binlog();
-    // The source keeps a file until the dump thread of the closed connection has ended.
-    wait::until("the old files are purged", seconds(30), || {
-        let purge = format!("PURGE BINARY LOGS TO '{newest}'");
-        stage.source.run(&[&purge]);
-        (stage.source.binlog_files().len() == 1).then_some(())
-    });
+    stage.source.purge(&stage.source.newest_binlog());
     proxy.set(Mode::Pass);
 
     let error = wait_error(&stage.cluster, "purged");

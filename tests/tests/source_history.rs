@@ -27,8 +27,8 @@ fn prepare(source: &Server) {
 
 /// Waits until the leader reports that it refuses to replicate from the source.
 fn wait_refused(cluster: &Cluster) {
-    wait::until("the source is refused for good", seconds(30), || {
-        let status = cluster.nodes[cluster.leader()].status()?;
+    wait::until("the source is refused for good", || {
+        let status = cluster.leader_node().status()?;
         let error = status["source"]["error"].as_str()?;
         let refused = error.contains("will reuse these GTIDs");
         (refused && status["source"]["state"] == "failed").then_some(())
@@ -49,7 +49,7 @@ fn a_source_that_lost_its_binlog_tail_stays_refused_until_reconfigured() {
     copy_directory(&data, &copy).expect("a copy");
     stage.source.resume();
     insert(&stage.source, &[3, 4, 5]);
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    wait_same_executed(&stage.source, &stage.replica);
     let had = stage.source.executed();
 
     stage.source.kill();
@@ -78,11 +78,9 @@ fn a_source_that_lost_its_binlog_tail_stays_refused_until_reconfigured() {
     });
 
     stage.cluster.follow(stage.source.port(), "earliest");
-    stage.cluster.wait_source("streaming", seconds(30));
+    stage.cluster.wait_source("streaming");
     insert(&stage.source, &[15]);
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
+    stage.cluster.wait_executed(&stage.source.executed());
 }
 
 #[test]
@@ -96,9 +94,9 @@ fn replication_continues_after_a_reset_before_the_first_transaction() {
         .run_translated(&["RESET BINARY LOGS AND GTIDS"]);
     prepare(&stage.source);
     insert(&stage.source, &[1, 2, 3]);
-    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    wait_same_executed(&stage.source, &stage.replica);
     assert_same_data(&stage.source, &stage.replica);
-    stage.cluster.wait_source("streaming", seconds(30));
+    stage.cluster.wait_source("streaming");
 }
 
 #[test]
@@ -107,16 +105,16 @@ fn a_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
     let versions = Versions::new(V8_0, V9_7).source_min(V8_0);
     let stage = Topology::start("loaded", 1, versions, &[]);
     prepare(&stage.source);
-    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    wait_same_executed(&stage.source, &stage.replica);
     stage
         .source
         .run(&[&format!("SET GLOBAL gtid_purged = '+{LOADED}'")]);
     insert(&stage.source, &[1]);
     let node = &stage.cluster.nodes[0];
-    wait::until("the node knows of them", seconds(60), || {
+    wait::until("the node knows of them", || {
         node.text("/purged")?.contains(LOADED).then_some(())
     });
-    stage.cluster.wait_source("streaming", seconds(30));
+    stage.cluster.wait_source("streaming");
     let aborted = || -> Option<(String, u64)> {
         let status = "SHOW GLOBAL STATUS LIKE 'Aborted_clients'";
         stage.source.row(status)
@@ -130,7 +128,7 @@ fn a_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
 
     let fresh = versions.start_replica(&stage.scratch, "fresh", &[]);
     follow(&fresh, &[node.port()]);
-    let error = wait::until("it is refused", seconds(30), || {
+    let error = wait::until("it is refused", || {
         Some(replica_status(&fresh, "Last_IO_Error")).filter(|error| !error.is_empty())
     });
     assert!(
@@ -142,7 +140,7 @@ fn a_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
     let set = format!("SET GLOBAL gtid_purged = '{LOADED}'");
     fresh.run(&["STOP REPLICA", &set, "START REPLICA"]);
     insert(&stage.source, &[2]);
-    wait_same_executed(&stage.source, &fresh, seconds(30));
+    wait_same_executed(&stage.source, &fresh);
     assert_same_data(&stage.source, &fresh);
 }
 
@@ -158,11 +156,9 @@ fn a_source_without_checksums_is_followed_again_after_each_restart() {
         stage.cluster.nodes[0].stop();
         stage.cluster.nodes[0].start();
         insert(&stage.source, &[10 + row]);
-        stage
-            .cluster
-            .wait_executed(&stage.source.executed(), seconds(30));
+        stage.cluster.wait_executed(&stage.source.executed());
     }
-    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    wait_same_executed(&stage.source, &stage.replica);
     assert_same_data(&stage.source, &stage.replica);
 
     let (scratch, port) = (Scratch::new("now"), stage.source.port());
@@ -170,7 +166,7 @@ fn a_source_without_checksums_is_followed_again_after_each_restart() {
     stage.cluster.nodes[0].stop();
     let late = Cluster::start(&scratch, 1);
     late.follow(port, "now");
-    late.wait_source("streaming", seconds(30));
+    late.wait_source("streaming");
 }
 
 /// A reset does not interrupt the dump connection. Without detection, new transactions would be
@@ -183,11 +179,11 @@ fn reset_under_a_connection_is_noticed_soon() {
         stage.source.run(&[&format!("CREATE DATABASE {name}")]);
     }
     let executed = stage.source.executed();
-    stage.cluster.wait_executed(&executed, seconds(20));
+    stage.cluster.wait_executed(&executed);
     stage
         .source
         .run_translated(&["RESET BINARY LOGS AND GTIDS", "CREATE DATABASE d"]);
-    wait::until("the source is refused", seconds(12), || {
+    wait::promptly("the source is refused", seconds(12), || {
         let found = stage.cluster.nodes[0].alerts()?;
         found
             .iter()
@@ -204,7 +200,7 @@ fn reset_and_rotation_under_a_connection_do_not_merge_histories() {
     prepare(&stage.source);
     insert(&stage.source, &[1]);
     let stored = stage.source.executed();
-    stage.cluster.wait_executed(&stored, seconds(30));
+    stage.cluster.wait_executed(&stored);
     let node = &mut stage.cluster.nodes[0];
     node.process().freeze();
     stage
@@ -215,7 +211,7 @@ fn reset_and_rotation_under_a_connection_do_not_merge_histories() {
     stage.source.run(&["FLUSH BINARY LOGS"]);
     insert(&stage.source, &[5]);
     node.process().thaw();
-    wait::until("the source is refused", seconds(60), || {
+    wait::until("the source is refused", || {
         let status = node.status()?;
         assert_eq!(status["executed"], stored);
         (status["source"]["refused"] == true).then_some(())

@@ -9,7 +9,7 @@ use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 /// Transactions from other servers that the source purged long ago.
 const PURGED: &str = "11111111-1111-1111-1111-111111111111:1-100:200-300,\
@@ -36,8 +36,8 @@ fn node_from(name: &str, source: &Server, start: &str) -> (Scratch, Cluster) {
     let directory = Scratch::new(name);
     let cluster = Cluster::start(&directory, 1);
     cluster.follow(source.port(), start);
-    cluster.wait_source("streaming", seconds(30));
-    cluster.wait_executed(&source.executed(), seconds(20));
+    cluster.wait_source("streaming");
+    cluster.wait_executed(&source.executed());
     cluster.wait_serving();
     (directory, cluster)
 }
@@ -64,7 +64,7 @@ fn replica_with(
 
 fn assert_followed(source: &Server, replica: &Server, cluster: &Cluster) {
     follow(replica, &cluster.ports());
-    wait_same_executed(source, replica, seconds(30));
+    wait_same_executed(source, replica);
     assert_same_data(source, replica);
 }
 
@@ -99,7 +99,7 @@ fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
     let before = source.executed();
     let (_directory, now) = node_from("start-n", &source, "now");
     source.run(&["INSERT INTO d.t VALUES (3)"]);
-    now.wait_executed(&source.executed(), seconds(20));
+    now.wait_executed(&source.executed());
     assert_eq!(now.nodes[0].text("/purged"), Some(before.clone()));
     let rows = [tables[0], tables[1], "INSERT INTO d.t VALUES (1), (2)"];
     let replica = replica_with(&scratch, versions, "replica-n", &before, &rows);
@@ -108,7 +108,7 @@ fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
     // An empty replica gets an error listing the missing GTIDs, not a partial binlog.
     let empty = versions.start_replica(&scratch, "replica-0", &[]);
     follow(&empty, &now.ports());
-    wait::until("the replica is refused", seconds(20), || {
+    wait::until("the replica is refused", || {
         (replica_status(&empty, "Replica_IO_Running") == "No").then_some(())
     });
     let error = replica_status(&empty, "Last_IO_Error");
@@ -132,9 +132,9 @@ fn the_source_in_the_file_is_used_unless_the_cluster_has_one() {
     for node in &cluster.nodes {
         configure_source(node, source.port());
     }
-    cluster.start_all();
-    cluster.wait_source("streaming", seconds(30));
-    cluster.wait_executed(&source.executed(), seconds(20));
+    cluster.bootstrap();
+    cluster.wait_source("streaming");
+    cluster.wait_executed(&source.executed());
     let unused = "ignoring [source] in the configuration file";
     for node in &cluster.nodes {
         assert!(!node.log().contains(unused), "{}", node.log());
@@ -143,11 +143,11 @@ fn the_source_in_the_file_is_used_unless_the_cluster_has_one() {
     cluster.nodes[0].stop();
     configure_source(&cluster.nodes[0], 1);
     cluster.nodes[0].start();
-    wait::until("its new source is refused", seconds(20), || {
+    wait::until("its new source is refused", || {
         cluster.nodes[0].log().contains(unused).then_some(())
     });
     source.run(&["CREATE DATABASE e"]);
-    cluster.wait_executed(&source.executed(), seconds(20));
+    cluster.wait_executed(&source.executed());
 }
 
 /// Appends a source at this port to a node's configuration, replacing any existing one.
@@ -191,7 +191,7 @@ fn cli_sets_shows_and_stops_a_source_without_leaking_the_password() {
     ];
     let (text, ok) = node.command(&set, Some(password));
     assert!(ok, "{text}");
-    cluster.wait_source("streaming", seconds(30));
+    cluster.wait_source("streaming");
 
     let mut seen = String::new();
     for arguments in [&["status"][..], &["status", "--json"], &["source", "show"]] {
@@ -202,7 +202,7 @@ fn cli_sets_shows_and_stops_a_source_without_leaking_the_password() {
     assert!(seen.contains(&port), "{seen}");
     let (text, ok) = cluster.nodes[0].command(&["source", "stop"], None);
     assert!(ok, "{text}");
-    cluster.wait_source("none", seconds(10));
+    cluster.wait_source("none");
     seen.push_str(&cluster.admin("GET", "/source", "").expect("an answer").body);
     seen.push_str(&cluster.nodes[0].log());
     assert!(!seen.contains(password), "the password was shown:\n{seen}");

@@ -3,13 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
+use kingbus_tests::browser;
 use kingbus_tests::check::follow;
 use kingbus_tests::kingbus::Node;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::process::Process;
-use kingbus_tests::replica_set::{Clients, Layout, ReplicaSet, TIMEOUT, Workload};
+use kingbus_tests::replica_set::{Clients, Layout, ReplicaSet, Workload};
 use kingbus_tests::side_by_side::{SideBySide, command};
-use kingbus_tests::{browser, http, wait};
 use serde_json::{Value, json};
 
 /// Markup that is also valid as the name of an account, a consumer and a table.
@@ -20,10 +20,8 @@ const ADMIN_TOKEN: &str = "the admin token of this test";
 const MONITOR_TOKEN: &str = "the monitoring token of this test";
 
 fn put(node: &Node, path: &str, body: &Value) {
-    wait::until(path, TIMEOUT, || {
-        let response = http::request(node.admin(), "PUT", path, &body.to_string()).ok()?;
-        (response.code == 200).then_some(())
-    });
+    let response = node.call("PUT", path, &body.to_string());
+    assert_eq!(response.code, 200, "{path}: {response:?}");
 }
 
 #[test]
@@ -38,7 +36,7 @@ fn every_page_works_and_shows_hostile_names_as_text() {
     let node = &both.cluster.nodes[0];
     let user = json!({ "name": HOSTILE, "password": PASSWORD, "rights": ["replicate", "admin"] })
         .to_string();
-    let created = http::request(node.admin(), "POST", "/v1/users", &user).expect("a response");
+    let created = node.call("POST", "/v1/users", &user);
     assert_eq!(created.code, 200, "{created:?}");
     put(node, "/v1/consumers/%3Cimg%3E", &json!({ "scn": 1 }));
     let directory = both.scratch.directory("reader");
@@ -131,8 +129,7 @@ fn prepare_for_production(set: &mut ReplicaSet, release: &str) {
         "CREATE DATABASE reports",
         "FLUSH BINARY LOGS",
     ]);
-    set.cluster
-        .wait_executed(&set.servers[0].executed(), TIMEOUT);
+    set.cluster.wait_executed(&set.servers[0].executed());
     set.cluster.purge("binlog.000002");
     let scn = node.status().expect("a status")["scn"].clone();
     put(node, "/v1/consumers/search-index", &json!({ "scn": scn }));

@@ -3,11 +3,14 @@
 
 const assert = require('node:assert/strict');
 const path = require('node:path');
-const { chromium } = require('playwright-core');
+const { chromium, errors } = require('playwright-core');
 const scenarios = require('./scenarios.cjs');
 
 const DESKTOP = { width: 1360, height: 860 };
 const PHONE = { width: 375, height: 740 };
+
+/** The exit code that tells the harness about a timeout. */
+const TIMED_OUT = 75;
 
 /** The web UI, as an operator uses it. */
 class Console {
@@ -79,7 +82,7 @@ async function main(scenario, facts) {
   const page = await browser.newPage({ viewport: DESKTOP });
   const origin = `http://127.0.0.1:${facts.port}/`;
   const problems = [];
-  page.setDefaultTimeout(60_000);
+  page.setDefaultTimeout(facts.timeoutMs);
   page.on('pageerror', (error) => problems.push(error.stack));
   page.on('request', (request) => request.url().startsWith(origin) || problems.push(request.url()));
   // Violations of the Content-Security-Policy are reported here. Scenarios cause failed requests.
@@ -93,7 +96,9 @@ async function main(scenario, facts) {
   } catch (error) {
     await new Console(page).screenshot('failure');
     console.error(problems, await page.locator('body').innerText());
-    throw error;
+    if (!(error instanceof errors.TimeoutError) || problems.length > 0) throw error;
+    console.error(error);
+    process.exitCode = TIMED_OUT;
   } finally {
     await browser.close();
   }

@@ -14,7 +14,7 @@ use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 /// Number of rows written before the failure.
 const ROWS: u64 = 1000;
@@ -72,7 +72,7 @@ fn tell(story: &Story) {
         leader + 1
     ));
     cluster.follow(source.port(), "earliest");
-    cluster.wait_source("streaming", seconds(30));
+    cluster.wait_source("streaming");
     cluster.wait_serving();
     source.semi_sync_on();
     story.detail("Semi-sync is on: a commit returns only once two nodes have it on disk.");
@@ -91,12 +91,12 @@ fn first_rows(story: &Story, source: &Server, replica: &Server) {
     load::prepare(source);
     let start = Instant::now();
     let load = Load::start(source, 1, 4, Duration::ZERO);
-    wait::until("rows are committed", seconds(60), || {
+    wait::until("rows are committed", || {
         (load.committed() >= ROWS).then_some(())
     });
     let rows = load.stop().len();
     let wrote = start.elapsed();
-    wait_same_executed(source, replica, seconds(30));
+    wait_same_executed(source, replica);
     let there = load::rows(replica).len();
     story.tell(&format!(
         "Four clients wrote {rows} rows, one per transaction, in {wrote:.1?}."
@@ -124,7 +124,7 @@ fn kill_leader(
 ) -> Load {
     attach_replica(replica, cluster.nodes[leader].port());
     let load = Load::start(source, 11, 4, PAUSE);
-    wait::until("rows are committed", seconds(60), || {
+    wait::until("rows are committed", || {
         (load.committed() > 200).then_some(())
     });
     let process = cluster.nodes[leader].process().id();
@@ -145,7 +145,7 @@ fn kill_leader(
         start.elapsed()
     ));
     let count = "SELECT COUNT(*) FROM load_.rows_ WHERE worker = 0";
-    let after = wait_row(replica, count, start, seconds(60));
+    let after = wait_row(replica, count, start);
     let port = connected_port(replica).unwrap_or_default();
     let at = cluster
         .nodes
@@ -176,7 +176,7 @@ fn compare(
     replica: &Server,
 ) {
     let committed = load.stop();
-    wait_same_executed(source, replica, seconds(60));
+    wait_same_executed(source, replica);
     let there = load::rows(replica);
     let missing = committed.difference(&there).count();
     story.tell(&format!(
@@ -189,7 +189,7 @@ fn compare(
     );
     assert_same_data(source, replica);
     story.detail("Executed GTIDs and CHECKSUM TABLE match on the source and the replica.");
-    cluster.wait_executed(&source.executed(), seconds(20));
+    cluster.wait_executed(&source.executed());
     let transactions = assert_same_events(scratch, source, cluster);
     story.detail(&format!(
         "mysqlbinlog gets the same {transactions} transactions from each node, byte for byte."

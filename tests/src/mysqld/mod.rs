@@ -9,13 +9,12 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use mysql::prelude::{FromRow, Queryable};
-use mysql::{Conn, OptsBuilder, Row};
+use mysql::{Conn, Error, OptsBuilder, Row};
 
 pub use self::version::Version;
 use crate::process::{Process, tail};
 use crate::scratch::{Scratch, copy_directory};
-use crate::wait::seconds;
-use crate::{binaries, ports, wait};
+use crate::{binaries, ports, report, wait};
 
 /// The account that kingbus and replicas use, and its password.
 pub const REPL: &str = "repl";
@@ -52,6 +51,9 @@ const FLAGS_5_7: &[&str] = &[
     "--log-slave-updates",
     "--max-allowed-packet=64M",
 ];
+
+/// `ER_SERVER_SHUTDOWN`, `ER_QUERY_INTERRUPTED` and `ER_SESSION_WAS_KILLED`, which a killed session gets.
+const SESSION_KILLED: [u16; 3] = [1053, 1317, 3169];
 
 /// A running or stopped server with its data directory.
 ///
@@ -159,16 +161,24 @@ impl Server {
         let log = self.directory.join("error.log");
         let opts = self.options();
         let process = self.process.as_mut().expect("just started");
-        wait::until(&format!("{} answers", self.name), seconds(120), || {
-            let ended = process.ended();
-            assert!(ended.is_none(), "{} ended: {}", self.name, tail(&log, 10));
+        wait::until(&format!("{} answers", self.name), || {
+            if process.ended().is_some() {
+                let reason = tail(&log, 10);
+                if reason.contains("Address already in use") {
+                    report::transient(&format!(
+                        "{} lost the race for port {}",
+                        self.name, self.port
+                    ));
+                }
+                panic!("{} ended: {reason}", self.name);
+            }
             Conn::new(opts.clone()).ok()
         });
     }
 
     /// Shuts the server down gracefully.
     pub fn stop(&mut self) {
-        self.process.take().expect("running").terminate(seconds(60));
+        self.process.take().expect("running").terminate();
     }
 
     /// Kills the server, as in a crash.
@@ -229,15 +239,27 @@ impl Server {
 
     /// Opens a new connection as root.
     pub fn connect(&self) -> Conn {
-        Conn::new(self.options()).unwrap_or_else(|e| panic!("{}: cannot connect: {e}", self.name))
+        self.reconnecting("login", Ok)
     }
 
-    /// Returns `read_only`. Fencing kills sessions, so this retries on a new connection.
+    /// Calls `call` with a new connection, and again if that is lost, because fencing kills sessions.
+    fn reconnecting<T>(&self, what: &str, call: impl Fn(Conn) -> mysql::Result<T>) -> T {
+        assert!(self.is_running(), "{} is not running", self.name);
+        wait::until(
+            &format!("{}: `{what}` succeeds", self.name),
+            || match Conn::new(self.options()).and_then(&call) {
+                Ok(result) => Some(result),
+                Err(Error::MySqlError(error)) if !SESSION_KILLED.contains(&error.code) => {
+                    panic!("{}: `{what}` failed: {error}", self.name)
+                }
+                Err(_) => None,
+            },
+        )
+    }
+
+    /// Returns `read_only`.
     pub fn is_read_only(&self) -> bool {
-        wait::until("the server answers", seconds(30), || {
-            let mut root = Conn::new(self.options()).ok()?;
-            root.query_first("SELECT @@GLOBAL.read_only").ok()?
-        })
+        self.row("SELECT @@GLOBAL.read_only") == Some(true)
     }
 
     /// Executes statements in order on one new connection.
@@ -262,14 +284,12 @@ impl Server {
 
     /// Returns the first row of a query.
     pub fn row<T: FromRow>(&self, query: &str) -> Option<T> {
-        let answer = self.connect().query_first(query);
-        answer.unwrap_or_else(|e| panic!("{}: `{query}` failed: {e}", self.name))
+        self.reconnecting(query, |mut root| root.query_first(query))
     }
 
     /// Returns all rows of a query.
     pub fn rows<T: FromRow>(&self, query: &str) -> Vec<T> {
-        let answer = self.connect().query(query);
-        answer.unwrap_or_else(|e| panic!("{}: `{query}` failed: {e}", self.name))
+        self.reconnecting(query, |mut root| root.query(query))
     }
 
     /// Feeds a file of statements to the `mysql` client, ignoring statements that fail.
@@ -344,6 +364,14 @@ impl Server {
         let files: Vec<Row> = self.rows("SHOW BINARY LOGS");
         let name_and_size = |file: &Row| file.get(0).zip(file.get(1)).expect("a name and a size");
         files.iter().map(name_and_size).collect()
+    }
+
+    /// Purges the binlog before this file. The server keeps a file while a dump thread has it open.
+    pub fn purge(&self, to: &str) {
+        wait::until("the old files are purged", || {
+            self.run(&[&format!("PURGE BINARY LOGS TO '{to}'")]);
+            (self.binlog_files()[0].0 == to).then_some(())
+        });
     }
 
     /// Returns the total size of its binlog files.

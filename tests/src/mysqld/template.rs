@@ -7,7 +7,6 @@ use std::process::Command;
 use super::{Server, Version, as_root, exact_version};
 use crate::process::{Process, tail};
 use crate::scratch::{Scratch, cache, copy_directory};
-use crate::wait::seconds;
 use crate::{binaries, wait};
 
 /// The redo log size of 5.7. A server starts faster if its template has the same.
@@ -72,7 +71,7 @@ fn initialize(directory: &Path, version: Version, redo_log: &str) {
         .arg(format!("--datadir={}/data", directory.display()));
     as_root(&mut command);
     let mut process = Process::start("mysqld --initialize", command, &log);
-    let ended = wait::until("mysqld --initialize ends", seconds(300), || process.ended());
+    let ended = wait::until("mysqld --initialize ends", || process.ended());
     assert!(
         ended.success(),
         "mysqld --initialize failed: {}",

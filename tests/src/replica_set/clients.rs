@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 use mysql::prelude::Queryable;
 use mysql::{Conn, OptsBuilder};
 
-use super::TIMEOUT;
 use super::history::{Commit, History};
 use crate::mysqld::Server;
-use crate::wait::{self, seconds};
+use crate::{report, wait};
 
 /// The applications' account. It has no password, and no privileges outside `shop`.
 pub const APP: &str = "app";
@@ -95,7 +94,6 @@ impl Clients {
         let first = self.commits();
         wait::until(
             &format!("port {} acknowledges commits", server.port()),
-            TIMEOUT,
             || {
                 let history = self.history();
                 let there = history.commits[first..]
@@ -111,7 +109,7 @@ impl Clients {
     pub fn longest_stall(&self, since: Instant) -> Duration {
         let now = Instant::now();
         let stall_of = |client| {
-            wait::until("every client commits again", TIMEOUT, || {
+            wait::until("every client commits again", || {
                 self.history().longest_gap(client, since, now)
             })
         };
@@ -124,7 +122,7 @@ impl Clients {
     /// Stops the clients, and returns their commits.
     pub fn stop(mut self) -> History {
         self.shared.end.store(true, Ordering::SeqCst);
-        wait::until("the clients stop", seconds(30), || {
+        wait::until("the clients stop", || {
             self.threads
                 .iter()
                 .all(JoinHandle::is_finished)
@@ -140,6 +138,13 @@ impl Clients {
 impl Drop for Clients {
     fn drop(&mut self) {
         self.shared.end.store(true, Ordering::SeqCst);
+        // A timeout must not hide a second writer.
+        if thread::panicking()
+            && let Ok(history) = self.shared.history.lock()
+            && let Some(conflict) = history.conflict()
+        {
+            report::failure(&format!("two servers acknowledged commits: {conflict:?}"));
+        }
     }
 }
 

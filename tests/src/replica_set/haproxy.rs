@@ -6,7 +6,7 @@ use std::process::Command;
 use mysql::Conn;
 use mysql::prelude::Queryable;
 
-use super::{ReplicaSet, TIMEOUT, connect_as_app};
+use super::{ReplicaSet, connect_as_app};
 use crate::mysqld::Server;
 use crate::process::Process;
 use crate::{ports, wait};
@@ -74,7 +74,7 @@ impl HaProxy {
 
     /// Waits until a new connection reaches this server, and returns it.
     pub fn connect_to(&self, server: &Server) -> Conn {
-        wait::until("HAProxy forwards to the source", TIMEOUT, || {
+        wait::until("HAProxy forwards to the source", || {
             let mut conn = connect_as_app(self.port).ok()?;
             let reached: u16 = conn.query_first("SELECT @@GLOBAL.port").ok()??;
             (reached == server.port()).then_some(conn)

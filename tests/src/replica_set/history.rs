@@ -55,7 +55,7 @@ impl History {
     /// A lone writer has every earlier commit, so it assigns a higher ID to a transaction that starts
     /// after one was acknowledged. Two writers each miss the other's rows, so their IDs repeat or run
     /// backwards. An acknowledgement that a frozen server delivers late is no conflict.
-    fn conflict(&self) -> Option<(Commit, Commit)> {
+    pub(super) fn conflict(&self) -> Option<(Commit, Commit)> {
         let [mut by_start, mut by_end, mut by_id] = [(); 3].map(|()| self.commits.clone());
         by_start.sort_by_key(|one| one.started);
         by_end.sort_by_key(|one| one.ended);

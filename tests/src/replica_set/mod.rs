@@ -6,7 +6,6 @@ mod haproxy;
 mod history;
 
 use std::fs;
-use std::time::Duration;
 
 use mysql::Conn;
 use mysql::prelude::Queryable;
@@ -22,9 +21,6 @@ use crate::mysqld::{REPL, SEMI_SYNC, Server, Version};
 use crate::proxy::Proxy;
 use crate::scratch::Scratch;
 use crate::wait;
-
-/// Timeout for kingbus to notice or repair something.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 const FLAGS: &[&str] = &[
     SEMI_SYNC,
@@ -113,7 +109,7 @@ impl ReplicaSet {
             follow(candidate, &set.cluster.ports());
         }
         for at in 1..layout.servers {
-            wait_same_executed(source, &set.servers[at], TIMEOUT);
+            wait_same_executed(source, &set.servers[at]);
             if layout.managed {
                 set.configure("add", at);
             }
@@ -180,7 +176,7 @@ impl ReplicaSet {
 
     /// Polls the leader's status until `look` returns a value.
     pub fn wait_status<T>(&self, what: &str, mut look: impl FnMut(&Value) -> Option<T>) -> T {
-        wait::until(what, TIMEOUT, || look(&self.status()?))
+        wait::until(what, || look(&self.status()?))
     }
 
     /// Returns the index of the source in a status.
@@ -237,6 +233,18 @@ impl ReplicaSet {
         (0..self.servers.len())
             .filter(|&at| is_writable(&self.servers[at]))
             .collect()
+    }
+
+    /// Like [`wait::until`]. If several servers are writable at the timeout, the test is not retried.
+    pub fn wait_fenced<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> T {
+        wait::poll(look).unwrap_or_else(|| {
+            let writable = self.writable();
+            assert!(
+                writable.len() < 2,
+                "{what}: servers {writable:?} are writable"
+            );
+            wait::timed_out(what)
+        })
     }
 
     /// Adds top-level keys and further sections to the configuration of every node, and reloads it.

@@ -8,7 +8,6 @@ use kingbus_tests::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 use kingbus_tests::{binaries, disk};
 use serde_json::Value;
 
@@ -49,7 +48,7 @@ fn files_are_dumped_imported_and_verified() {
     [100, 3_000_000, 100, 100]
         .into_iter()
         .for_each(|bytes| fill(&source, 3, bytes));
-    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.wait_executed(&source.executed());
     cluster.purge("binlog.000003");
     let (node, all, uuid) = (&cluster.nodes[0], scratch.directory("all"), source.uuid());
     let found = |number: u64| {
@@ -145,15 +144,15 @@ fn files_are_dumped_imported_and_verified() {
     refused(node, &import, "in use");
     let replica = Server::start(&scratch, "replica", &[]);
     follow(&replica, &imported.ports());
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
     // Both clusters have the same UUID, so the first has to give up the source.
     done(node, &["source", "pause"]);
     imported.follow(source.port(), "earliest");
     fill(&source, 1, 100);
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
     assert_same_data(&source, &replica);
     source.run(&["CREATE TABLE shop.last (a INT)"]);
-    imported.wait_executed(&source.executed(), seconds(30));
+    imported.wait_executed(&source.executed());
     let back = scratch.directory("back");
     done(&imported.nodes[0], &["dump", "--to", text(&back)]);
     assert_files(&source, &back, 1..=5);

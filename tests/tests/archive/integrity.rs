@@ -7,7 +7,7 @@ use std::path::Path;
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use kingbus_tests::{alerts, disk};
 use serde_json::Value;
 
@@ -76,7 +76,7 @@ fn open_file_and_schema_history_survive_the_loss_of_all_nodes() {
     let node = &cluster.nodes[0];
     assert_eq!(column_names(node), ["b", "c", "d"]);
     assert!(done(node, &["status"]).contains("recoverable from 20"));
-    wait::until("superseded parts are deleted", seconds(30), || {
+    wait::until("superseded parts are deleted", || {
         (objects(&directory, ".partial") == 2 && objects(&directory, ".schemas") == 4).then_some(())
     });
     cluster.nodes[0].kill();
@@ -100,7 +100,7 @@ fn open_file_and_schema_history_survive_the_loss_of_all_nodes() {
         &["import", "--archive", "--config", text(&config)],
     );
     imported.start_all();
-    imported.wait_executed(&source.executed(), seconds(30));
+    imported.wait_executed(&source.executed());
     wait_recoverable(&imported.nodes[0], &source);
     imported.follow(source.port(), "earliest");
     rename_and_insert(&source, "d", "e");
@@ -120,7 +120,7 @@ fn corrupt_objects_are_repaired_before_a_purge_and_reported_after_it() {
     );
     (0..4).for_each(|_| fill(&source, 2, 100));
     let (node, object) = (&cluster.nodes[0], |name: &str| directory.join(name));
-    wait::until("all files are archived", seconds(60), || {
+    wait::until("all files are archived", || {
         object("binlog.000004.json").exists().then_some(())
     });
     fs::write(object("backup.2.json"), r#"{"part": 2}"#).expect("written");
@@ -146,12 +146,10 @@ fn corrupt_objects_are_repaired_before_a_purge_and_reported_after_it() {
                 .any(|(name, _)| name == "archive-corrupt"),
         )
     };
-    wait::until("the alert has cleared", seconds(30), || {
-        (!has_alert()?).then_some(())
-    });
+    wait::until("the alert has cleared", || (!has_alert()?).then_some(()));
     fs::remove_file(object("binlog.000002.zst")).expect("removed");
     assert!(!node.command(&["verify"], None).1);
-    wait::until("the loss is reported", seconds(30), || {
+    wait::until("the loss is reported", || {
         let is_counted = alerts::metrics(node).contains("kingbus_archive_corrupt_files 1");
         (has_alert()? && is_counted).then_some(())
     });

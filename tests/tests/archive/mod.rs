@@ -13,7 +13,7 @@ use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::s3::S3;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use kingbus_tests::{alerts, http};
 use serde_json::Value;
 
@@ -24,11 +24,10 @@ fn stage(scratch: &Scratch, nodes: usize, archive: &str) -> (Cluster, Server) {
         .nodes
         .iter_mut()
         .for_each(|node| node.archive(archive));
-    cluster.start_all();
-    cluster.leader();
+    cluster.bootstrap();
     let source = Server::start(scratch, "source", &["--plugin-load-add=mysql_clone.so"]);
     cluster.follow(source.port(), "earliest");
-    cluster.wait_source("streaming", seconds(30));
+    cluster.wait_source("streaming");
     source.run(&[
         "CREATE DATABASE shop",
         "CREATE TABLE shop.t (id INT PRIMARY KEY AUTO_INCREMENT, b LONGBLOB)",
@@ -62,7 +61,7 @@ fn status(node: &Node) -> Value {
 /// Waits until the archive alone has every transaction of the source.
 fn wait_recoverable(node: &Node, source: &Server) {
     let executed = source.executed();
-    wait::until("everything is recoverable", seconds(60), || {
+    wait::until("everything is recoverable", || {
         (status(node)["recoverable"]["gtids"] == executed).then_some(())
     });
 }
@@ -107,7 +106,7 @@ fn assert_archived(node: &Node, source: &Server, to: &Path) {
         .map(|(name, _, _)| name)
         .collect();
     let (last, closed) = files.split_last().expect("there is one");
-    wait::until("all closed files are archived", seconds(60), || {
+    wait::until("all closed files are archived", || {
         let (text, done) = archive(node, &["list"]);
         assert!(done, "{text}");
         let has_all = closed.iter().all(|file| text.contains(file));
@@ -197,7 +196,7 @@ fn database_comes_back_from_a_locked_bucket_when_all_nodes_are_gone() {
     let (mut cluster, source) = stage(&scratch, 1, &section);
     fill(&source, 3, 100);
     fill(&source, 3, 9_000_000);
-    wait::until("the reason is told", seconds(30), || {
+    wait::until("the reason is told", || {
         cluster.nodes[0]
             .status()?
             .to_string()

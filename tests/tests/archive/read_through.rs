@@ -63,7 +63,7 @@ fn clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it(
     fill(&source, 2, 100);
     source.run(&["SET GLOBAL binlog_checksum = CRC32"]);
     fill(&source, 2, 100);
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
     let node = &cluster.nodes[(cluster.leader() + 1) % 3];
     let gtid = format!("{}:4", source.uuid());
     let answers = || {
@@ -95,7 +95,7 @@ fn clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it(
     is_down.store(true, Ordering::SeqCst);
     let replica = Server::start(&scratch, "replica", &[]);
     follow(&replica, &[node.port()]);
-    wait::until("it comes again", seconds(60), || {
+    wait::until("it comes again", || {
         (node
             .log()
             .matches(&format!("(server ID {})", replica.port()))
@@ -104,7 +104,7 @@ fn clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it(
         .then_some(())
     });
     is_down.store(false, Ordering::SeqCst);
-    wait_same_executed(&source, &replica, seconds(120));
+    wait_same_executed(&source, &replica);
     assert_same_data(&source, &replica);
 
     // All nodes are lost. Recover as described in docs/guides/archive.md.
@@ -127,10 +127,10 @@ fn clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it(
         "RESET BINARY LOGS AND GTIDS",
     ]);
     follow(&replica, &imported.ports());
-    wait_same_executed(&source, &replica, seconds(120));
+    wait_same_executed(&source, &replica);
     imported.follow(source.port(), "earliest");
     fill(&source, 2, 100);
-    wait_same_executed(&source, &replica, seconds(60));
+    wait_same_executed(&source, &replica);
     assert_same_data(&source, &replica);
     imported.purge("binlog.000007");
     assert!(done(&imported.nodes[0], &["verify"]).contains("binlog.000006 in the archive: OK"));
@@ -153,9 +153,9 @@ fn partial_first_file_is_archived_old_files_expire_and_a_gap_is_reported() {
     let (backup, uuid) = (scratch.path().join("backup.sql"), source.uuid());
     source.back_up(&backup);
     cluster.follow(source.port(), "now");
-    cluster.wait_source("streaming", seconds(30));
+    cluster.wait_source("streaming");
     (0..4).for_each(|_| fill(&source, 2, 100));
-    wait::until("all is archived", seconds(60), || {
+    wait::until("all is archived", || {
         directory.join("binlog.000004.json").exists().then_some(())
     });
     cluster.purge("binlog.000005");
@@ -173,7 +173,7 @@ fn partial_first_file_is_archived_old_files_expire_and_a_gap_is_reported() {
     let replica = Server::start(&scratch, "replica", &[]);
     replica.run_file(&backup);
     follow(&replica, &cluster.ports());
-    wait::until("it stops at the gap", seconds(60), || {
+    wait::until("it stops at the gap", || {
         let is_told =
             replica_status(&replica, "Last_IO_Error").contains(&format!("are '{missing}'"));
         (is_told && replica.executed() == format!("{uuid}:1-6")).then_some(())
@@ -186,7 +186,7 @@ fn partial_first_file_is_archived_old_files_expire_and_a_gap_is_reported() {
     old.set_modified(SystemTime::now() - seconds(31 * 86_400))
         .expect("it can be changed");
     fill(&source, 1, 100);
-    wait::until("it has expired", seconds(60), || {
+    wait::until("it has expired", || {
         (!directory.join("binlog.000001.json").exists()).then_some(())
     });
     assert!(
@@ -198,7 +198,7 @@ fn partial_first_file_is_archived_old_files_expire_and_a_gap_is_reported() {
     let elsewhere = Scratch::new("archive-other");
     let (other, other_source) = stage(&elsewhere, 1, &in_directory(&directory));
     fill(&other_source, 1, 100);
-    wait::until("it is refused", seconds(60), || {
+    wait::until("it is refused", || {
         other.nodes[0].status()?.to_string().find("another history")
     });
     assert!(!directory.join("binlog.000001.json").exists());

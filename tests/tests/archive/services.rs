@@ -9,7 +9,7 @@ use kingbus_tests::mysqld::Server;
 use kingbus_tests::ports;
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::{Scratch, cache};
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 use super::{archive, assert_archived, done, fill, stage, text, wait_recoverable};
 
@@ -46,7 +46,7 @@ fn succeeds(command: &mut Command) -> Option<()> {
 }
 
 fn wait_alert(node: &Node, words: &str) {
-    wait::until(&format!("an alert says `{words}`"), seconds(90), || {
+    wait::until(&format!("an alert says `{words}`"), || {
         node.status()?["findings"].to_string().find(words)
     });
 }
@@ -80,7 +80,7 @@ fn exercise(scratch: &Scratch, mut cluster: Cluster, source: &Server, section: &
         &["import", "--archive", "--config", text(&config)],
     );
     imported.start_all();
-    imported.wait_executed(&source.executed(), seconds(30));
+    imported.wait_executed(&source.executed());
 }
 
 /// Writes a CA to `ca.pem`, and a certificate for 127.0.0.1 under the names that MinIO expects.
@@ -146,9 +146,7 @@ fn minio_with_a_private_ca_an_object_lock_and_renewed_credentials() {
         .args(["-H", "x-amz-bucket-object-lock-enabled: true"])
         .args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
         .arg(format!("https://{address}/binlog{query}"));
-        wait::until("MinIO has a locked bucket", seconds(90), || {
-            succeeds(&mut curl)
-        });
+        wait::until("MinIO has a locked bucket", || succeeds(&mut curl));
     }
 
     let credentials = scratch.path().join("credentials");
@@ -188,7 +186,7 @@ fn azurite_with_an_account_key() {
         .current_dir(scratch.path());
     let _azurite = Process::start("Azurite", azurite, &scratch.path().join("azurite.log"));
     let endpoint = format!("http://127.0.0.1:{port}/{account}");
-    wait::until("Azurite has a container", seconds(90), || {
+    wait::until("Azurite has a container", || {
         succeeds(Command::new("node").args(["-e", CREATE_CONTAINER, &endpoint, account, key]))
     });
     let credentials = scratch.path().join("credentials");

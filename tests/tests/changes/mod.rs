@@ -9,14 +9,12 @@ use std::collections::BTreeMap;
 
 use kingbus_tests::check::wait_same_executed;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use serde_json::Value;
 
 /// Runs `kingbus changes` and parses its lines as JSON.
 fn changes(stage: &Topology, node: usize, more: &[&str]) -> Vec<Value> {
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(60));
+    stage.cluster.wait_executed(&stage.source.executed());
     let arguments = [&["changes", "--until", "latest"], more].concat();
     let (text, done) = stage.cluster.nodes[node].command(&arguments, None);
     assert!(done, "{arguments:?}: {text}");
@@ -89,7 +87,7 @@ fn consumer_ends_with_the_rows_of_the_source_whatever_dies_meanwhile() {
     let (mut scn, mut cache) = (0, BTreeMap::new());
     for round in 0..12_u64 {
         if round == 6 {
-            wait_same_executed(&stage.source, &stage.replica, seconds(60));
+            wait_same_executed(&stage.source, &stage.replica);
             stage.source.kill();
             stage.replica.run(&["STOP REPLICA", "RESET REPLICA ALL"]);
             std::mem::swap(&mut stage.source, &mut stage.replica);
@@ -126,10 +124,8 @@ fn consumer_ends_with_the_rows_of_the_source_whatever_dies_meanwhile() {
         }
     }
     stage.cluster.wait_serving();
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(60));
-    wait::until("it has read all", seconds(30), || {
+    stage.cluster.wait_executed(&stage.source.executed());
+    wait::until("it has read all", || {
         read_on(&stage, (0, 100), &mut scn, &mut cache).then_some(())
     });
     let rows: Vec<(u64, String)> = stage.source.rows("SELECT number, state FROM load_.rows_");
@@ -146,14 +142,11 @@ fn consumer_ends_with_the_rows_of_the_source_whatever_dies_meanwhile() {
 
     // The consumer's position is replicated to all nodes.
     let node = &stage.cluster.nodes[1];
-    let (text, done) = node.command(&["consumers", "set", "cache", &scn.to_string()], None);
-    assert!(done, "{text}");
+    node.eventually(&["consumers", "set", "cache", &scn.to_string()]);
     stage
         .source
         .run(&["DELETE FROM load_.rows_ WHERE number = 1199"]);
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
+    stage.cluster.wait_executed(&stage.source.executed());
     let rest = changes(&stage, 2, &["--consumer", "cache"]);
     assert_eq!(rows_of(&rest), ["delete"]);
     let (text, done) = stage.cluster.nodes[0].command(&["consumers", "list"], None);
@@ -184,7 +177,7 @@ fn documented_consumer_keeps_a_cache_up_to_date() {
         "DELETE FROM shop.orders WHERE id = 3",
     ]);
     let executed = stage.source.executed();
-    stage.cluster.wait_executed(&executed, seconds(30));
+    stage.cluster.wait_executed(&executed);
     let page = include_str!("../../../docs/guides/changes.md");
     let (_, program) = page.split_once("```python\n").expect("there is one");
     let (program, _) = program.split_once("```").expect("it ends");

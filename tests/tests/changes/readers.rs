@@ -6,7 +6,7 @@ use std::net::TcpStream;
 
 use kingbus_tests::http;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 use super::types::FLAGS;
 use super::{changes, rows};
@@ -48,7 +48,7 @@ fn token_of_a_reader_shows_its_tables_and_nothing_else() {
         http::request_with(node.admin(), request, &["Authorization: Bearer own"], body)
             .expect("an answer")
     };
-    wait::until("the token counts", seconds(10), || {
+    wait::until("the token counts", || {
         (ask("GET /status", "").code == 403).then_some(())
     });
     let lines = ask("GET /v1/changes?after=earliest&until=latest", "").body;
@@ -85,9 +85,7 @@ fn stalled_readers_do_not_block_others() {
         "DELETE FROM d.t",
         "INSERT INTO d.last VALUES (1)",
     ]);
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(60));
+    stage.cluster.wait_executed(&stage.source.executed());
     let port = stage.cluster.nodes[0].admin();
     let stalled = (0..48).map(|nth| 3 * nth).chain([163; 12]).map(|after| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");

@@ -3,7 +3,7 @@
 
 use kingbus_tests::http;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use mysql::Conn;
 use mysql::prelude::Queryable;
 use serde_json::{Value, json};
@@ -99,11 +99,8 @@ fn history_names_columns_as_the_server_does_through_purges_and_restarts() {
     let schema =
         |stage: &Topology, what: &str| stage.cluster.nodes[1].command(&["schema", what], None);
     let (text, done) = schema(&stage, "read");
-    let (_, grant) = text
-        .split_once("On the source: ")
-        .filter(|_| !done)
-        .expect(&text);
-    stage.source.run(&[grant]);
+    let grant = text.find("GRANT ").filter(|_| !done).expect(&text);
+    stage.source.run(&[&text[grant..]]);
     let (text, done) = schema(&stage, "read");
     assert!(done && text.contains("1 of 1 tables"), "{text}");
     let sources = http::request(stage.cluster.nodes[1].admin(), "GET", "/sources", "");
@@ -140,7 +137,7 @@ fn history_names_columns_as_the_server_does_through_purges_and_restarts() {
         assert_named(&changes(&stage, 2, &["--after", "earliest"])),
         probes
     );
-    wait::until("the reader has all", seconds(30), || {
+    wait::until("the reader has all", || {
         let text = std::fs::read_to_string(&live).ok()?;
         let lines: Vec<Value> = text.lines().flat_map(serde_json::from_str).collect();
         (assert_named(&lines) == probes).then_some(())
@@ -152,10 +149,7 @@ fn history_names_columns_as_the_server_does_through_purges_and_restarts() {
         .source
         .run(&["REVOKE REFERENCES ON *.* FROM repl", "FLUSH BINARY LOGS"]);
     probe(&mut sql);
-    let purge = ["purge", "--to", &stage.source.newest_binlog()];
-    wait::until("the purge", seconds(30), || {
-        stage.cluster.nodes[0].command(&purge, None).1.then_some(())
-    });
+    stage.cluster.purge(&stage.source.newest_binlog());
     for node in &mut stage.cluster.nodes {
         node.kill();
         std::fs::remove_dir_all(node.data().join("index")).expect("an index");

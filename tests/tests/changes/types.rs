@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::seconds;
 use mysql::prelude::Queryable;
 use serde_json::Value;
 
@@ -246,9 +245,7 @@ fn every_type_matches_the_server_and_any_node_can_resume() {
         "BEGIN; INSERT INTO types_.other VALUES (1, 'x'), (2, 'y'); \
          UPDATE types_.other SET a = 9 WHERE a = 2; DELETE FROM types_.other WHERE a = 1; COMMIT",
     ]);
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
+    stage.cluster.wait_executed(&stage.source.executed());
 
     let all = changes(&stage, 0, &["--after", "earliest"]);
     let said = said(&stage.source);
@@ -295,9 +292,7 @@ fn every_type_matches_the_server_and_any_node_can_resume() {
          UPDATE types_.documents SET d = JSON_REMOVE(JSON_SET(d, \
          '$.b[1]', JSON_OBJECT('c', NULL)), '$.b[0]')",
     ]);
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
+    stage.cluster.wait_executed(&stage.source.executed());
     let all = changes(&stage, 0, &["--after", "earliest"]);
     let updated = all
         .iter()

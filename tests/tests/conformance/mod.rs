@@ -14,7 +14,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use kingbus_tests::mysqld::Version;
-use kingbus_tests::wait::seconds;
+use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::{binaries, report};
 
 use self::model::Model;
 use self::player::Player;
@@ -23,9 +24,6 @@ use self::sequence::{GATE_SEED, sequence};
 use self::view::{View, differences};
 
 const SEEDS: &str = "KINGBUS_CONFORMANCE_SEEDS";
-
-/// A real server gets this long for what happens in the background, such as the end of a killed session.
-const SETTLE: Duration = Duration::from_secs(20);
 
 /// InnoDB refreshes `innodb_trx` only if nobody has read it for 100 ms.
 const PAUSE: Duration = Duration::from_millis(120);
@@ -63,8 +61,11 @@ fn model_matches_mysql_9_7() {
 }
 
 fn conforms(version: Version) {
+    if !binaries::is_installed(version) {
+        return report::skipped(&format!("MySQL {version} is not installed"));
+    }
     for seed in seeds() {
-        let views = play(version.or_latest(), seed);
+        let views = play(version, seed);
         for (name, value) in COVERED.into_iter().filter(|_| seed == GATE_SEED) {
             let has = |view: &View| view.get(name).is_some_and(|is| is == value);
             assert!(views.iter().any(has), "no step led to {name} = {value}");
@@ -111,15 +112,16 @@ fn play(version: Version, seed: u64) -> Vec<View> {
         let patience = if expected.contains_key("hangs at") {
             seconds(3)
         } else {
-            SETTLE
+            wait::timeout()
         };
         check(&name, expected, real.take(step, patience));
 
         let (expected, start) = (model.observe(seconds(2)), Instant::now());
-        let mut seen = real.observe(SETTLE);
-        while seen != expected && start.elapsed() < SETTLE {
+        // A real server does some things in the background, such as ending a killed session.
+        let mut seen = real.observe(wait::timeout());
+        while seen != expected && start.elapsed() < wait::timeout() {
             sleep(PAUSE);
-            seen = real.observe(SETTLE);
+            seen = real.observe(wait::timeout());
         }
         check(&format!("after {name}"), expected, seen);
     }

@@ -8,6 +8,7 @@ use kingbus_core::failover::mysql::{
 };
 use kingbus_core::source::Reply;
 use kingbus_tests::mysqld::Version;
+use kingbus_tests::wait;
 
 use super::sequence::{Role, Step, account};
 use super::view::{self, View};
@@ -64,7 +65,7 @@ impl<S: Subject> Player<S> {
             seen: Observation::default(),
             boots: Vec::new(),
         };
-        let view = player.observe(super::SETTLE);
+        let view = player.observe(wait::timeout());
         assert!(
             view.contains_key("version"),
             "MySQL {version} cannot be observed: {view:?}"

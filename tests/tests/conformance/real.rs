@@ -19,7 +19,6 @@ use mysql::Conn;
 use mysql::prelude::Queryable;
 use socket2::{Domain, Socket, Type};
 
-use super::SETTLE;
 use super::player::{Response, Subject};
 use super::sequence::{LONG_WRITE, account, accounts, privileges};
 
@@ -129,14 +128,14 @@ fn gate(server: &Server) -> Conn {
 impl Subject for Real {
     fn connect(&mut self, user: &str) -> Result<u64, u16> {
         let mut connection = Connection::open(self.server.port(), user);
-        if let Err(text) = connection.next(SETTLE) {
+        if let Err(text) = connection.next(wait::timeout()) {
             let code = text
                 .split_once("error ")
                 .and_then(|(_, rest)| rest.get(..4)?.parse().ok());
             return Err(code.unwrap_or_else(|| panic!("the login of {user} failed: {text}")));
         }
         connection.client.query("SELECT CONNECTION_ID()");
-        let session = match connection.next(SETTLE) {
+        let session = match connection.next(wait::timeout()) {
             Ok(Some(ClientOutput::Reply(Reply::Rows { rows, .. }))) => {
                 rows[0][0].parse().expect("an ID")
             }
@@ -186,7 +185,7 @@ impl Subject for Real {
         stream
             .set_read_timeout(Some(Duration::from_millis(1)))
             .expect("a timeout");
-        wait::until("the long write waits or fails", SETTLE, || {
+        wait::until("the long write waits or fails", || {
             self.server
                 .row::<u8>(&at_gate)
                 .map(drop)

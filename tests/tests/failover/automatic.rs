@@ -8,7 +8,7 @@ use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version;
 use kingbus_tests::proxy::Mode;
 use kingbus_tests::replica_set::{
-    FullSlots, Layout, ReplicaSet, TIMEOUT, connect_as_app, failover_in, is_on, kill_dump_threads,
+    FullSlots, Layout, ReplicaSet, connect_as_app, failover_in, is_on, kill_dump_threads,
 };
 use kingbus_tests::wait::{self, seconds};
 use mysql::prelude::Queryable;
@@ -50,20 +50,20 @@ fn sound_candidate_takes_over_and_old_sources_are_fenced() {
     wait_fence(&set, "fence", "semi-sync");
     assert!(is_on(&set.servers[2], "rpl_semi_sync_source_enabled"));
     write(&set.servers[2]);
-    wait_same_executed(&set.servers[2], &set.servers[1], TIMEOUT);
+    wait_same_executed(&set.servers[2], &set.servers[1]);
 
     // The old source restarts writable, with nothing errant.
     set.servers[0].resume();
     wait_fence(&set, "fence", "read-only");
     set.wait_ready(0);
     assert!(is_on(&set.servers[0], "super_read_only"));
-    wait_same_executed(&set.servers[2], &set.servers[0], TIMEOUT);
+    wait_same_executed(&set.servers[2], &set.servers[0]);
     assert_same_data(&set.servers[2], &set.servers[0]);
 
     // The new source is cut off from kingbus, but not from a client, whose commit waits for semi-sync.
     let mut client = connect_as_app(set.servers[2].port()).expect("a connection");
     set.proxies[2].set(Mode::Closed);
-    wait::until("kingbus is disconnected", TIMEOUT, || {
+    wait::until("kingbus is disconnected", || {
         (set.status()?["source"]["state"] != "streaming").then_some(())
     });
     let commit = thread::spawn(move || client.query_drop(INSERT));
@@ -77,7 +77,7 @@ fn sound_candidate_takes_over_and_old_sources_are_fenced() {
         "the old source acknowledged a commit"
     );
     set.wait_alert("candidate-diverged", &set.address(2));
-    wait::until("the old source accepts readers again", TIMEOUT, || {
+    wait::until("the old source accepts readers again", || {
         connect_as_app(set.servers[2].port()).ok()
     });
     assert_eq!(

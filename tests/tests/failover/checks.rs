@@ -5,7 +5,7 @@ use std::fs;
 use kingbus_tests::check::{follow, wait_same_executed};
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
-use kingbus_tests::replica_set::{Layout, ReplicaSet, TIMEOUT};
+use kingbus_tests::replica_set::{Layout, ReplicaSet};
 use serde_json::Value;
 
 use super::{INSERT, assert_contains, wait_writer, write};
@@ -119,7 +119,7 @@ fn check_and_force(versions: Versions) {
     assert_eq!(set.writable(), [1]);
     assert_eq!(candidate.row("SELECT COUNT(*) FROM shop.stock"), Some(1));
     write(candidate);
-    set.cluster.wait_executed(&candidate.executed(), TIMEOUT);
+    set.cluster.wait_executed(&candidate.executed());
 
     set.wait_source(1);
     candidate.run_translated(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]);
@@ -166,7 +166,7 @@ fn grant_as_told(set: &ReplicaSet) {
     assert_eq!(set.writable(), [0]);
 
     source.run(&[&grants[0], &grants[1]]);
-    wait_same_executed(source, candidate, TIMEOUT);
+    wait_same_executed(source, candidate);
     wait_checks(set, &[], &[]);
     set.wait_ready(1);
     set.wait_cleared(&["no-usable-candidate"]);

@@ -5,7 +5,7 @@ use std::fs;
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::{REPL, Version};
-use kingbus_tests::replica_set::{Layout, ReplicaSet, TIMEOUT};
+use kingbus_tests::replica_set::{Layout, ReplicaSet};
 use kingbus_tests::{dns, ports, wait};
 
 use super::{assert_contains, wait_writer, write};
@@ -36,14 +36,14 @@ fn srv_candidate_takes_over_and_an_external_promotion_is_followed() {
     let many: Vec<(u16, u16)> = (0..30).map(|at| (ports::free(), at)).collect();
     let names = dns::serve(&set.scratch, port, SERVICE, &many);
     set.source(&["add", "--host", SERVICE, "--user", REPL]);
-    wait_listed(&set, "which name 15 of these servers");
+    wait_listed(&set, "which list 15 of these servers");
     assert_contains(
         &set.source(&["candidates"]),
         &[&format!("localhost:{}", many[0].0)],
     );
     drop(names);
     let names = dns::serve(&set.scratch, port, SERVICE, &[(second.port(), 7)]);
-    wait_listed(&set, "which name 1 of these servers");
+    wait_listed(&set, "which list 1 of these servers");
 
     // The candidate remains when its record disappears, and catches up although it was stopped.
     drop(names);
@@ -60,7 +60,7 @@ fn srv_candidate_takes_over_and_an_external_promotion_is_followed() {
     );
     write(second);
     set.wait_ready(0);
-    wait_same_executed(second, first, TIMEOUT);
+    wait_same_executed(second, first);
     assert_same_data(second, first);
 
     set.source(&["failover", "--after", "1s"]);
@@ -73,10 +73,10 @@ fn srv_candidate_takes_over_and_an_external_promotion_is_followed() {
     write(first);
     set.wait_source(0);
     wait_writer(&set, Some(0));
-    set.cluster.wait_executed(&first.executed(), TIMEOUT);
+    set.cluster.wait_executed(&first.executed());
 
     set.source(&["remove", SERVICE]);
-    wait::until("its servers are removed with it", TIMEOUT, || {
+    wait::until("its servers are removed with it", || {
         (!set.source(&["candidates"]).contains("localhost")).then_some(())
     });
 }

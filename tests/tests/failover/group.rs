@@ -6,7 +6,7 @@ use kingbus_tests::check::wait_same_executed;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::{REPL, Server, Version};
-use kingbus_tests::replica_set::{Clients, ReplicaSet, TIMEOUT};
+use kingbus_tests::replica_set::{Clients, ReplicaSet};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::{ports, wait};
 
@@ -121,7 +121,7 @@ fn start_group() -> ReplicaSet {
     Clients::prepare(&servers[0]);
     for member in &servers[1..] {
         join(member);
-        wait_same_executed(&servers[0], member, TIMEOUT);
+        wait_same_executed(&servers[0], member);
     }
     ReplicaSet {
         cluster: Cluster::start(&scratch, 1),
@@ -137,7 +137,7 @@ fn join(member: &Server) {
     )]);
     let state = "SELECT MEMBER_STATE FROM performance_schema.replication_group_members \
                  WHERE MEMBER_ID = @@server_uuid";
-    wait::until("the member is online", TIMEOUT, || {
+    wait::until("the member is online", || {
         member
             .row::<String>(state)
             .filter(|state| state == "ONLINE")
@@ -145,9 +145,7 @@ fn join(member: &Server) {
 }
 
 fn wait_elected(set: &ReplicaSet) -> usize {
-    wait::until("the group elects a primary", TIMEOUT, || {
-        set.writable().pop()
-    })
+    wait::until("the group elects a primary", || set.writable().pop())
 }
 
 fn assert_follows(set: &ReplicaSet, primary: usize) {

@@ -9,7 +9,7 @@ use kingbus_tests::check::wait_same_executed;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version;
 use kingbus_tests::ports;
-use kingbus_tests::replica_set::{Layout, ReplicaSet, TIMEOUT, failover_in};
+use kingbus_tests::replica_set::{Layout, ReplicaSet, failover_in};
 use kingbus_tests::wait::{self, seconds};
 use serde_json::{Deserializer, Value};
 
@@ -50,7 +50,7 @@ fn command_vetoes_is_retried_can_be_skipped_and_fences() {
         )
     };
     let wait_retry = |call: String| {
-        wait::until(&format!("`{call}` is retried"), TIMEOUT, || {
+        wait::until(&format!("`{call}` is retried"), || {
             (calls(&directory).iter().filter(|&one| *one == call).count() > 1).then_some(())
         });
     };
@@ -78,7 +78,7 @@ fn command_vetoes_is_retried_can_be_skipped_and_fences() {
 
     fail_on("fence");
     set.source(&["failover", "--after", "1s", "--promote"]);
-    wait_same_executed(&set.servers[1], &set.servers[0], TIMEOUT);
+    wait_same_executed(&set.servers[1], &set.servers[0]);
     set.wait_ready(0);
     set.servers[1].kill();
     wait_retry(call("fence", 3, 1));
@@ -132,11 +132,7 @@ fn command_is_killed_with_its_children_at_the_timeout() {
 #[test]
 fn webhook_vetoes_a_switchover_or_promotes() {
     let mut set = ReplicaSet::start("webhook", LAYOUT);
-    let port = ports::free();
-    let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
-    listener
-        .set_nonblocking(true)
-        .expect("a non-blocking listener");
+    let (listener, port) = ports::listen();
     set.reconfigure(
         "",
         &format!("[hooks]\nurl = 'http://127.0.0.1:{port}/'\npromote = true"),
@@ -184,8 +180,7 @@ fn webhook_vetoes_a_switchover_or_promotes() {
     serve(&listener, hook, || set.source(&["switch", &set.address(1)]));
     assert_eq!(set.writable(), [1]);
     write(&set.servers[1]);
-    set.cluster
-        .wait_executed(&set.servers[1].executed(), TIMEOUT);
+    set.cluster.wait_executed(&set.servers[1].executed());
 }
 
 fn calls(directory: &Path) -> Vec<String> {
@@ -201,7 +196,7 @@ fn serve(
 ) -> String {
     thread::scope(|scope| {
         let command = scope.spawn(command);
-        wait::until("the command ends", 3 * TIMEOUT, || {
+        wait::until("the command ends", || {
             if let Ok((stream, _)) = listener.accept() {
                 answer(&stream, &hook);
             }

@@ -11,7 +11,7 @@ mod switchover;
 
 use kingbus_tests::http;
 use kingbus_tests::mysqld::Server;
-use kingbus_tests::replica_set::{ReplicaSet, TIMEOUT, connect_as_app};
+use kingbus_tests::replica_set::{ReplicaSet, connect_as_app};
 use kingbus_tests::wait;
 use mysql::prelude::Queryable;
 
@@ -25,11 +25,9 @@ fn write(server: &Server) {
 
 /// Waits until exactly these servers have `read_only = OFF`.
 fn wait_writable(set: &ReplicaSet, wanted: &[usize]) {
-    wait::until(
-        &format!("the writable servers are {wanted:?}"),
-        TIMEOUT,
-        || (set.writable() == wanted).then_some(()),
-    );
+    set.wait_fenced(&format!("the writable servers are {wanted:?}"), || {
+        (set.writable() == wanted).then_some(())
+    });
 }
 
 /// Waits until the writer check of every node answers 200 for this server, and 503 for the others.
@@ -40,7 +38,6 @@ fn wait_writer(set: &ReplicaSet, writer: Option<usize>) {
             let wanted = if writer == Some(at) { 200 } else { 503 };
             wait::until(
                 &format!("node {} answers {path} with {wanted}", node.id),
-                TIMEOUT,
                 || {
                     (http::request(node.admin(), "GET", &path, "").ok()?.code == wanted)
                         .then_some(())

@@ -10,7 +10,7 @@ use kingbus_tests::mysqld::{Server, Version};
 use kingbus_tests::ports;
 use kingbus_tests::proxy::Mode;
 use kingbus_tests::replica_set::{
-    Clients, HaProxy, Layout, ReplicaSet, TIMEOUT, Workload, connect_as_app, is_on,
+    Clients, HaProxy, Layout, ReplicaSet, Workload, connect_as_app, is_on,
 };
 use kingbus_tests::wait::{self, seconds};
 use mysql::Row;
@@ -88,10 +88,12 @@ fn switchovers_move_the_writers_and_lose_nothing() {
     set.wait_cleared(&["no-writable-server", "multiple-writable-servers"]);
 
     // A former leader that resumes from a suspension can still request a dump.
-    let leader = &set.cluster.nodes[set.cluster.leader()];
     let late = Dump::start_as(first.port(), SERVER_UUID, &first.executed());
-    wait::until("the leader is displaced", TIMEOUT, || {
-        leader.log().contains("server_uuid").then_some(())
+    wait::until("the leader is displaced", || {
+        set.cluster
+            .nodes
+            .iter()
+            .find(|node| node.log().contains("server_uuid"))
     });
     drop(late);
     clients.wait_commits(first, 10);
@@ -99,7 +101,7 @@ fn switchovers_move_the_writers_and_lose_nothing() {
     let history = clients.stop();
     history.assert_stored(first);
     history.assert_one_writer();
-    wait_same_executed(first, second, TIMEOUT);
+    wait_same_executed(first, second);
     assert_same_data(first, second);
 
     // HAProxy prefers the first node, but does not depend on it. Without a quorum, nobody may write.
@@ -111,9 +113,7 @@ fn switchovers_move_the_writers_and_lose_nothing() {
     conn.query_drop(INSERT)
         .expect("two nodes acknowledge a commit");
     set.cluster.nodes[1].kill();
-    wait::until("HAProxy closes the connection", TIMEOUT, || {
-        conn.ping().err()
-    });
+    wait::until("HAProxy closes the connection", || conn.ping().err());
 }
 
 fn give_up_behind_a_long_transaction(set: &ReplicaSet) {
@@ -124,11 +124,7 @@ fn give_up_behind_a_long_transaction(set: &ReplicaSet) {
     }
     let (started, before) = (Instant::now(), persisted(source, "super_read_only"));
     let text = set.source_fails(&["switch"]);
-    assert!(
-        started.elapsed() < seconds(20),
-        "it took {:?}",
-        started.elapsed()
-    );
+    wait::assert_fast("giving up", started.elapsed(), seconds(20));
     let id = long.connection_id();
     assert_contains(
         &text,
@@ -139,7 +135,7 @@ fn give_up_behind_a_long_transaction(set: &ReplicaSet) {
     assert_eq!(persisted(source, "super_read_only"), before);
     long.query_drop("COMMIT")
         .expect("the transaction was left alone");
-    wait_same_executed(source, &set.servers[1], TIMEOUT);
+    wait_same_executed(source, &set.servers[1]);
 }
 
 fn persisted(server: &Server, name: &str) -> Option<String> {

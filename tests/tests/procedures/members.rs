@@ -4,7 +4,6 @@ use std::fs;
 
 use kingbus_tests::kingbus::Node;
 use kingbus_tests::mysqld::REPL;
-use kingbus_tests::replica_set::TIMEOUT;
 use kingbus_tests::{ports, wait};
 
 use super::{Production, edit_config, until};
@@ -84,10 +83,10 @@ fn replacing_disks_and_nodes_changes_nothing_else() {
     node.kill();
     fs::remove_dir_all(node.data()).expect("it exists");
     node.start();
-    wait::until("it rejoins", TIMEOUT, || {
+    wait::until("it rejoins", || {
         node.command(&["members", "rejoin"], None).1.then_some(())
     });
-    wait::until("it votes", TIMEOUT, || {
+    wait::until("it votes", || {
         node.text("/role").filter(|role| role == "follower")
     });
     production.check("replace a disk");
@@ -105,7 +104,7 @@ fn recovery_changes_nothing_else_and_the_lost_nodes_stand_down() {
     let mut lost = production.set.cluster.nodes.split_off(1);
     lost.iter_mut().for_each(Node::kill);
     let survivor = &mut production.set.cluster.nodes[0];
-    wait::until("blocked commits come first", TIMEOUT, || {
+    wait::until("blocked commits come first", || {
         (survivor.alerts()?.first()?.0 == "commits-blocked").then_some(())
     });
     survivor.stop();
@@ -119,7 +118,7 @@ fn recovery_changes_nothing_else_and_the_lost_nodes_stand_down() {
     production.check("recover");
 
     lost.iter_mut().for_each(Node::start);
-    wait::until("they stand down", TIMEOUT, || {
+    wait::until("they stand down", || {
         lost[0]
             .alerts()?
             .into_iter()
@@ -135,7 +134,7 @@ fn node_without_join_stands_down_and_never_takes_the_source() {
     let set = &mut production.set;
     set.cluster.join(&set.scratch);
     let mut stray = set.cluster.nodes.pop().expect("just started");
-    wait::until("it has started", TIMEOUT, || stray.status());
+    wait::until("it has started", || stray.status());
     stray.stop();
     fs::remove_dir_all(stray.data()).expect("it exists");
     let source = format!(
@@ -146,7 +145,7 @@ fn node_without_join_stands_down_and_never_takes_the_source() {
         config.replace("join = true", "") + "\n" + &source
     });
     stray.start();
-    wait::until("it stands down", TIMEOUT, || {
+    wait::until("it stands down", || {
         stray
             .alerts()?
             .into_iter()

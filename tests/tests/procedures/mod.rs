@@ -13,7 +13,7 @@ use kingbus_tests::check::wait_same_executed;
 use kingbus_tests::kingbus::Node;
 use kingbus_tests::load::{self, Id, Load};
 use kingbus_tests::mysqld::Server;
-use kingbus_tests::replica_set::{Layout, ReplicaSet, TIMEOUT, kill_dump_threads};
+use kingbus_tests::replica_set::{Layout, ReplicaSet, kill_dump_threads};
 use kingbus_tests::wait;
 use serde_json::Value;
 
@@ -81,7 +81,7 @@ impl Production {
 
     fn leader(&self) -> &Node {
         // Not `Cluster::leader`, which counts nodes that have yet to be added.
-        wait::until("a node leads", TIMEOUT, || {
+        wait::until("a node leads", || {
             let mut nodes = self.set.cluster.nodes.iter();
             nodes.find(|node| node.text("/role").is_some_and(|role| role == "leader"))
         })
@@ -181,18 +181,20 @@ impl Production {
             &self.set.servers[self.source],
             &self.set.servers[1 - self.source],
         );
-        wait_same_executed(source, candidate, TIMEOUT);
+        wait_same_executed(source, candidate);
         assert_eq!(load::rows(candidate), self.rows);
     }
 }
 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    wait::until(what, TIMEOUT, || holds().then_some(()));
+    wait::until(what, || holds().then_some(()));
 }
 
 fn settings(set: &ReplicaSet) -> Value {
-    let response = set.cluster.admin("GET", "/v1/source/settings", "");
-    serde_json::from_str(&response.expect("it answers").body).expect("JSON")
+    set.cluster
+        .leader_node()
+        .call("GET", "/v1/source/settings", "")
+        .json()
 }
 
 fn edit_config(node: &Node, edit: impl Fn(&str) -> String) {

@@ -2,7 +2,7 @@
 
 use kingbus_tests::check::{follow, wait_same_executed};
 use kingbus_tests::mysqld::REPL;
-use kingbus_tests::replica_set::{TIMEOUT, persist};
+use kingbus_tests::replica_set::persist;
 
 use super::Production;
 
@@ -18,7 +18,7 @@ fn switchover_and_replacement_by_hand_change_nothing_else() {
     let (old_address, new_address) = (production.set.address(1), production.set.address(0));
     production.run(&format!("candidates remove {new_address}"), None);
     persist(old, "super_read_only = ON");
-    wait_same_executed(old, new, TIMEOUT);
+    wait_same_executed(old, new);
     new.run(&["STOP REPLICA", "RESET REPLICA ALL"]);
     for setting in [
         "super_read_only = OFF",

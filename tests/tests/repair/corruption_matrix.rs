@@ -15,7 +15,7 @@ use kingbus_tests::kingbus::Node;
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 use super::{EAGER, assert_segments_intact, number, stage};
 
@@ -74,7 +74,7 @@ fn every_corruption_in_every_structure_is_repaired_under_load() {
                 STRUCTURES[round % STRUCTURES.len()],
                 CORRUPTION_KINDS[round / STRUCTURES.len() % CORRUPTION_KINDS.len()],
             );
-            let (file, at) = wait::until("the node has one", seconds(90), || {
+            let (file, at) = wait::until("the node has one", || {
                 pick_offset(&node.data(), structure, round)
             });
             eprintln!(
@@ -111,7 +111,7 @@ fn every_corruption_in_every_structure_is_repaired_under_load() {
         }
     }
     let committed = load.stop();
-    wait_same_executed(&source, &replica, seconds(120));
+    wait_same_executed(&source, &replica);
     assert!(load::rows(&replica).is_superset(&committed));
     assert_same_data(&source, &replica);
     assert_segments_intact(&scratch, &source, &mut cluster);
@@ -121,7 +121,7 @@ fn every_corruption_in_every_structure_is_repaired_under_load() {
 /// throughout.
 pub fn wait_clean(node: &Node) {
     let passes = number(node, "/disk/scrub/passes");
-    wait::until("all is read and repaired", seconds(120), || {
+    wait::until("all is read and repaired", || {
         let status = node.status()?;
         let disk = &status["disk"];
         assert_eq!(disk["state"], "ok", "{disk}");

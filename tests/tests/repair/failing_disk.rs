@@ -15,6 +15,7 @@ use fuser::{
 use kingbus_core::base::buffers::BLOCK_BYTES;
 use kingbus_tests::disk;
 use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::report;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use rustix::io::Errno;
@@ -127,12 +128,12 @@ fn lead_on(
     let file = File::options().read(true).write(true).open(segment);
     let (file, bad) = (file.expect("a segment"), Arc::clone(bad));
     let mounted = fuser::spawn_mount2(Failing { file, bad }, segment, &[])
-        .inspect_err(|error| eprintln!("not tried: this machine lets nobody mount FUSE ({error})"))
+        .inspect_err(|error| report::skipped(&format!("cannot mount FUSE: {error}")))
         .ok()?;
     cluster.start_all();
     cluster.wait_serving();
     // Among equally up-to-date followers, leadership is transferred to the last.
-    wait::until("the node leads", seconds(60), || {
+    wait::until("the node leads", || {
         let leader = cluster.leader();
         (leader == 2)
             .then_some(())
@@ -165,7 +166,7 @@ fn a_leader_rewrites_bad_blocks_of_a_slow_disk_and_stays_the_leader() {
     let node = &cluster.nodes[2];
     let term = number(node, "/term");
     bad.lock().expect("nobody panics").extend(blocks);
-    wait::until("the blocks are written anew", seconds(90), || {
+    wait::until("the blocks are written anew", || {
         bad.lock().ok()?.is_empty().then_some(())
     });
     wait_clean(node);
@@ -194,21 +195,17 @@ fn commits_of_the_source_do_not_wait_for_the_leaders_slow_disk() {
     // This block is never read or written.
     bad.lock().expect("nobody panics").insert(1 << 40);
     let mut mark = 11;
-    wait::until(
-        "a commit returns before the leader has it",
-        seconds(60),
-        || {
-            mark += 1;
-            source.run(&[&format!("INSERT INTO load_.rows_ VALUES (0, {mark}, '')")]);
-            let status = cluster.nodes[2].status()?;
-            let lacks = status["executed"] != source.executed();
-            (lacks && status["role"] == "leader").then_some(())
-        },
-    );
+    wait::until("a commit returns before the leader has it", || {
+        mark += 1;
+        source.run(&[&format!("INSERT INTO load_.rows_ VALUES (0, {mark}, '')")]);
+        let status = cluster.nodes[2].status()?;
+        let lacks = status["executed"] != source.executed();
+        (lacks && status["role"] == "leader").then_some(())
+    });
     let unacknowledged = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_source_no_tx'";
     let (_, count): (String, u64) = source.row(unacknowledged).expect("a row");
     assert_eq!(count, 0);
-    wait::until("the log names the slow disk", seconds(30), || {
+    wait::until("the log names the slow disk", || {
         let log = cluster.nodes[2].log();
         log.contains("disk: a write took").then_some(())
     });
@@ -217,5 +214,12 @@ fn commits_of_the_source_do_not_wait_for_the_leaders_slow_disk() {
     drop(source);
     cluster.nodes[2].kill();
     drop(mounted);
-    cluster.wait_executed(&executed, seconds(60));
+    for node in &cluster.nodes[..2] {
+        let found = wait::poll(|| node.text("/executed").filter(|found| *found == executed));
+        assert!(
+            found.is_some(),
+            "node {} has lost part of {executed}",
+            node.id
+        );
+    }
 }

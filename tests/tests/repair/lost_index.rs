@@ -6,7 +6,7 @@ use std::fs;
 use kingbus_tests::check::assert_same_events;
 use kingbus_tests::disk;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 use super::{insert, number, stage};
 
@@ -23,7 +23,7 @@ fn a_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
     // bytes written.
     while disk::segments(&data).len() < 6 {
         source.run(&["UPDATE load_.big SET id = id + 1"]);
-        cluster.wait_executed(&source.executed(), seconds(60));
+        cluster.wait_executed(&source.executed());
     }
     insert(&cluster, &source, 11);
     cluster.nodes[2].stop();
@@ -51,7 +51,7 @@ fn a_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
 
         // As the only other voter, the node receives leadership and transfers it back.
         let term = number(node, "/term");
-        wait::until("the lead has been here", seconds(60), || {
+        wait::until("the lead has been here", || {
             let other = &cluster.nodes[1];
             let has_led = number(other, "/term") >= term + 2;
             if number(other, "/term") == term {
@@ -64,7 +64,7 @@ fn a_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
         fs::hard_link(&segment, &pipe).expect("another name");
         fs::rename(&aside, &segment).expect("moved");
         let other_end = fs::File::options().read(true).write(true).open(&pipe);
-        wait::until("it serves", seconds(60), || node.serves().then_some(()));
+        wait::until("it serves", || node.serves().then_some(()));
         drop(other_end.expect("opened"));
         fs::remove_file(pipe).expect("deleted");
         let (text, done) = node.command(&["verify"], None);
@@ -72,6 +72,6 @@ fn a_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
     }
     cluster.start_all();
     cluster.wait_serving();
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
     assert_same_events(&scratch, &source, &cluster);
 }

@@ -14,7 +14,7 @@ use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use kingbus_tests::{alerts, disk, load};
 
 /// Scrubs every second instead of every two weeks.
@@ -28,7 +28,7 @@ fn stage(scratch: &Scratch, nodes: usize, prepare: impl Fn(&mut Node)) -> (Clust
         node.configure("segment_mib = 8");
         prepare(node);
     }
-    cluster.start_all();
+    cluster.bootstrap();
     let source = Server::start(scratch, "source", &[]);
     cluster.follow(source.port(), "earliest");
     load::prepare(&source);
@@ -49,7 +49,7 @@ fn insert(cluster: &Cluster, source: &Server, mark: usize) {
     source.run(&[&format!(
         "INSERT INTO load_.rows_ VALUES (0, {mark}, 'mark-{mark}.')"
     )]);
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
 }
 
 fn offset_of(segment: &Path, mark: usize) -> u64 {
@@ -70,18 +70,16 @@ fn corrupt_row(node: &Node, mark: usize) {
 }
 
 fn number(node: &Node, pointer: &str) -> u64 {
-    wait::until(pointer, seconds(30), || {
-        node.status()?.pointer(pointer)?.as_u64()
-    })
+    wait::until(pointer, || node.status()?.pointer(pointer)?.as_u64())
 }
 
 fn wait_repaired(node: &Node) {
-    wait::until("it is repaired", seconds(60), || {
+    wait::until("it is repaired", || {
         let disk = &node.status()?["disk"];
         (disk["repaired"].as_u64()? > 0 && disk["damage"][0].is_null()).then_some(())
     });
     // Metrics reflect the most recently sampled status.
-    wait::until("the metrics tell of it", alerts::ALERT_TIMEOUT, || {
+    wait::until("the metrics tell of it", || {
         let metrics = alerts::metrics(node);
         let value = |name: &str| {
             let name = format!("kingbus_{name} ");
@@ -106,7 +104,7 @@ fn assert_segments_intact(scratch: &Scratch, source: &Server, cluster: &mut Clus
     }
     cluster.start_all();
     cluster.wait_serving();
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
     assert_same_events(scratch, source, cluster);
 }
 
@@ -132,7 +130,7 @@ fn three_corrupt_nodes_repair_each_other_for_a_new_one() {
     );
     for node in &cluster.nodes[..3] {
         // The other nodes detect theirs when a client reads.
-        wait::until("all can be read", seconds(60), || {
+        wait::until("all can be read", || {
             node.command(&["verify"], None).1.then_some(())
         });
         wait_repaired(node);
@@ -192,22 +190,18 @@ fn data_lost_on_all_nodes_is_reported_and_never_skipped() {
     assert_eq!(number(node, "/disk/damage/0/segment"), 1);
 
     let replica = Server::start(&scratch, "replica", &[]);
-    wait::until("it is lost", seconds(90), || {
+    wait::until("it is lost", || {
         (node.status()?["disk"]["damage"][0]["lost"] == true).then_some(())
     });
     assert!(alerts::wait_raised(&scratch, node, "data-lost").contains(&lost));
     follow(&replica, &[node.port()]);
-    wait::until(
-        "the replica is told, and has all before it",
-        seconds(30),
-        || {
-            let error = replica_status(&replica, "Last_IO_Error");
-            (error.contains("1236")
-                && error.contains(&lost)
-                && replica.executed() == format!("{uuid}:1-{}", last - 8))
-            .then_some(())
-        },
-    );
+    wait::until("the replica is told, and has all before it", || {
+        let error = replica_status(&replica, "Last_IO_Error");
+        (error.contains("1236")
+            && error.contains(&lost)
+            && replica.executed() == format!("{uuid}:1-{}", last - 8))
+        .then_some(())
+    });
     Dump::start(node.port(), 77, &format!("{uuid}:1-{}", last - 7)).read_transactions(8);
 
     // One copy restored from a backup repairs all nodes.
@@ -225,7 +219,7 @@ fn a_standalone_node_is_repaired_from_the_archive() {
         node.archive(&section);
     });
     let node = &cluster.nodes[0];
-    wait::until("it is archived", seconds(60), || {
+    wait::until("it is archived", || {
         node.log().find("Archived binlog.000001")
     });
     // Corrupt every binlog record in the segment: the file header, whole transactions and parts. In

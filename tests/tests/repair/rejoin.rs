@@ -16,7 +16,7 @@ fn replace_disk(node: &mut Node) {
 
 fn wait_voters(cluster: &Cluster, voters: [u64; 3]) {
     for node in &cluster.nodes {
-        wait::until(&format!("{voters:?} vote"), seconds(90), || {
+        wait::until(&format!("{voters:?} vote"), || {
             let status = node.status()?;
             let members = status["members"].as_array()?.iter();
             let are = members.map(|member| {
@@ -45,9 +45,7 @@ fn a_replaced_disk_rejoins_by_command_and_then_automatically() {
         node.text("/disk/error")
             .is_some_and(|text| text.contains("kingbus members rejoin"))
     };
-    wait::until("it says what to do", seconds(30), || {
-        says_how().then_some(())
-    });
+    wait::until("it says what to do", || says_how().then_some(()));
     wait::throughout("nobody has allowed it", seconds(7), says_how);
     let (text, done) = node.command(&["members", "rejoin"], None);
     assert!(

@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 use super::{Stage, assert_fails, insert, restore, run, state};
 
@@ -18,7 +18,7 @@ fn unix_s() -> u64 {
 /// Waits for the next second, which is later than all commits so far, and returns it as a position.
 fn next_second() -> String {
     let next = unix_s() + 1;
-    wait::until("the next second", seconds(5), || {
+    wait::until("the next second", || {
         (unix_s() >= next).then(|| format!("@{next}"))
     })
 }

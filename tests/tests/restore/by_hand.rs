@@ -3,7 +3,7 @@
 use kingbus_tests::check::replica_status;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::{REPL, Server, Version};
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use mysql::prelude::Queryable;
 use serde_json::Value;
 
@@ -61,7 +61,7 @@ fn printed_steps_check_the_server_and_the_result() {
     server.run(&["SET GLOBAL server_id = 7"]);
     assert_fails(execute(&server, end), &["not at the target"]);
     execute(&server, start).expect("started");
-    wait::until("the applier stops", seconds(60), || {
+    wait::until("the applier stops", || {
         (replica_status(&server, "Replica_SQL_Running") == "No").then_some(())
     });
     execute(&server, end).expect("verified");

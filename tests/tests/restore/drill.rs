@@ -7,7 +7,7 @@ use kingbus_tests::check::checksums;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version;
-use kingbus_tests::replica_set::{Clients, Layout, ReplicaSet, TIMEOUT, Workload};
+use kingbus_tests::replica_set::{Clients, Layout, ReplicaSet, Workload};
 use kingbus_tests::s3::S3;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait;
@@ -70,7 +70,7 @@ fn backup_and_bucket_restore_the_last_transaction_before_a_drop() {
     let expected = (checksums(source), source.executed());
     source.run(&["DROP TABLE shop.stock", "DELETE FROM shop.writes"]);
     let everything = source.executed();
-    wait::until("the open file is archived", TIMEOUT, || {
+    wait::until("the open file is archived", || {
         let body = set.cluster.admin("GET", "/v1/archive", "")?.body;
         let archive: Value = serde_json::from_str(&body).ok()?;
         (archive["recoverable"]["gtids"].as_str()?.replace('\n', "") == everything).then_some(())

@@ -11,7 +11,7 @@ use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::{REPL, Server, Version};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use mysql::Row;
 use mysql::prelude::Queryable;
 
@@ -53,8 +53,7 @@ impl Stage {
     }
 
     fn catch_up(&self) {
-        self.cluster
-            .wait_executed(&self.source.executed(), seconds(60));
+        self.cluster.wait_executed(&self.source.executed());
     }
 
     /// Starts a server and loads the backup.
@@ -263,7 +262,7 @@ fn interrupted_restore_never_passes_its_target_and_resumes() {
     let command: Vec<&str> = command.iter().map(String::as_str).collect();
     let mut first = node.spawn(&command, &stage.scratch.path().join("first.log"));
     let readers = || node.status().map(|status| status["replicas"].to_string());
-    wait::until("the server has received everything", seconds(60), || {
+    wait::until("the server has received everything", || {
         readers().filter(|all| all.contains("repl@") && all.contains("waiting"))
     });
     assert_fails(

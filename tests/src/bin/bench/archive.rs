@@ -15,7 +15,7 @@ use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::s3::S3;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use kingbus_tests::{binaries, disk};
 use rustix::fs::{Advice, fadvise};
 
@@ -46,7 +46,7 @@ pub fn transfer(arguments: &Arguments, figures: &mut Results) {
         cluster.nodes[0].archive("");
         cluster.start_all();
         cluster.follow_without_tls(source.port(), "earliest");
-        cluster.wait_executed(&source.executed(), seconds(600));
+        cluster.wait_executed(&source.executed());
         let replica = Server::start(&scratch, "replica", &[]);
         read(&backlog, &cluster.nodes[0], &replica, "cold_disk", figures);
 
@@ -56,9 +56,9 @@ pub fn transfer(arguments: &Arguments, figures: &mut Results) {
             s3.endpoint()
         ));
         node.process().hang_up();
-        wait::until("it begins", seconds(10), || node.text("/consumers/0/name"));
+        wait::until("it begins", || node.text("/consumers/0/name"));
         let began = Instant::now();
-        wait::until("all is archived", seconds(600), || {
+        wait::until("all is archived", || {
             node.log().find(&format!("{last} is archived"))
         });
         figures.add("archive_upload_mbs", "MB/s", rate(bytes, began.elapsed()));
@@ -119,7 +119,7 @@ fn read(backlog: &Backlog, node: &Node, replica: &Server, from: &str, figures: &
     replica.run(&["CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 2000000000"]);
     measure("replica", &|| {
         follow(replica, &[node.port()]);
-        wait::until("it has all", seconds(600), || {
+        wait::until("it has all", || {
             (replica_status(replica, "Retrieved_Gtid_Set") == executed).then_some(())
         });
     });
@@ -160,7 +160,7 @@ pub fn cost(arguments: &Arguments, figures: &mut Results) {
             cluster.leader();
             let (began, executed) = (Instant::now(), source.executed());
             cluster.follow(source.port(), "earliest");
-            cluster.wait_executed(&executed, seconds(600));
+            cluster.wait_executed(&executed);
             figures.add_one_of_many(
                 &format!("{way}drain_mbs"),
                 "MB/s",
@@ -186,7 +186,7 @@ pub fn restore(arguments: &Arguments, figures: &mut Results) {
         scratch.directory("files"),
     );
     cluster.follow_without_tls(source.port(), "earliest");
-    cluster.wait_executed(&source.executed(), seconds(600));
+    cluster.wait_executed(&source.executed());
     let count = RESTORED.min(backlog.transactions() / 8);
     let (node, wanted) = (&cluster.nodes[0], format!("{}:1-{count}", source.uuid()));
     let (text, done) = node.command(
@@ -200,7 +200,7 @@ pub fn restore(arguments: &Arguments, figures: &mut Results) {
         let mut measure = |way: &str, work: &dyn Fn(&Server)| {
             let (server, began) = (Server::start(&scratch, "restored", flags), Instant::now());
             work(&server);
-            wait::until("it is there", seconds(600), || {
+            wait::until("it is there", || {
                 (server.executed() == wanted).then_some(())
             });
             figures.add(

@@ -12,7 +12,6 @@ use kingbus_tests::failover::median;
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 use mysql::prelude::Queryable;
 
 use super::Arguments;
@@ -36,7 +35,7 @@ pub fn changes(arguments: &Arguments, figures: &mut Results) {
     let (rows, bytes) = (rounds * 200 * TABLES, source.binlog_bytes());
     let mut cluster = Cluster::start(&scratch, 1);
     cluster.follow_without_tls(source.port(), "earliest");
-    cluster.wait_executed(&source.executed(), seconds(600));
+    cluster.wait_executed(&source.executed());
     let node = &mut cluster.nodes[0];
     read(node, &[String::new()]);
     for _ in 0..arguments.runs() {

@@ -8,7 +8,6 @@ use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load;
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 use mysql::prelude::Queryable;
 
 use super::Arguments;
@@ -39,7 +38,7 @@ pub fn commits(arguments: &Arguments, figures: &mut Results) {
     let ours = Server::start(&scratch, "source", &SOURCE);
     ours.cache_password();
     cluster.follow(ours.port(), "earliest");
-    cluster.wait_source("streaming", seconds(30));
+    cluster.wait_source("streaming");
 
     let theirs = Server::start(&scratch, "mysql-source", &SOURCE);
     let replica = Server::start(&scratch, "mysql-replica", &REPLICA);
@@ -47,8 +46,8 @@ pub fn commits(arguments: &Arguments, figures: &mut Results) {
     for source in [&ours, &theirs] {
         load::prepare(source);
     }
-    wait_same_executed(&theirs, &replica, seconds(30));
-    cluster.wait_executed(&ours.executed(), seconds(30));
+    wait_same_executed(&theirs, &replica);
+    cluster.wait_executed(&ours.executed());
     for source in [&ours, &theirs] {
         source.semi_sync_on();
     }

@@ -11,7 +11,6 @@ use kingbus_tests::binaries;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 
 use super::fanout::{self, ConnectMode, Reading};
 use super::results::{Results, rate};
@@ -77,7 +76,7 @@ pub fn latencies(arguments: &Arguments, figures: &mut Results) {
         } in &all
         {
             cluster.follow(source.port(), "earliest");
-            cluster.wait_source("streaming", seconds(30));
+            cluster.wait_source("streaming");
             for load in latency::loads(LOAD_SECONDS, &mut round) {
                 if arguments
                     .line
@@ -133,7 +132,7 @@ pub fn drains(arguments: &Arguments, figures: &mut Results, size: Size) {
             for one in all {
                 let began = Instant::now();
                 one.cluster.follow(source.port(), "earliest");
-                one.cluster.wait_executed(&executed, seconds(600));
+                one.cluster.wait_executed(&executed);
                 let name = format!("{}drain_{}_{line}_mbs", one.program, size.name());
                 figures.add(&name, "MB/s", rate(bytes, began.elapsed()));
             }
@@ -158,7 +157,7 @@ pub fn fanouts(arguments: &Arguments, figures: &mut Results, size: Size, way: Co
         } in &all
         {
             cluster.follow(backlog.source.port(), "earliest");
-            cluster.wait_executed(&executed, seconds(600));
+            cluster.wait_executed(&executed);
             cluster.admin("DELETE", "/source", "").expect("an answer");
             let status = cluster.nodes[0].status().expect("a status");
             let entries = status["last"].as_f64().expect("a number");

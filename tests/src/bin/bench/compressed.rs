@@ -5,7 +5,6 @@ use kingbus_tests::backlog::{self, Size};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 
 use super::Arguments;
 use super::fanout::take;
@@ -21,7 +20,7 @@ pub fn compressed(arguments: &Arguments, figures: &mut Results, size: Size) {
     let scratch = Scratch::new("compressed");
     let mut cluster = Cluster::start(&scratch, 1);
     cluster.follow(backlog.source.port(), "earliest");
-    cluster.wait_executed(&backlog.source.executed(), seconds(600));
+    cluster.wait_executed(&backlog.source.executed());
     let level = ZSTD_LEVEL_DEFAULT;
     for _ in 0..arguments.runs() {
         for (algorithm, method) in [("zlib", Method::Zlib), ("zstd", Method::Zstd { level })] {

@@ -5,7 +5,6 @@
 use kingbus_tests::load;
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 use serde_json::json;
 
 use super::compare::{VersionCluster, clusters};
@@ -49,7 +48,7 @@ pub fn encryption(arguments: &Arguments, figures: &mut Results) {
                     "host": "127.0.0.1", "port": source.port(), "user": REPL, "password": REPL,
                     "start": "earliest", "ssl_mode": mode,
                 }));
-                let status = cluster.wait_source("streaming", seconds(30));
+                let status = cluster.wait_source("streaming");
                 assert_eq!(status["source"]["encrypted"], mode == "required");
                 let load = latency::first_load(LOAD_SECONDS, &mut round, way);
                 let measured = latency::through_nodes(cluster, &source, load, 0);

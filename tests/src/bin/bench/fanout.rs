@@ -9,7 +9,6 @@ use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::ports;
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 
 use super::Arguments;
 use super::limits::own_cpu;
@@ -67,7 +66,7 @@ pub fn by_position(arguments: &Arguments, figures: &mut Results) {
     let scratch = Scratch::new("position");
     let mut cluster = Cluster::start(&scratch, 1);
     cluster.follow(backlog.source.port(), "earliest");
-    cluster.wait_executed(&backlog.source.executed(), seconds(600));
+    cluster.wait_executed(&backlog.source.executed());
     let node = &mut cluster.nodes[0];
     for way in [PLAIN, POSITION, POSITION, PLAIN].repeat(arguments.runs()) {
         let name = format!("dump{}_16", way.name);
@@ -82,7 +81,7 @@ pub fn fanout(arguments: &Arguments, figures: &mut Results, size: Size) {
     let scratch = Scratch::new("fanout");
     let mut cluster = Cluster::start(&scratch, 1);
     cluster.follow(backlog.source.port(), "earliest");
-    cluster.wait_executed(&backlog.source.executed(), seconds(600));
+    cluster.wait_executed(&backlog.source.executed());
     for _ in 0..arguments.runs() {
         for readers in READERS {
             let name = format!("fanout_{}_{readers}", size.name());
@@ -124,7 +123,7 @@ pub fn encrypted(arguments: &Arguments, figures: &mut Results, size: Size) {
     let scratch = Scratch::new("fanout-tls");
     let mut cluster = Cluster::start(&scratch, 1);
     cluster.follow(backlog.source.port(), "earliest");
-    cluster.wait_executed(&backlog.source.executed(), seconds(600));
+    cluster.wait_executed(&backlog.source.executed());
     for _ in 0..arguments.runs() {
         let name = format!("fanout_{}_tls_16", size.name());
         let port = cluster.nodes[0].port();

@@ -8,7 +8,6 @@ use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 
 use super::Arguments;
 use super::results::{Results, cpu_s_per_gb, rate};
@@ -71,7 +70,7 @@ fn drain(source: &Server, nodes: usize) -> Drained {
     let cpu_before = cpu(&mut cluster);
     let start = Instant::now();
     cluster.follow_without_tls(source.port(), "earliest");
-    cluster.wait_executed(&executed, seconds(600));
+    cluster.wait_executed(&executed);
     let took = start.elapsed();
     let written = cluster
         .nodes

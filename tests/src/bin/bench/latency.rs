@@ -13,7 +13,6 @@ use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 use mysql::prelude::Queryable;
 
 use super::awake::Awake;
@@ -48,7 +47,7 @@ pub fn latency(arguments: &Arguments, figures: &mut Results) {
     let mut round = 0;
     for _ in 0..arguments.runs() {
         cluster.follow(source.port(), "earliest");
-        cluster.wait_source("streaming", seconds(30));
+        cluster.wait_source("streaming");
         for load in loads(load_seconds(arguments), &mut round) {
             of_nodes(&cluster, &source, load, backlog, figures);
         }
@@ -89,7 +88,7 @@ fn far(arguments: &Arguments, figures: &mut Results) {
     source.cache_password();
     load::prepare(&source);
     cluster.follow(source.port(), "earliest");
-    cluster.wait_source("streaming", seconds(30));
+    cluster.wait_source("streaming");
     cluster.set_link_delay(FAR);
     for round in 1..=arguments.runs() as u64 {
         let (rate, writers) = LOADS[0];
@@ -124,7 +123,7 @@ fn of_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u64, figure
 /// Measures a load read through a follower, which may also serve `backlog` transactions to another
 /// reader.
 pub fn through_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u64) -> Measured {
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
     let follower = (cluster.leader() + 1) % cluster.nodes.len();
     let port = cluster.nodes[follower].port();
     let again = move || {

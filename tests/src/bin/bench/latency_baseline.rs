@@ -255,11 +255,7 @@ fn address(port: &str) -> String {
 /// Connects to a member, which may still be starting.
 fn connect(port: &str) -> TcpStream {
     let connected = || TcpStream::connect(address(port)).ok();
-    at_once(wait::until(
-        "a place is there",
-        wait::seconds(30),
-        connected,
-    ))
+    at_once(wait::until("a place is there", connected))
 }
 
 fn accept(listener: &TcpListener) -> TcpStream {

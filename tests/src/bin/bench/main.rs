@@ -183,6 +183,7 @@ impl Arguments {
 fn main() {
     let arguments = Arguments::parse();
     kingbus_tests::mysqld::REDO_LOG_MIB.store(512, std::sync::atomic::Ordering::Relaxed);
+    kingbus_tests::wait::TIMEOUT_S.store(600, std::sync::atomic::Ordering::Relaxed);
     if arguments.stay_awake {
         awake::stay_awake();
     }

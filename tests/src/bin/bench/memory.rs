@@ -7,7 +7,6 @@ use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
-use kingbus_tests::wait::seconds;
 
 use super::Arguments;
 use super::ingest::resident_mib_max;
@@ -39,7 +38,7 @@ fn huge_transaction(figures: &mut Results) {
         "INSERT INTO huge.h WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n \
          WHERE i < 299) SELECT i, REPEAT(SHA2(i, 256), 1048576 / 64) FROM n",
     ]);
-    wait_same_executed(&stage.source, &stage.replica, seconds(300));
+    wait_same_executed(&stage.source, &stage.replica);
     assert_same_data(&stage.source, &stage.replica);
     figures.add("rss_peak_mib", "MiB", resident_mib_max(&mut stage.cluster));
 }
@@ -59,7 +58,7 @@ fn huge_event(figures: &mut Results, value_bytes: u64) {
         "CREATE TABLE huge.h (v LONGBLOB) ENGINE=BLACKHOLE",
     ]);
     cluster.follow(source.port(), "earliest");
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
     let before = source.executed();
     cluster.wait_serving();
     let follower = (cluster.leader() + 1) % cluster.nodes.len();
@@ -70,7 +69,7 @@ fn huge_event(figures: &mut Results, value_bytes: u64) {
     ]);
     let read = dump.read_transactions(2);
     assert!(read > value_bytes, "the whole event came: {read} bytes");
-    cluster.wait_executed(&source.executed(), seconds(300));
+    cluster.wait_executed(&source.executed());
     figures.add("rss_huge_event_mib", "MiB", resident_mib_max(&mut cluster));
 }
 
@@ -86,13 +85,13 @@ fn catch_up(figures: &mut Results, bytes: u64) {
         cluster.follow(backlog.source.port(), "earliest");
         cluster.nodes[late].kill();
         let executed = backlog.source.executed();
-        cluster.wait_executed(&executed, seconds(600));
+        cluster.wait_executed(&executed);
         let others = (0..cluster.nodes.len()).filter(|at| *at != late);
         for at in others {
             cluster.nodes[at].stop();
         }
         cluster.start_all();
-        cluster.wait_executed(&executed, seconds(600));
+        cluster.wait_executed(&executed);
         figures.add("rss_catch_up_mib", "MiB", resident_mib_max(&mut cluster));
     }
 }

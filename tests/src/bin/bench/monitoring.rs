@@ -10,7 +10,6 @@ use kingbus_tests::dump::Dump;
 use kingbus_tests::http;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::seconds;
 
 use super::fanout::PLAIN;
 use super::results::{Results, percentile};
@@ -40,8 +39,8 @@ pub fn watched(arguments: &Arguments, figures: &mut Results) {
     let cluster = Cluster::start(&scratch, 3);
     let (source, _) = latency::source(&scratch, 0);
     cluster.follow(source.port(), "earliest");
-    cluster.wait_source("streaming", seconds(30));
-    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.wait_source("streaming");
+    cluster.wait_executed(&source.executed());
     let node = &cluster.nodes[(cluster.leader() + 1) % 3];
     let (port, admin, executed) = (node.port(), node.admin(), source.executed());
     let rounds = if arguments.quick { 1 } else { ROUNDS };

@@ -15,7 +15,7 @@ use kingbus_tests::http;
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 use super::fanout::{self, PLAIN, POSITION, TLS};
 use super::results::{Results, rate};
@@ -71,13 +71,11 @@ impl<'a> ScrubBench<'a> {
         let scratch = Scratch::new("scrub-nodes");
         let mut cluster = Cluster::start(&scratch, nodes);
         cluster.follow(source.port(), "earliest");
-        cluster.wait_executed(&source.executed(), seconds(600));
+        cluster.wait_executed(&source.executed());
         for node in &mut cluster.nodes {
             // A node delays its first scrub unless the scrub period is very short.
             scrub_within(node, 1);
-            wait::until("a pass has ended", seconds(600), || {
-                (passes(node) > 0).then_some(())
-            });
+            wait::until("a pass has ended", || (passes(node) > 0).then_some(()));
             scrub_within(node, SCRUB_S_DEFAULT);
         }
         ScrubBench {
@@ -272,7 +270,7 @@ fn drain(cluster: &Cluster, source: &Server, statement: &str) -> f64 {
     source.run(&[statement]);
     let (executed, began) = (source.executed(), Instant::now());
     assert!(leader.command(&["source", "resume"], None).1);
-    cluster.wait_executed(&executed, seconds(60));
+    cluster.wait_executed(&executed);
     let took = began.elapsed();
     rate(source.binlog_bytes() - before, took)
 }
@@ -281,11 +279,11 @@ fn drain(cluster: &Cluster, source: &Server, statement: &str) -> f64 {
 /// cluster's last transaction from its start.
 fn begin_file(cluster: &Cluster, source: &Server) {
     source.run(&["FLUSH BINARY LOGS", "DROP TABLE IF EXISTS load_.none"]);
-    cluster.wait_executed(&source.executed(), seconds(60));
+    cluster.wait_executed(&source.executed());
 }
 
 fn passes(node: &Node) -> u64 {
-    wait::until("it answers", seconds(10), || {
+    wait::until("it answers", || {
         node.status()?["disk"]["scrub"]["passes"].as_u64()
     })
 }

@@ -62,7 +62,7 @@ pub fn hour(arguments: &Arguments, figures: &mut Results) {
          WHILE n < count DO REPLACE INTO load_.hour VALUES (c, n, REPEAT(UUID(), copies)); SET n = n + 1; \
          END WHILE; END",
     ]);
-    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.wait_executed(&source.executed());
     cluster.wait_serving();
     source.semi_sync_on();
     let before = last(&source.executed());

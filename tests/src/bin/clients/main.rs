@@ -113,6 +113,7 @@ impl Check {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    kingbus_tests::wait::TIMEOUT_S.store(300, std::sync::atomic::Ordering::Relaxed);
     // Failed checks are reported together with the results.
     panic::set_hook(Box::new(|_| ()));
     let mut clients = replicas::clients(&arguments);

@@ -7,7 +7,7 @@ use std::process::Command;
 use kingbus_tests::process::{Process, tail};
 use kingbus_tests::scratch::copy_directory;
 use kingbus_tests::side_by_side::SideBySide;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 
 use crate::{Arguments, Check, Client};
 
@@ -143,7 +143,7 @@ impl Reader {
     fn read(&self, port: u16, how: &str, place: &Path, stop: u32) -> Vec<String> {
         let log = place.with_extension("log");
         let mut process = self.start(port, how, place, stop, &log);
-        let ended = wait::until("the reader ends", seconds(300), || process.ended());
+        let ended = wait::until("the reader ends", || process.ended());
         assert!(ended.success(), "the reader failed: {}", tail(&log, 5));
         let text = fs::read_to_string(&log).expect("what it printed");
         text.lines()
@@ -182,7 +182,7 @@ fn from_now_on(both: &SideBySide, reader: &Reader) {
     let place = both.scratch.directory("places").join("now");
     let log = place.with_extension("log");
     let mut process = reader.start(both.node(), "now", &place, 0, &log);
-    let ended = wait::until("the reader gets a new row", seconds(300), || {
+    let ended = wait::until("the reader gets a new row", || {
         both.source.run(&["INSERT INTO shop.stops VALUES (0)"]);
         process.ended()
     });

@@ -9,7 +9,7 @@ use kingbus_tests::ports;
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::copy_directory;
 use kingbus_tests::side_by_side::SideBySide;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait;
 use mysql::prelude::Queryable;
 use mysql::{Conn, OptsBuilder, Row, Value};
 
@@ -115,11 +115,11 @@ fn follow(both: &SideBySide, options: &str, flags: &[&str]) -> Server {
         both.node(),
     );
     replica.run_translated(&[&change, "START REPLICA"]);
-    wait_same_executed(&both.source, &replica, seconds(20));
+    wait_same_executed(&both.source, &replica);
     replica.run_translated(&["STOP REPLICA"]);
     both.run(&[LATER]);
     replica.run_translated(&["START REPLICA"]);
-    wait_same_executed(&both.source, &replica, seconds(20));
+    wait_same_executed(&both.source, &replica);
     assert_same_data(&both.source, &replica);
     assert_eq!(replica_status(&replica, "Replica_IO_Running"), "Yes");
     replica
@@ -203,7 +203,7 @@ impl ThirdPartyReplica {
             port,
             _process: process,
         };
-        wait::until("the replica answers", seconds(60), || other.connect());
+        wait::until("the replica answers", || other.connect());
         other
     }
 
@@ -229,7 +229,7 @@ impl ThirdPartyReplica {
         for _ in 0..2 {
             conn.query_drop("START SLAVE").expect("it starts");
             let mut of_source = both.source.connect();
-            wait::until("it has the same rows", seconds(20), || {
+            wait::until("it has the same rows", || {
                 let error = error(&mut conn);
                 assert!(error.is_empty(), "{error}");
                 (rows(&mut conn)? == rows(&mut of_source)?).then_some(())

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use kingbus_tests::http;
 use kingbus_tests::proxy::Mode;
 use kingbus_tests::replica_set::{
-    FullSlots, ReplicaSet, TIMEOUT, alerts_in, connect_as_app, failover_in, is_steady,
+    FullSlots, ReplicaSet, alerts_in, connect_as_app, failover_in, is_steady,
 };
 use kingbus_tests::wait::{self, seconds};
 use mysql::prelude::Queryable;
@@ -177,7 +177,7 @@ impl Round {
                 );
                 let long = thread::spawn(move || conn.query_drop(long));
                 self.switch(set, target, None);
-                wait::until("the long transaction ends", TIMEOUT, || {
+                wait::until("the long transaction ends", || {
                     long.is_finished().then_some(())
                 });
             }
@@ -218,7 +218,7 @@ impl Round {
             sleep(self.duration);
             outage.end(set, victim);
         }
-        let ended = wait::until("the command ends", 2 * TIMEOUT, || command.ended());
+        let ended = wait::until("the command ends", || command.ended());
         let text = std::fs::read_to_string(&output).expect("the command's output");
         std::fs::remove_file(output).expect("the command's output");
         eprintln!("  switch: {ended}: {}", text.trim().replace('\n', " "));
@@ -230,7 +230,7 @@ impl Round {
             .into_iter()
             .skip_while(|&step| step != self.step)
             .collect();
-        let reached = wait::until("the operation reaches its step or ends", TIMEOUT, || {
+        let reached = wait::until("the operation reaches its step or ends", || {
             let status = set.status()?;
             let step = failover_in(&status)["operation"]["step"].clone();
             (wanted.iter().any(|&one| step == one) || is_over(&status)).then_some(step)

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version;
-use kingbus_tests::replica_set::{Clients, HaProxy, Layout, ReplicaSet, TIMEOUT, Workload};
+use kingbus_tests::replica_set::{Clients, HaProxy, Layout, ReplicaSet, Workload};
 use mysql::prelude::Queryable;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -75,7 +75,7 @@ fn no_fault_loses_a_commit_or_allows_two_writers() {
     history.assert_one_writer();
     history.assert_stored(source);
     for server in &set.servers {
-        wait_same_executed(source, server, TIMEOUT);
+        wait_same_executed(source, server);
         assert_same_data(source, server);
     }
 }

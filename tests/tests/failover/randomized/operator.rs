@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use kingbus_tests::check::{follow, wait_same_executed};
 use kingbus_tests::mysqld::Server;
-use kingbus_tests::replica_set::{ReplicaSet, TIMEOUT, alerts_in, failover_in, is_on, is_steady};
-use kingbus_tests::wait;
+use kingbus_tests::replica_set::{ReplicaSet, alerts_in, failover_in, is_on, is_steady};
 use mysql::Row;
 use serde_json::Value;
 
@@ -19,7 +18,7 @@ const IGNORED: [&str; 1] = ["disk-nearly-full"];
 /// Waits until there is no alert, the source is the only writable server and uses semi-sync, and both
 /// other servers replicate and could take over. Returns the source.
 pub(super) fn converge(set: &ReplicaSet) -> usize {
-    let source = wait::until("the servers converge", 2 * TIMEOUT, || {
+    let source = set.wait_fenced("the servers converge", || {
         sleep(POLL_PAUSE);
         let status = set.status().filter(is_steady)?;
         let source = set.source_in(&status)?;
@@ -45,7 +44,7 @@ pub(super) fn converge(set: &ReplicaSet) -> usize {
     });
     assert!(is_on(&set.servers[source], "rpl_semi_sync_source_enabled"));
     for server in &set.servers {
-        wait_same_executed(&set.servers[source], server, TIMEOUT);
+        wait_same_executed(&set.servers[source], server);
         assert!(
             !is_on(server, "offline_mode"),
             "port {} is offline",
