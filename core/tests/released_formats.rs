@@ -35,6 +35,7 @@ use kingbus_core::protocol::compression::CompressionSettings;
 use kingbus_core::protocol::encryption::Encryption;
 
 const FIRST: &str = include_str!("released/db0419e.txt");
+const THIRD: &str = include_str!("released/03723650.txt");
 
 /// Returns the bytes of each stored format, by name.
 fn released(text: &str) -> BTreeMap<&str, Vec<u8>> {
@@ -495,6 +496,19 @@ fn version_3_state_round_trips_with_the_intents_of_its_base() {
         };
         assert_eq!(Command::decode(&purge.encode(), Version::THIRD), Ok(purge));
     }
+}
+
+#[test]
+fn version_3_is_written_to_the_byte() {
+    let applied = of_third(Some(8), Some(7));
+    let base = applied.base.clone().expect("it has one");
+    let intents = Command::SetIntents(Box::new(intents(8)));
+    let written: [(&str, Vec<u8>); 3] = [
+        ("base", base.encode().to_vec()),
+        ("checkpoint", checkpoint(applied).encode().to_vec()),
+        ("set-intents", intents.encode().to_vec()),
+    ];
+    assert_eq!(BTreeMap::from(written), released(THIRD));
 }
 
 #[test]
