@@ -27,10 +27,15 @@ fn two_processes_give_the_same_runs() {
 
 #[test]
 fn model_bugs_are_found_by_their_oracle() {
+    // The first oracle must find the bug. In some seeds, one of the others is faster.
     for (plant, oracles) in [
         (
             "written-before-durable",
-            &["committed_is_durable_on_a_majority"][..],
+            // A crash before the first commit loses the disk ID that the other nodes have seen.
+            &[
+                "committed_is_durable_on_a_majority",
+                "a_crash_is_not_damage",
+            ][..],
         ),
         (
             "altered-bytes",
@@ -50,6 +55,10 @@ fn model_bugs_are_found_by_their_oracle() {
         let (code, text) = told(&["--seeds", "0..6", "--plant", plant]);
         assert_eq!(code, Some(12), "{plant}: {text}");
         let found: Vec<&str> = text.lines().filter(|l| l.contains(" FAILED, ")).collect();
+        assert!(
+            found.iter().any(|failure| failure.contains(oracles[0])),
+            "{plant}: {found:#?}"
+        );
         for failure in found {
             let known = oracles.iter().any(|oracle| failure.contains(oracle));
             assert!(known, "{plant} is found by another oracle: {failure}");
