@@ -18,8 +18,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 impl Client {
     /// Calls `attempt` until it is no longer refused for lack of a leader, or the time is up.
     ///
-    /// A request that was refused with one of these codes has had no effect. One that timed out may
-    /// have, so it is never repeated.
+    /// A request that was refused with `no_leader` or `not_leader` has had no effect. One that timed
+    /// out may have, so it is never repeated.
     pub(crate) fn with_leader<T>(
         &self,
         attempt: impl Fn() -> Result<T, Refusal>,
@@ -33,7 +33,7 @@ impl Client {
             sleep(pause);
             progress::show("");
             pause = PAUSE_MAX.min(2 * pause);
-            // Each refused attempt is an event in the timeline, so none is made in vain.
+            // Each refused attempt is an event in the timeline, so wait for a leader first.
             if !self.reports_no_leader() {
                 result = attempt();
             }
@@ -41,8 +41,7 @@ impl Client {
         result.map_err(|mut refusal| {
             if refusal.code == ErrorCode::NoLeader {
                 refusal.text = format!(
-                    "the request was refused, because no leader was elected within {} s. Check for \
-                     quorum with `kingbus status`",
+                    "no leader accepted the request within {} s. Check for quorum with `kingbus status`",
                     self.leader_timeout.as_secs()
                 );
             }
