@@ -55,8 +55,8 @@ pub fn wait_raised(scratch: &Scratch, node: &Node, name: &str) -> String {
     };
     shows("CLI", &|severity, text| {
         let (all, done) = node.command(&["status"], None);
-        let text = words(text.trim_end_matches('.'));
-        done && words(&all).contains(&text) && all.contains(&severity.to_uppercase())
+        let text = text.trim_end_matches('.');
+        done && all.contains(text) && all.contains(&severity.to_uppercase())
     });
     let before = shows("metrics", &|severity, text| {
         let labels = format!("{{name=\"{name}\",urgency=\"{severity}\"");
