@@ -71,6 +71,14 @@ impl Load {
         self.committed.load(Ordering::SeqCst)
     }
 
+    /// Waits until some more commits have been confirmed.
+    pub fn wait_progress(&self) {
+        let before = self.committed();
+        wait::until("commits continue", || {
+            (self.committed() > before + 10).then_some(())
+        });
+    }
+
     /// Stops the load, and returns every row whose commit was confirmed.
     pub fn stop(self) -> BTreeSet<Id> {
         self.end.store(true, Ordering::SeqCst);

@@ -19,14 +19,6 @@ const ROUNDS_DEFAULT: u64 = 2;
 /// Pause between two inserts by one client: steady load that leaves CPU for elections.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Waits until clients have seen some more commits.
-fn wait_progress(load: &Load) {
-    let before = load.committed();
-    wait::until("commits go on", || {
-        (load.committed() > before + 10).then_some(())
-    });
-}
-
 #[test]
 fn kills_of_leader_follower_and_all_lose_and_repeat_nothing() {
     // The replicas need asynchronous connection failover.
@@ -55,7 +47,7 @@ fn kills_of_leader_follower_and_all_lose_and_repeat_nothing() {
 
         let follower = (stage.cluster.leader() + 1) % 3;
         stage.cluster.nodes[follower].kill();
-        wait_progress(&load);
+        load.wait_progress();
         stage.cluster.nodes[follower].start();
         stage.cluster.wait_serving();
 
@@ -64,7 +56,7 @@ fn kills_of_leader_follower_and_all_lose_and_repeat_nothing() {
         }
         stage.cluster.start_all();
         stage.cluster.wait_serving();
-        wait_progress(&load);
+        load.wait_progress();
     }
     wait::until("enough rows are committed", || {
         (load.committed() > 100 * rounds).then_some(())
@@ -109,7 +101,7 @@ fn a_commit_waits_while_two_of_three_nodes_are_stopped() {
     let (one, two) = ((leader + 1) % 3, (leader + 2) % 3);
     stage.cluster.nodes[one].kill();
     let load = Load::start(&stage.source, 1, 1, PAUSE);
-    wait_progress(&load);
+    load.wait_progress();
 
     stage.cluster.nodes[two].kill();
     // The client's current commit may have reached two nodes already.
@@ -119,7 +111,7 @@ fn a_commit_waits_while_two_of_three_nodes_are_stopped() {
     });
 
     stage.cluster.nodes[one].start();
-    wait_progress(&load);
+    load.wait_progress();
     stage.cluster.nodes[two].start();
     stage.cluster.wait_serving();
     let committed = load.stop();

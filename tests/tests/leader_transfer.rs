@@ -60,10 +60,7 @@ fn leader_transfers_leadership_before_shutdown() {
         (0..3).find(|at| leads(*at))
     });
 
-    let before = load.committed();
-    wait::until("commits go on", || {
-        (load.committed() > before + 10).then_some(())
-    });
+    load.wait_progress();
     stage.cluster.nodes[second].start();
     let committed = load.stop();
     wait_same_executed(&stage.source, &stage.replica);

@@ -17,14 +17,6 @@ use serde_json::Value;
 /// Pause between two inserts by one client.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Waits until clients have seen some more commits.
-fn wait_progress(load: &Load) {
-    let before = load.committed();
-    wait::until("commits go on", || {
-        (load.committed() > before + 10).then_some(())
-    });
-}
-
 /// Runs `kingbus members` on the leader, retrying until it succeeds.
 fn members(cluster: &Cluster, arguments: &[&str]) {
     cluster
@@ -78,14 +70,14 @@ fn a_node_joins_and_replaces_the_leader() {
     wait_status(&stage.cluster, old, "is outside", |status| {
         status["role"] == "outside" && status["serving"] == false
     });
-    wait_progress(&load);
+    load.wait_progress();
     stage.cluster.nodes[old].stop();
-    wait_progress(&load);
+    load.wait_progress();
 
     // The new configuration still tolerates the failure of one of its three voters.
     let next = stage.cluster.leader_other_than(old);
     stage.cluster.nodes[next].kill();
-    wait_progress(&load);
+    load.wait_progress();
     stage.cluster.nodes[next].start();
     let committed = load.stop();
     wait_same_executed(&stage.source, &stage.replica);
@@ -171,7 +163,7 @@ fn a_standalone_node_grows_into_a_cluster_in_place() {
     let mut stage = Topology::start("growth", 1, versions, &[]);
     load::prepare(&stage.source);
     let load = Load::start(&stage.source, 1, 2, PAUSE);
-    wait_progress(&load);
+    load.wait_progress();
 
     let add = ["members", "add", "2", "127.0.0.1:1"];
     let (text, done) = stage.cluster.nodes[0].command(&add, None);
@@ -187,7 +179,7 @@ fn a_standalone_node_grows_into_a_cluster_in_place() {
     stage.cluster.nodes[0].kill();
     stage.cluster.leader_other_than(0);
     stage.cluster.wait_source("streaming");
-    wait_progress(&load);
+    load.wait_progress();
     load.stop();
     let executed = stage.source.executed();
     stage.cluster.wait_executed(&executed);
