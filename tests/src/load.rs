@@ -60,7 +60,7 @@ impl Load {
     pub fn longest(&self) -> Duration {
         // By then, each worker has started a new commit.
         let enough = self.committed() + 2 * self.workers.len() as u64;
-        wait::until("commits go on", || {
+        wait::until("commits continue", || {
             (self.committed() >= enough).then_some(())
         });
         Duration::from_micros(self.longest_us.swap(0, Ordering::SeqCst))

@@ -144,7 +144,7 @@ fn configuration_is_reloaded_without_a_restart() {
         log.contains("after a restart: replicas.connections_max"),
         "{log}"
     );
-    wait::until("the end of the certificate is told", || {
+    wait::until("the log warns that the certificate expires", || {
         let log = cluster.nodes[0].log();
         log.contains("days. Renew it").then_some(())
     });

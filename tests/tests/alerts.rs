@@ -113,7 +113,7 @@ fn disabled_semi_sync_raises_an_alert() {
         .source
         .run_translated(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]);
     let mut number = 0;
-    wait::until("it is told of", || {
+    wait::until("the alert is raised", || {
         // Only a commit reveals this, after the cluster has been caught up for a while.
         number += 1;
         commit(&format!("d{number}"));

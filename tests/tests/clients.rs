@@ -78,7 +78,7 @@ fn errant_gtids_are_reported_and_other_clients_get_clear_errors() {
     errant.run(&["CREATE DATABASE its_own"]);
     let own = format!("{}:1", errant.uuid());
     follow(&errant, &[node.port()]);
-    wait::until("the status names what it has more", || {
+    wait::until("the status lists the errant GTID", || {
         let status = node.status()?;
         let replicas = status["replicas"].as_array()?;
         replicas
@@ -124,7 +124,7 @@ fn unauthenticated_connection_times_out() {
         TcpStream::connect(("127.0.0.1", stage.cluster.nodes[0].port())).expect("taken");
     let pause = Duration::from_millis(500);
     stranger.set_read_timeout(Some(pause)).expect("an option");
-    wait::until("the stranger is sent away", || {
+    wait::until("the client is disconnected", || {
         // Send the header of a long packet, then its payload one byte at a time.
         let sent = stranger.write_all(&[0xff]);
         let mut bytes = [0; 256];

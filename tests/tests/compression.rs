@@ -147,7 +147,7 @@ fn source_connection_supports_each_algorithm() {
         .iter()
         .enumerate()
     {
-        wait::until("the source is named", || {
+        wait::until("the source is configured", || {
             set(&["--compression-algorithms", algorithms])
                 .1
                 .then_some(())

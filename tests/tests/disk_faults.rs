@@ -61,7 +61,7 @@ fn a_torn_record_and_a_lost_index_are_repaired_and_a_flipped_bit_is_refused() {
     disk::flip_bit(&segment, middle);
     stage.cluster.nodes[victim].start();
     let node = &mut stage.cluster.nodes[victim];
-    wait::until("the node tells of the damage", || {
+    wait::until("the node reports the corruption", || {
         let told = node.log() + &node.text("/disk/error").unwrap_or_default();
         let told = told.to_lowercase();
         (told.contains("segment") && told.contains("offset")).then_some(())
@@ -153,7 +153,7 @@ fn a_full_disk_alerts_corrupts_nothing_and_resumes_when_space_is_freed() {
     wait_disk(&cluster, "the status says that the disk is full", |state| {
         state.ends_with("full")
     });
-    wait::until("the log tells of the space", || {
+    wait::until("the log reports the full disk", || {
         let log = cluster.nodes[0].log();
         (log.contains("no space") || log.contains("of disk space is left")).then_some(())
     });
@@ -280,7 +280,7 @@ fn too_many_open_files_are_no_corruption() {
     };
     let before = prlimit(pid, Resource::Nofile, none).expect("a lower limit");
     stage.source.run(&["FLUSH BINARY LOGS"]);
-    wait::until("the node tells of it", || {
+    wait::until("the node logs the error", || {
         node.log()
             .contains("suspended until this error clears")
             .then_some(())

@@ -56,7 +56,7 @@ fn source_that_requires_tls_is_replicated_without_plaintext() {
             cluster.wait_source("streaming");
             continue;
         };
-        wait::until("the reason is told", || {
+        wait::until("the status has the error", || {
             let said = cluster.nodes[0].text("/source/error")?;
             said.contains(error).then_some(())
         });
@@ -130,7 +130,7 @@ fn replicas_and_clients_verify_a_node_with_the_cluster_ca() {
     )
     .output();
     assert!(!refused.expect("mysql").status.success());
-    wait::until("the replica is well", || {
+    wait::until("the replica has no error", || {
         let error = replica_status(&replica, "Last_IO_Error");
         error.is_empty().then_some(())
     });

@@ -63,7 +63,7 @@ fn replica_by_file_and_position_resumes_at_another_node_and_at_the_source() {
     // A position that does not exist is reported after a grace period in which it could still
     // arrive.
     follow_at(&replica, cluster.ports()[1], "binlog.000099", "4");
-    wait::until("the replica is told so", || {
+    wait::until("the replica gets the error", || {
         let error = replica_status(&replica, "Last_IO_Error");
         error
             .contains("Could not find first log file name")

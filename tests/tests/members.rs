@@ -231,7 +231,7 @@ fn no_change_locks_the_cluster_out() {
     let leader = cluster.leader();
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.nodes[dead].kill();
-    wait::until("the others miss it", || {
+    wait::until("the node is reported as unreachable", || {
         let found = cluster.leader_node().alerts()?;
         found
             .iter()
@@ -239,7 +239,7 @@ fn no_change_locks_the_cluster_out() {
             .then_some(())
     });
     let remove = ["members", "remove", &(alive + 1).to_string()];
-    wait::until("the reason is the majority", || {
+    wait::until("the refusal mentions quorum", || {
         let (text, done) = cluster.leader_node().command(&remove, None);
         assert!(!done, "{text}");
         text.contains("quorum").then_some(())

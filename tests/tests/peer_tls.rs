@@ -85,7 +85,7 @@ fn rolling_secret_rotation_under_load() {
             cluster.wait_serving();
             cluster.wait_source("streaming");
             let committed = load.committed();
-            wait::until("the source writes on", || {
+            wait::until("commits continue", || {
                 (load.committed() > committed).then_some(())
             });
         }

@@ -29,7 +29,7 @@ fn commit_path_threads_have_short_time_slices() {
     let tasks = format!("/proc/{}/task", cluster.nodes[0].process().id());
     let wait_until_short = |names: &[&str]| {
         // A thread sets its own name and time slice shortly after it starts.
-        wait::until("short turns, and no others", || {
+        wait::until("only these threads have short time slices", || {
             (short(&tasks)? == names).then_some(())
         });
     };

@@ -155,7 +155,7 @@ fn warnings_fire_while_their_text_changes_and_resolve() {
     }
 
     stage.replica.run(&["STOP REPLICA"]);
-    wait::until("the replica is missed", || {
+    wait::until("the replica is reported as disconnected", || {
         prometheus.alert("replica-disconnected")
     });
     assert_eq!(

@@ -73,7 +73,7 @@ fn copy_of_a_node_beside_the_original_is_noticed() {
     let mut command = Command::new(&cluster.nodes[2].program);
     command.arg("serve").arg("--config").arg(&file);
     let mut process = Process::start("the copy", command, &copy.join("log"));
-    wait::until("the others tell of it", || {
+    wait::until("the duplicate node is reported", || {
         let found = cluster.nodes[0].alerts()?;
         found
             .contains(&("node-doubled".to_owned(), Some(3)))
@@ -145,7 +145,7 @@ fn one_node_of_three_forces_a_new_cluster_and_adds_a_member() {
 
     // A former member returns. It is kept out of the cluster and has no effect.
     stage.cluster.nodes[2].start();
-    wait::until("it is taken for a stranger", || {
+    wait::until("the former member does not serve", || {
         let status = stage.cluster.nodes[2].status()?;
         (status["serving"] == false).then_some(())
     });

@@ -92,7 +92,7 @@ fn upgrade_under_load(commit: &str, version: u64) {
         stage.cluster.wait_serving();
         stage.cluster.wait_source("streaming");
         let committed = load.committed();
-        wait::until("the source writes on", || {
+        wait::until("commits continue", || {
             (load.committed() > committed).then_some(())
         });
         if number < 4 {

@@ -27,7 +27,7 @@ fn prepare(source: &Server) {
 
 /// Waits until the leader reports that it refuses to replicate from the source.
 fn wait_refused(cluster: &Cluster) {
-    wait::until("the source is refused for good", || {
+    wait::until("the source is refused permanently", || {
         let status = cluster.leader_node().status()?;
         let error = status["source"]["error"].as_str()?;
         let refused = error.contains("will reuse these GTIDs");

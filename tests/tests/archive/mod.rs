@@ -196,7 +196,7 @@ fn database_comes_back_from_a_locked_bucket_when_all_nodes_are_gone() {
     let (mut cluster, source) = stage(&scratch, 1, &section);
     fill(&source, 3, 100);
     fill(&source, 3, 9_000_000);
-    wait::until("the reason is told", || {
+    wait::until("the status has the error", || {
         cluster.nodes[0]
             .status()?
             .to_string()

@@ -95,7 +95,7 @@ fn clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it(
     is_down.store(true, Ordering::SeqCst);
     let replica = Server::start(&scratch, "replica", &[]);
     follow(&replica, &[node.port()]);
-    wait::until("it comes again", || {
+    wait::until("the replica reconnects", || {
         (node
             .log()
             .matches(&format!("(server ID {})", replica.port()))

@@ -48,7 +48,7 @@ fn token_of_a_reader_shows_its_tables_and_nothing_else() {
         http::request_with(node.admin(), request, &["Authorization: Bearer own"], body)
             .expect("an answer")
     };
-    wait::until("the token counts", || {
+    wait::until("the token takes effect", || {
         (ask("GET /status", "").code == 403).then_some(())
     });
     let lines = ask("GET /v1/changes?after=earliest&until=latest", "").body;

@@ -166,7 +166,7 @@ fn a_leader_rewrites_bad_blocks_of_a_slow_disk_and_stays_the_leader() {
     let node = &cluster.nodes[2];
     let term = number(node, "/term");
     bad.lock().expect("nobody panics").extend(blocks);
-    wait::until("the blocks are written anew", || {
+    wait::until("the blocks are rewritten", || {
         bad.lock().ok()?.is_empty().then_some(())
     });
     wait_clean(node);

@@ -51,7 +51,7 @@ fn a_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
 
         // As the only other voter, the node receives leadership and transfers it back.
         let term = number(node, "/term");
-        wait::until("the lead has been here", || {
+        wait::until("leadership has moved there and back", || {
             let other = &cluster.nodes[1];
             let has_led = number(other, "/term") >= term + 2;
             if number(other, "/term") == term {

@@ -79,7 +79,7 @@ fn wait_repaired(node: &Node) {
         (disk["repaired"].as_u64()? > 0 && disk["damage"][0].is_null()).then_some(())
     });
     // Metrics reflect the most recently sampled status.
-    wait::until("the metrics tell of it", || {
+    wait::until("the metrics count the repair", || {
         let metrics = alerts::metrics(node);
         let value = |name: &str| {
             let name = format!("kingbus_{name} ");
@@ -195,7 +195,7 @@ fn data_lost_on_all_nodes_is_reported_and_never_skipped() {
     });
     assert!(alerts::wait_raised(&scratch, node, "data-lost").contains(&lost));
     follow(&replica, &[node.port()]);
-    wait::until("the replica is told, and has all before it", || {
+    wait::until("the replica stops at the lost GTID", || {
         let error = replica_status(&replica, "Last_IO_Error");
         (error.contains("1236")
             && error.contains(&lost)
