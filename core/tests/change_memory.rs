@@ -15,7 +15,7 @@ const MIB: usize = 1 << 20;
 /// Appends a transaction that inserts these rows into `d.t`, which has one LONGTEXT column.
 fn insert(binlog: &mut Binlog, values: &[&[u8]]) {
     binlog.begin();
-    let map = b"\x07\0\0\0\0\0\0\0\x01d\0\x01t\0\x01\xfc\x01\x04\0\x02\x01\x2d";
+    let map = b"\x07\0\0\0\0\0\0\0\x01d\0\x01t\0\x01\xfc\x01\x04\x01\x02\x01\x2d";
     binlog.event(kind::TABLE_MAP, map);
     let mut rows = b"\x07\0\0\0\0\0\x01\0\x02\0\x01\x01".to_vec();
     for value in values {
@@ -61,6 +61,12 @@ impl<'a> Consumer<'a> {
         Ok(out.len())
     }
 
+    /// Decodes the first batch of a table without column names, which the stream asks for first.
+    fn take_unnamed(&mut self) -> Result<usize, Unreadable> {
+        assert!(self.take() == Ok(0) && self.changes.wants_history());
+        self.take()
+    }
+
     /// Decodes the rest and returns the `after` image of each row.
     fn finish(mut self) -> Vec<Value> {
         while !self.events.is_empty() || self.changes.has_more() {
@@ -86,8 +92,8 @@ fn consumers_of_large_rows_take_turns() {
         let (budget, value) = (Budget::new(limit), vec![byte; MIB]);
         let events = inserted(&[&value]);
         let [mut first, mut second] = [(); 2].map(|()| Consumer::new(&budget, &events, None));
-        assert!(first.take().expect("a line") > MIB && first.changes.holds_shared_memory());
-        assert_eq!(second.take(), Ok(0));
+        assert!(first.take_unnamed().expect("a line") > MIB && first.changes.holds_shared_memory());
+        assert_eq!(second.take_unnamed(), Ok(0));
         assert!(second.changes.shortage().is_some());
         first.changes.sent();
         for consumer in [second, first] {
@@ -102,7 +108,7 @@ fn consumers_of_large_rows_take_turns() {
 fn row_that_can_never_fit_is_reported_with_the_remedy() {
     for (byte, limit) in [(b'x', 2 * MIB), (0, 6 * MIB)] {
         let events = inserted(&[&vec![byte; MIB]]);
-        let error = Consumer::new(&Budget::new(limit), &events, None).take();
+        let error = Consumer::new(&Budget::new(limit), &events, None).take_unnamed();
         let text = error.expect_err("too large").text;
         assert!(text.contains("Raise client_memory"), "{text}");
     }
@@ -113,7 +119,7 @@ fn event_with_many_rows_is_decoded_in_batches_within_the_allowance() {
     let values: Vec<String> = (0..3_000).map(|number| number.to_string()).collect();
     let events = inserted(&values.iter().map(String::as_bytes).collect::<Vec<_>>());
     let mut consumer = Consumer::new(&Budget::new(0), &events, None);
-    assert!(consumer.take().expect("lines") < MIB / 4 && consumer.changes.has_more());
+    assert!(consumer.take_unnamed().expect("lines") < MIB / 4 && consumer.changes.has_more());
     let rows = consumer.finish();
     assert_eq!(rows.iter().map(only_value).collect::<Vec<_>>(), values);
 }

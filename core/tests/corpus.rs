@@ -227,6 +227,9 @@ fn walk(events: &[At<'_>], checksum: Checksum) -> Result<Seen, BoundaryError> {
     for at in events {
         match boundary.event(&at.head, at.event, checksum)? {
             Step::Control => assert!(begun.is_none()),
+            Step::Begin { gtid, .. } if gtid.tsid.domain().is_some() => {
+                begun = Some((gtid, at.position, 0))
+            }
             Step::Begin { gtid, .. } => {
                 let said = GtidEvent::parse(at.event, checksum).unwrap();
                 begun = Some((gtid, at.position, said.transaction_length));
@@ -405,7 +408,7 @@ fn statements_and_their_errors_are_read() {
 }
 
 #[test]
-fn foreign_and_truncated_files_are_handled_safely() {
+fn mariadb_and_truncated_files_are_handled_safely() {
     for file in [
         "mariadb-10.11/after-domains.binlog",
         "mariadb-10.11/compressed-events.binlog",
@@ -426,9 +429,7 @@ fn foreign_and_truncated_files_are_handled_safely() {
                 .iter()
                 .all(|at| checksum == Checksum::None || event::checksum_ok(at.event))
         );
-        // These have no MySQL GTIDs, so they are rejected at the first transaction, if any.
-        let has_transactions = !file.contains("in-use");
-        assert_eq!(walk(&events, checksum).is_err(), has_transactions, "{file}");
+        assert!(walk(&events, checksum).is_ok(), "{file}");
     }
     let cut = read("mysql-9.7/cut-in-format-description.binlog");
     assert_eq!(events(&cut).0.len(), 0);

@@ -6,6 +6,7 @@
 mod bounds;
 mod catalog;
 mod change_memory;
+mod change_stream;
 mod cluster;
 mod completeness;
 mod corpus;
@@ -32,6 +33,7 @@ mod repair;
 mod replica;
 mod retention;
 mod rows;
+mod sinks;
 mod slow_leader_disk;
 mod source;
 mod source_commits;

@@ -74,6 +74,7 @@ fn each_limit_expires_the_oldest_files_but_never_the_newest() {
 fn consumer_needs_the_files_after_its_position() {
     let mut status = status();
     status.consumers.push(ConsumerStatus {
+        snapshot: None,
         name: "cache".to_owned(),
         scn: Scn(2),
         behind: 2,

@@ -156,6 +156,7 @@ fn every_input() -> Vec<Input> {
         checksum: true,
         clock: false,
         over_holes: false,
+        is_background: false,
         only: None,
         name: None,
     };

@@ -146,6 +146,9 @@ fn applied() -> Applied {
         last: None,
         catalog: Catalog {
             stood_down: None,
+            cdc: Default::default(),
+            registry: Default::default(),
+            placement: Default::default(),
             source: Some(definition()),
             identity: Some(identity()),
             begun: true,
@@ -165,6 +168,7 @@ fn applied() -> Applied {
         skipped: GtidSet::new(),
         ancestors: Vec::new(),
         schemas: None,
+        schema_tracking: Default::default(),
         generations: Vec::new(),
     }
 }

@@ -13,6 +13,7 @@ use kingbus_core::log::state::applied::Applied;
 use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::log::state::consumers::{Consumer, ConsumerChange};
 use kingbus_core::log::state::index::{BinlogFile, Checkpoint};
+use kingbus_core::log::state::schemas::{NO_HISTORY, NewSchemas};
 use kingbus_core::node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
 use kingbus_core::node::{Config, Node};
 
@@ -292,4 +293,56 @@ fn after_a_purge_the_disks_get_time_to_report_free_space() {
         alone.status_after_a_second();
     }
     assert_eq!(alone.searches, searches);
+}
+
+/// Stores a schema history that needs the log from entry `needs` on.
+fn history(needs: Index, replaces: Option<Index>) -> Input {
+    let new = Some(NewSchemas {
+        needs,
+        replaces,
+        history: Vec::new(),
+    });
+    Input::Admin(AdminInput::SetSchemas { token: 3, new })
+}
+
+#[test]
+fn automatic_schema_history_only_delays_a_purge_and_a_manual_one_blocks_it() {
+    for (replaces, is_rewritten, firsts) in [
+        (Some(NO_HISTORY), true, [3, 3, 3]),
+        (Some(NO_HISTORY), false, [1, 3, 3]),
+        (None, false, [1, 1, 1]),
+    ] {
+        let mut alone = Alone::with_an_old_file(Limits::default());
+        alone.status_after_a_second();
+        alone.told(history(Index(1), replaces));
+        let entry = Index(alone.status_after_a_second().applied);
+        alone.told(Input::Admin(AdminInput::Purge {
+            token: 4,
+            to: file().name,
+        }));
+        if is_rewritten {
+            alone.told(history(entry, Some(entry)));
+        }
+        assert_eq!(
+            [(); 3].map(|()| alone.status_after_a_second().first),
+            firsts
+        );
+    }
+}
+
+#[test]
+fn only_an_operator_restarts_a_removed_schema_history() {
+    let mut alone = Alone::new(Limits::default());
+    alone.status_after_a_second();
+    alone.told(Input::Admin(AdminInput::SetSchemas {
+        token: 3,
+        new: None,
+    }));
+    for (replaces, is_kept) in [(Some(NO_HISTORY), false), (None, true)] {
+        alone.told(history(Index(1), replaces));
+        let answer = alone.told(Input::Admin(AdminInput::Schemas { token: 4 }));
+        assert!(
+            matches!(answer, Some(AdminEffect::Schemas { schemas, .. }) if schemas.kept.is_some() == is_kept)
+        );
+    }
 }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use kingbus_core::api::refusal::Refusal;
+use kingbus_core::base::version::Version;
 use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind, make_scn_event};
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::rows::schema::{History, Statement};
-use kingbus_core::rows::{Changes, Filter, Format, StreamOptions, Unreadable};
+use kingbus_core::rows::{Changes, Format, StreamOptions, Unreadable};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -50,7 +52,7 @@ fn lines_of<'a>(
     pieces: impl IntoIterator<Item = &'a [u8]>,
     tables: &str,
 ) -> Result<Vec<Value>, Unreadable> {
-    let filter: Filter = tables.parse().expect("tables");
+    let filter = tables.parse().expect("tables");
     let (mut changes, mut out) = (
         Changes::new(StreamOptions {
             filter,
@@ -155,12 +157,14 @@ fn update_of_all_types_in_each_format() {
 #[test]
 fn server_sent_events_are_the_lines_with_an_id_after_each_transaction() {
     let (file, mut out) = ("mysql-9.7/xa.binlog", Vec::new());
-    Changes::new(StreamOptions {
+    let mut changes = Changes::new(StreamOptions {
         is_event_stream: true,
         ..StreamOptions::default()
-    })
-    .take(&events(file), &mut out)
-    .expect("lines");
+    });
+    let (events, mut at) = (events(file), 0);
+    while at < events.len() {
+        at += changes.take(&events[at..], &mut out).expect("lines");
+    }
     let mut sent = str::from_utf8(&out).expect("text").split("\n\n");
     for line in lines(file) {
         let id = if line["last"] == true {
@@ -186,7 +190,7 @@ fn names_change_with_the_transaction_that_the_history_says() {
         .expect("a number");
     let mut history = History::default();
     for (number, text) in [
-        (0, "CREATE TABLE c.j (a INT, b JSON, c JSON)"),
+        (0, "CREATE TABLE c.j (a INT KEY, b JSON, c JSON)"),
         (renamed, "ALTER TABLE c.j CHANGE a z INT"),
     ] {
         history.follow(
@@ -353,13 +357,7 @@ proptest! {
         cuts in prop::collection::vec(0.0..1.0, 0..20),
     ) {
         let events = events(FILES[file]);
-        let bounds = bounds(&events);
-        // A piece never ends inside a header.
-        let mut cuts: Vec<usize> = cuts.iter().map(|cut| {
-            let at = (events.len() as f64 * cut) as usize;
-            let begins = bounds[bounds.partition_point(|bound| *bound <= at) - 1];
-            if at - begins < HEADER_LEN { begins } else { at }
-        }).collect();
+        let mut cuts: Vec<usize> = cuts.iter().map(|cut| (events.len() as f64 * cut) as usize).collect();
         cuts.push(events.len());
         cuts.sort_unstable();
         let mut from = 0;
@@ -402,7 +400,7 @@ proptest! {
         for (number, text) in (1..).zip(texts) {
             history.follow(number, &Statement { text: text.into(), ..Statement::default() });
         }
-        prop_assert_eq!(History::decode(&history.encode().expect("short")), Some(history));
+        prop_assert_eq!(History::decode(&history.encode(Version::LAST).expect("short")), Some(history));
     }
 }
 
@@ -420,7 +418,7 @@ fn told(mut events: &[u8], wanted: StreamOptions) -> Vec<Value> {
         }
         all.append(&mut out);
     }
-    changes.put_error(&mut all, why);
+    changes.put_error(&mut all, &Refusal::rejected(why));
     let text = String::from_utf8(all).expect("text");
     text.lines()
         .map(|line| serde_json::from_str(line).expect(line))

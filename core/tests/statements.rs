@@ -1,6 +1,7 @@
 //! Tests how statements appear in the change stream, how they update the schema history, and how
 //! they are searched.
 
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::archive::TextSearch;
 use kingbus_core::binlog::event::{MAGIC, kind};
 use kingbus_core::rows::schema::History;
@@ -100,10 +101,10 @@ fn a_long_statement_is_cut_and_says_so() {
 }
 
 #[test]
-fn a_history_that_is_brought_up_to_date_keeps_the_past_unless_in_doubt() {
+fn a_history_that_is_brought_up_to_date_keeps_the_past() {
     let texts = ["CREATE TABLE d.t (a INT)", "ALTER TABLE d.t ADD b INT"];
-    let after = |doubts| {
-        let mut changes = Changes::for_history(History::default().into(), doubts);
+    let after = || {
+        let mut changes = Changes::for_history(History::default().into());
         let events = events(&[&texts[..1], &texts[1..]]);
         changes
             .take(&events, &mut Vec::new())
@@ -116,14 +117,13 @@ fn a_history_that_is_brought_up_to_date_keeps_the_past_unless_in_doubt() {
             .map(|(_, all)| all.map(|all| all.join(" ")))
             .collect::<Vec<_>>()
     };
-    let (history, mut present) = (after(false), after(false));
+    let (history, mut present) = (after(), after());
     assert_eq!(
         (history.until, columns(&history)),
         (2, vec![Some("a b".to_owned())])
     );
     present.forget_before(2);
     assert_ne!(history, present);
-    assert_eq!(columns(&after(true)), [None]);
 }
 
 /// Otherwise a browser would resume after transaction 0.
@@ -134,7 +134,7 @@ fn an_error_before_the_first_transaction_has_no_resume_id() {
         is_event_stream,
         ..StreamOptions::default()
     })
-    .put_error(&mut out, "why");
+    .put_error(&mut out, &Refusal::rejected("why"));
     let text = String::from_utf8(out).expect("text");
     assert!(
         text.starts_with("data: ") && !text.contains("id:"),
@@ -151,7 +151,7 @@ fn a_history_takes_no_statement_twice() {
         &[swap],
     ]);
     let follow = |history: History| {
-        let mut changes = Changes::for_history(history.into(), false);
+        let mut changes = Changes::for_history(history.into());
         changes
             .take(&events, &mut Vec::new())
             .expect("it is tolerant");

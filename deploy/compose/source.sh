@@ -3,7 +3,7 @@
 # until a quorum of nodes has stored them.
 mysql --defaults-extra-file=/run/secrets/mysql/client.cnf <<SQL
 CREATE USER 'kingbus'@'%' IDENTIFIED BY '$(cat /run/secrets/mysql/source.password)';
-GRANT REPLICATION SLAVE ON *.* TO 'kingbus'@'%';
+GRANT REPLICATION SLAVE, REFERENCES ON *.* TO 'kingbus'@'%';
 INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so';
 SET PERSIST_ONLY rpl_semi_sync_source_timeout = 3600000;
 SET PERSIST_ONLY rpl_semi_sync_source_enabled = ON;

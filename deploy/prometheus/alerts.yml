@@ -4,22 +4,34 @@
 #
 # An alert's text can change while it is active. It must not be a label of the result, or each change would restart the
 # `for` period. The summary looks it up instead.
+#
+# With several sources, an alert of a stream other than `default` has the label `stream` and no text.
 groups:
   - name: kingbus
     rules:
       - alert: KingbusCritical
-        expr: max by (job, name, node) (kingbus_finding{urgency="critical"}) > 0
+        expr: >-
+          max by (job, name, node) (kingbus_finding{urgency="critical"}) > 0
+          or max by (job, stream, name, node) (kingbus_alert{severity="critical", stream!=""}) > 0
         labels:
           severity: critical
         annotations: &forwarded
           summary: >-
+            {{- if $labels.stream -}}
+            Stream {{ $labels.stream }}: {{ $labels.name }}{{ with $labels.node }} on node {{ . }}{{ end }}
+            {{- else -}}
             {{- $series := printf "kingbus_finding{job=%q,name=%q,node=%q}" $labels.job $labels.name $labels.node -}}
             {{- range $i, $alert := printf "max by (text) (%s)" $series | query | sortByLabel "text" -}}
             {{- if $i }}; {{ end }}{{ $alert.Labels.text -}}
             {{- end -}}
-          description: "See the section {{ $labels.name }} of docs/reference/alerts.md."
+            {{- end -}}
+          description: >-
+            {{ with $labels.stream }}Run `kingbus status --stream {{ . }}`. {{ end -}}
+            See the section {{ $labels.name }} of docs/reference/alerts.md.
       - alert: KingbusWarning
-        expr: max by (job, name, node) (kingbus_finding{urgency="warning"}) > 0
+        expr: >-
+          max by (job, name, node) (kingbus_finding{urgency="warning"}) > 0
+          or max by (job, stream, name, node) (kingbus_alert{severity="warning", stream!=""}) > 0
         for: 1m
         labels:
           severity: warning
@@ -33,8 +45,9 @@ groups:
         annotations:
           summary: "Prometheus cannot scrape the node {{ $labels.instance }}"
           description: "Check that `kingbus serve` is running, admin.listen is reachable, and the monitoring token is valid."
+      # The streams of a node share its disk.
       - alert: KingbusDiskFullSoon
-        expr: kingbus_disk_full_in_seconds < 2 * 86400
+        expr: min without (stream) (kingbus_disk_full_in_seconds) < 2 * 86400
         for: 10m
         labels:
           severity: warning
@@ -43,10 +56,13 @@ groups:
           description: "Reduce the retention with `kingbus retention set`, or add disk space."
       # Server ID 0 is a one-shot reader, such as mysqlbinlog.
       - alert: KingbusReplicaSendLag
-        expr: max by (job, server_id) (kingbus_replica_behind_seconds{server_id!="0"}) > 300
+        expr: max by (job, stream, server_id) (kingbus_replica_behind_seconds{server_id!="0"}) > 300
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The replica with server ID {{ $labels.server_id }} has not caught up for {{ $value | humanizeDuration }}"
+          summary: >-
+            {{ with $labels.stream }}Stream {{ . }}: {{ end -}}
+            The replica with server ID {{ $labels.server_id }} has not caught up for
+            {{ $value | humanizeDuration }}
           description: "It reads too slowly or has stopped reading. Check its network, relay log space and applier."

@@ -14,6 +14,8 @@ pub mod failover;
 pub mod frames;
 #[cfg(feature = "injected-bugs")]
 pub mod injected;
+pub mod lockstep;
+pub mod mariadb;
 pub mod model_bugs;
 pub mod mysql;
 pub mod network;
@@ -32,6 +34,7 @@ pub mod shell;
 pub mod shrink;
 pub mod soak;
 pub mod source;
+pub mod streams;
 pub mod summary;
 pub mod trace;
 pub mod world;

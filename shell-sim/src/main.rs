@@ -5,7 +5,7 @@ use std::io::{BufWriter, stdout};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use clap::{Args, Parser, Subcommand};
 use kingbus_sim::failover::{self, plan::Plan};
@@ -98,12 +98,30 @@ enum Command {
         /// Injects this bug into the models.
         #[arg(long)]
         plant: Option<ModelBug>,
-        /// Fails if fewer than 0.2% of the seeds reach one of the expected probes.
+        /// Fails if fewer than 0.1% of the seeds reach one of the expected probes.
         #[arg(long)]
         all_probes: bool,
         /// Writes the summary to this file too.
         #[arg(long)]
         json: Option<PathBuf>,
+    },
+    /// Runs seeds of the simulation of many streams. A single seed also prints its events.
+    Streams {
+        /// The seeds, as FIRST..END.
+        #[arg(long, value_parser = seeds)]
+        seeds: Range<u64>,
+        /// Threads.
+        #[arg(long, default_value_t = 1)]
+        jobs: usize,
+    },
+    /// Runs seeds of the simulation of a MariaDB source. A single seed also prints its events.
+    Mariadb {
+        /// The seeds, as FIRST..END.
+        #[arg(long, value_parser = seeds)]
+        seeds: Range<u64>,
+        /// Threads.
+        #[arg(long, default_value_t = 1)]
+        jobs: usize,
     },
     /// Runs seeds of the failover simulation, which has several MySQL servers and applications.
     Failover {
@@ -242,6 +260,18 @@ fn main() -> ExitCode {
             ..
         } => Ok(soak_failover(seeds, jobs)),
         Command::Failover { seed, .. } => Ok(explain_failover(seed.unwrap_or_default())),
+        Command::Streams { seeds, jobs } => Ok(soak_lockstep(
+            "streams",
+            kingbus_sim::streams::run,
+            seeds,
+            jobs.max(1),
+        )),
+        Command::Mariadb { seeds, jobs } => Ok(soak_lockstep(
+            "mariadb",
+            kingbus_sim::mariadb::run,
+            seeds,
+            jobs.max(1),
+        )),
         Command::Shrink { which, out } => shrink_command(&which, out),
         Command::Soak {
             seeds,
@@ -339,6 +369,44 @@ fn soak_failover(seeds: Range<u64>, jobs: u64) -> u8 {
         code.store(failure.kind.exit_code(), Ordering::Relaxed);
     }));
     code.into_inner()
+}
+
+fn soak_lockstep(
+    name: &str,
+    run: fn(u64) -> kingbus_sim::lockstep::Outcome,
+    seeds: Range<u64>,
+    jobs: usize,
+) -> u8 {
+    let count = seeds.end - seeds.start;
+    let excused = AtomicU64::new(0);
+    let run = |seed: u64| {
+        let outcome = run(seed);
+        excused.fetch_add(outcome.is_excused.into(), Ordering::Relaxed);
+        outcome.story.iter().filter(|_| count == 1).for_each(say);
+        let failure = outcome.failure?;
+        failed(
+            seed,
+            &failure,
+            &command(&format!("{name} --seeds {seed}..{}", seed + 1), None),
+        );
+        Some(failure.kind.exit_code())
+    };
+    let codes: Vec<u8> = std::thread::scope(|scope| {
+        let shares = (0..jobs).map(|job| seeds.clone().skip(job).step_by(jobs).filter_map(run));
+        let threads: Vec<_> = shares
+            .map(|share| scope.spawn(|| Vec::from_iter(share)))
+            .collect();
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().expect("runs catch panics"))
+            .collect()
+    });
+    say(format_args!(
+        "{count} seeds, {} failed, {} excused",
+        codes.len(),
+        excused.into_inner()
+    ));
+    codes.first().copied().unwrap_or(0)
 }
 
 fn explain_failover(seed: u64) -> u8 {

@@ -251,6 +251,7 @@ impl Replica {
             checksum: self.checksum(),
             clock: false,
             over_holes: false,
+            is_background: false,
             only: None,
             name: None,
         }

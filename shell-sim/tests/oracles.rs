@@ -1,5 +1,5 @@
 //! Tests that a violation can be traced to its oracle: each oracle is in the file of the same name
-//! and is documented in `docs/internals/simulator.md`.
+//! and is documented in `docs/internals/oracles.md`.
 
 use std::fs;
 use std::path::Path;
@@ -37,7 +37,7 @@ fn an_oracle_is_in_the_file_of_its_name() {
 
 #[test]
 fn every_oracle_is_documented() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/simulator.md");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/oracles.md");
     let text = fs::read_to_string(file).expect("it is there");
     for (name, _) in oracles() {
         assert!(text.contains(&format!("`{name}`")), "{name} is not told of");

@@ -13,10 +13,12 @@
 //! operating system access goes through [`os`], which the simulation replaces.
 //!
 //! Each module imports only those before it: `os`, `secret`, `tls`, `metrics`, `config`, `disk`,
-//! `node`, `peers`, `archive`, `replicas`, `source`, `archiver`, `http`, `serve`, `cli`.
+//! `node`, `peers`, `archive`, `query`, `replicas`, `source`, `archiver`, `changes`, `sinks`,
+//! `row_index`, `http`, `serve`, `cli`.
 
 mod archive;
 mod archiver;
+mod changes;
 pub mod cli;
 pub mod config;
 pub mod disk;
@@ -25,10 +27,13 @@ mod metrics;
 mod node;
 pub mod os;
 pub mod peers;
+mod query;
 #[cfg(test)]
 mod reference;
 mod replicas;
+mod row_index;
 pub mod secret;
 pub mod serve;
+mod sinks;
 mod source;
 mod tls;

@@ -9,6 +9,7 @@ class Rows {
     public static void main(String[] arguments) throws Exception {
         // The place is a folder here: the offsets and the history of the tables, as Debezium keeps them.
         Path place = Path.of(arguments[2]);
+        String account = arguments.length > 4 ? arguments[4] : "repl";
         var properties = new Properties();
         properties.putAll(Map.of(
             "name", "shop",
@@ -16,8 +17,8 @@ class Rows {
             "topic.prefix", "shop",
             "database.hostname", "127.0.0.1",
             "database.port", arguments[0],
-            "database.user", "repl",
-            "database.password", "repl",
+            "database.user", account,
+            "database.password", account,
             "database.server.id", "4004"));
         properties.putAll(Map.of(
             "offset.storage", "org.apache.kafka.connect.storage.FileOffsetBackingStore",

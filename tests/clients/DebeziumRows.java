@@ -1,3 +1,4 @@
+import com.fasterxml.jackson.databind.node.TextNode;
 import io.debezium.engine.DebeziumEngine;
 import io.debezium.engine.format.Json;
 import java.nio.file.*;
@@ -30,8 +31,7 @@ class DebeziumRows {
             schema.history.internal.file.filename=%2$s/history
             """.formatted(arguments[0], arguments[1])));
         if (prints) {
-            settings.putAll(Map.of(
-                "converter.schemas.enable", "false", "decimal.handling.mode", "string", "offset.flush.interval.ms", "0"));
+            settings.putAll(Map.of("decimal.handling.mode", "string", "offset.flush.interval.ms", "0"));
         }
         var out = new java.io.PrintStream(System.out, true, "UTF-8");
         var ended = new CountDownLatch(1);
@@ -42,7 +42,8 @@ class DebeziumRows {
                     firstCpuNs = cpuNs();
                 }
                 if (prints) {
-                    out.println(event.value());
+                    var key = TextNode.valueOf(event.key());
+                    out.println("{\"key\":" + key + ",\"value\":" + event.value() + "}");
                 } else if (rows == wanted) {
                     out.println(List.of((System.nanoTime() - firstNs) / 1e9, (cpuNs() - firstCpuNs) / 1e9));
                 }

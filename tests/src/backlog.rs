@@ -47,7 +47,7 @@ impl Size {
 pub struct Backlog {
     /// The server, which must not be written to.
     pub source: Server,
-    _lock: File,
+    _lock: Option<File>,
 }
 
 impl Backlog {
@@ -90,7 +90,16 @@ pub fn source(size: Size, bytes: u64) -> Backlog {
     }
     Backlog {
         source: Server::start_on(&directory, "backlog", FLAGS),
-        _lock: lock,
+        _lock: Some(lock),
+    }
+}
+
+/// Like [`source`], with this server and without the cache.
+pub fn on(source: Server, size: Size, bytes: u64) -> Backlog {
+    fill(&source, size, bytes);
+    Backlog {
+        source,
+        _lock: None,
     }
 }
 

@@ -25,8 +25,9 @@ pub(crate) fn not_installed(version: Version) -> String {
         _ => "",
     };
     format!(
-        "no MySQL {version} at {}: run `ci/servers mysql-{version} {}`{alternative}",
+        "no {}: run `ci/servers {} {}`{alternative}",
         mysqld_path(version).display(),
+        version.package(),
         cache().join("servers").display(),
     )
 }
@@ -34,7 +35,7 @@ pub(crate) fn not_installed(version: Version) -> String {
 fn mysqld_path(version: Version) -> PathBuf {
     match env::var_os("KINGBUS_MYSQLD") {
         Some(path) if version == Version::LATEST => PathBuf::from(path),
-        _ => cache().join(format!("servers/mysql-{version}/bin/mysqld")),
+        _ => cache().join(format!("servers/{}/bin/mysqld", version.package())),
     }
 }
 
@@ -47,6 +48,9 @@ pub fn mysql_tool(name: &str) -> PathBuf {
 /// `bin` next to its `sbin`, and on `PATH`.
 pub fn mysql_tool_of(version: Version, name: &str) -> PathBuf {
     let mysqld = mysqld(version);
+    if version.is_mariadb() {
+        return mysqld.with_file_name(name.replace("mysql", "mariadb-").trim_end_matches('-'));
+    }
     let directory = mysqld.parent().unwrap_or(Path::new("/"));
     let near = [directory.join(name), directory.join("../bin").join(name)];
     let path = env::var_os("PATH").unwrap_or_default();

@@ -12,10 +12,11 @@ use crate::mysqld::REPL;
 const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
 /// Size of an event header.
 const HEADER_LEN: usize = 19;
-/// STOP, ROTATE, FORMAT_DESCRIPTION, heartbeats and PREVIOUS_GTIDS: not part of any transaction.
-const CONTROL: [u8; 6] = [3, 4, 15, 27, 35, 41];
-/// GTID and GTID_TAGGED.
-const GTIDS: [u8; 2] = [33, 42];
+/// Not part of any transaction: STOP, ROTATE, FORMAT_DESCRIPTION, heartbeats, PREVIOUS_GTIDS, and MariaDB's
+/// BINLOG_CHECKPOINT and GTID_LIST.
+const CONTROL: [u8; 8] = [3, 4, 15, 27, 35, 41, 161, 163];
+/// GTID, GTID_TAGGED and MariaDB's GTID.
+const GTIDS: [u8; 3] = [33, 42, 162];
 
 /// Fetches all binlog from a server on 127.0.0.1 into `directory`, keeping the server's file names.
 pub fn fetch(port: u16, first_file: &str, directory: &Path) {

@@ -75,7 +75,10 @@ pub fn connected_port(replica: &Server) -> Option<u16> {
 pub fn wait_same_executed(source: &Server, replica: &Server) {
     let wanted = source.executed();
     let caught_up = wait::poll(|| {
-        let query = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{wanted}', 1)");
+        let query = match replica.version().is_mariadb() {
+            true => format!("SELECT MASTER_GTID_WAIT('{wanted}', 1)"),
+            false => format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{wanted}', 1)"),
+        };
         if replica.row::<i64>(&query) == Some(0) {
             return Some(());
         }

@@ -83,9 +83,7 @@ impl Dump {
     pub fn start_as(port: u16, uuid: &str, executed: &str) -> Dump {
         let mut dump = Dump::idle(port);
         dump.introduce(1);
-        let statement = format!("SET @replica_uuid = '{uuid}'");
-        dump.send(0, &[&[COM_QUERY], statement.as_bytes()].concat());
-        dump.answer();
+        dump.execute(&format!("SET @replica_uuid = '{uuid}'"));
         dump.request(1, executed);
         dump
     }
@@ -100,14 +98,31 @@ impl Dump {
     /// Logs in and requests everything from the start of a file, or from the first file if the name
     /// is empty.
     pub fn start_by_position(port: u16, server_id: u32, file: &str) -> Dump {
-        let mut dump = Dump::idle(port);
-        dump.introduce(server_id);
+        Dump::idle(port).request_file(server_id, file)
+    }
+
+    fn request_file(mut self, server_id: u32, file: &str) -> Dump {
+        self.introduce(server_id);
         let head = [COM_BINLOG_DUMP, 4, 0, 0, 0, 0, 0];
-        dump.send(
+        self.send(
             0,
             &[&head[..], &server_id.to_le_bytes(), file.as_bytes()].concat(),
         );
-        dump
+        self
+    }
+
+    fn execute(&mut self, statement: &str) {
+        self.send(0, &[&[COM_QUERY], statement.as_bytes()].concat());
+        self.answer();
+    }
+
+    /// Like [`start`](Self::start), as a MariaDB replica at this GTID position.
+    pub fn start_mariadb(port: u16, server_id: u32, position: &str) -> Dump {
+        let mut dump = Dump::idle(port);
+        dump.execute(&format!(
+            "SET @mariadb_slave_capability = 4, @slave_connect_state = '{position}'"
+        ));
+        dump.request_file(server_id, "")
     }
 
     /// Like [`start`](Self::start), with compression.
@@ -161,7 +176,11 @@ impl Dump {
     fn log_in(&mut self, way: Transport) {
         let greeting = self.answer();
         let nonce = nonce(&greeting).expect("a greeting");
-        let response = response(&nonce, way);
+        let plugin = match String::from_utf8_lossy(&greeting).contains("MariaDB") {
+            true => Plugin::Native,
+            false => Plugin::CachingSha2,
+        };
+        let response = response(plugin, &nonce, way);
         let mut seq = 1;
         if let Transport::Encrypted = way {
             self.send(seq, &response[..SSL_REQUEST_BYTES]);
@@ -181,8 +200,7 @@ impl Dump {
             "SET @source_binlog_checksum = 'CRC32', @master_binlog_checksum = 'CRC32'".to_owned(),
             format!("SET @replica_uuid = '00000000-0000-0000-0000-0000{server_id:08x}'"),
         ] {
-            self.send(0, &[&[COM_QUERY], statement.as_bytes()].concat());
-            self.answer();
+            self.execute(&statement);
         }
     }
 
@@ -296,7 +314,10 @@ impl Dump {
                 self.fill();
                 continue;
             };
-            let begins = matches!(head.kind, Some(kind::GTID | kind::GTID_TAGGED));
+            let begins = matches!(
+                head.kind,
+                Some(kind::GTID | kind::GTID_TAGGED | kind::MARIADB_GTID)
+            );
             seen += u64::from(begins);
             self.skip_packet(head);
         }
@@ -391,8 +412,8 @@ fn nonce(greeting: &[u8]) -> Option<Nonce> {
     nonce.try_into().ok()
 }
 
-fn response(nonce: &Nonce, way: Transport) -> Vec<u8> {
-    let scramble = scramble(Plugin::CachingSha2, nonce, &Password::new(REPL));
+fn response(plugin: Plugin, nonce: &Nonce, way: Transport) -> Vec<u8> {
+    let scramble = scramble(plugin, nonce, &Password::new(REPL));
     let (capability, zstd_level) = match way {
         Transport::Plain => (0, None),
         Transport::Compressed(Method::Zlib) => (COMPRESS, None),
@@ -406,7 +427,7 @@ fn response(nonce: &Nonce, way: Transport) -> Vec<u8> {
     response.extend_from_slice(REPL.as_bytes());
     response.extend_from_slice(&[0, scramble.len() as u8]);
     response.extend_from_slice(&scramble);
-    response.extend_from_slice(Plugin::CachingSha2.name().as_bytes());
+    response.extend_from_slice(plugin.name().as_bytes());
     response.push(0);
     response.extend(zstd_level);
     response

@@ -50,8 +50,7 @@ pub fn request_with(port: u16, request: &str, headers: &[&str], body: &str) -> R
 }
 
 fn parse(answer: &[u8]) -> Option<Response> {
-    let text = std::str::from_utf8(answer).ok()?;
-    let (head, body) = text.split_once("\r\n\r\n")?;
+    let (head, body) = split_text(answer, b"\r\n\r\n")?;
     let code = head.split(' ').nth(1)?.parse().ok()?;
     let chunked = head
         .to_ascii_lowercase()
@@ -61,18 +60,30 @@ fn parse(answer: &[u8]) -> Option<Response> {
     } else {
         body.to_owned()
     };
+    let body = String::from_utf8(body).ok()?;
     Some(Response { code, body })
 }
 
-fn join_chunks(mut rest: &str) -> Option<String> {
-    let mut body = String::new();
+/// A chunk can end inside a character.
+fn join_chunks(mut rest: &[u8]) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
     loop {
-        let (len, after) = rest.split_once("\r\n")?;
+        let (len, after) = split_text(rest, b"\r\n")?;
         let len = usize::from_str_radix(len.trim(), 16).ok()?;
         if len == 0 {
             return Some(body);
         }
-        body.push_str(after.get(..len)?);
-        rest = after.get(len..)?.strip_prefix("\r\n")?;
+        body.extend_from_slice(after.get(..len)?);
+        rest = after.get(len..)?.strip_prefix(b"\r\n")?;
     }
+}
+
+fn split_text<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a str, &'a [u8])> {
+    let at = bytes
+        .windows(separator.len())
+        .position(|window| window == separator)?;
+    Some((
+        str::from_utf8(&bytes[..at]).ok()?,
+        &bytes[at + separator.len()..],
+    ))
 }

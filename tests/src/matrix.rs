@@ -32,7 +32,7 @@ impl Versions {
     /// The latest version for all servers, whatever the environment asks for.
     pub const LATEST: Versions = Versions::all(Version::LATEST).source_min(Version::LATEST);
 
-    /// Uses one version for all servers.
+    /// Uses one version for all servers. The environment does not override a version of MariaDB.
     pub const fn all(version: Version) -> Versions {
         Versions::new(version, version)
     }
@@ -106,6 +106,9 @@ impl Versions {
         forced: Option<Version>,
         is_installed: impl Fn(Version) -> bool,
     ) -> [Version; 3] {
+        if self.defaults[SOURCE].is_mariadb() {
+            return self.defaults;
+        }
         let mut upstream = Version::V5_7;
         [SOURCE, CANDIDATE, REPLICA].map(|role| {
             let wanted = forced.unwrap_or(self.defaults[role]);

@@ -95,7 +95,7 @@ pub fn command(port: u16, program: &str, arguments: &[&str]) -> Command {
 /// [translated](Version::translate_flag) for the version.
 pub fn command_of(version: Version, port: u16, program: &str, arguments: &[&str]) -> Command {
     let login = match version {
-        Version::V5_7 => "--ssl-mode=DISABLED",
+        Version::Maria10_11 | Version::Maria11_8 | Version::V5_7 => "--ssl-mode=DISABLED",
         Version::V8_0 | Version::V8_4 | Version::V9_7 => "--get-server-public-key",
     };
     let mut command = Command::new(binaries::mysql_tool_of(version, program));

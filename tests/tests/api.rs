@@ -115,6 +115,7 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
     source.run(&["GRANT REFERENCES ON *.* TO repl"]);
     let (text, is_read) = follower.command(&["schema", "read"], None);
     assert!(is_read, "{text}");
+    source.run(&["INSERT INTO d.t VALUES (9)"]);
     stage.cluster.wait_executed(&source.executed());
     follower.eventually(&["schema", "show"]);
     let described = get(follower, "/v1/openapi.json");
@@ -126,7 +127,17 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
         if answer.is_null() || path.contains('{') || needs_query {
             continue;
         }
-        let differences = differences(&described, answer, &get(follower, path), path);
+        let query = match path.as_str() {
+            "/v1/row-history" => "?table=d.t&key=9&as_of=latest".to_owned(),
+            "/v1/undo" => format!("?target={}", source.executed().replace(":1-", ":")),
+            _ => String::new(),
+        };
+        let differences = differences(
+            &described,
+            answer,
+            &get(follower, &format!("{path}{query}")),
+            path,
+        );
         assert!(differences.is_empty(), "{differences:#?}");
         asked += 1;
     }

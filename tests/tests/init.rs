@@ -112,7 +112,7 @@ fn what_init_writes_runs_and_what_it_prints_connects_a_replica() {
     let password = PASSWORD.replace('\\', r"\\").replace('\'', "''");
     source.run(&[
         &format!("CREATE USER 'kingbus'@'%' IDENTIFIED BY '{password}'"),
-        "GRANT REPLICATION SLAVE ON *.* TO 'kingbus'@'%'",
+        "GRANT REPLICATION SLAVE, REFERENCES ON *.* TO 'kingbus'@'%'",
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY)",
         "INSERT INTO d.t VALUES (1)",
@@ -171,7 +171,7 @@ fn source_problems_are_reported_and_nothing_is_written() {
             "CREATE USER",
         ],
     );
-    let grant = "GRANT REPLICATION SLAVE ON *.* TO 'idle'@'127.0.0.1';";
+    let grant = "GRANT REPLICATION SLAVE, REFERENCES ON *.* TO 'idle'@'127.0.0.1';";
     refused(&at, "idle", "idle", &[grant]);
     drop(source);
     refused(

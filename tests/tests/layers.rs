@@ -4,9 +4,26 @@
 use kingbus_tests::tree::{files, none, root};
 
 /// The shell's modules, lowest first. Each may import only those before it.
-const LAYERS: [&str; 15] = [
-    "os", "secret", "tls", "metrics", "config", "disk", "node", "peers", "archive", "replicas",
-    "source", "archiver", "http", "serve", "cli",
+const LAYERS: [&str; 19] = [
+    "os",
+    "secret",
+    "tls",
+    "metrics",
+    "config",
+    "disk",
+    "node",
+    "peers",
+    "archive",
+    "query",
+    "replicas",
+    "source",
+    "archiver",
+    "changes",
+    "sinks",
+    "row_index",
+    "http",
+    "serve",
+    "cli",
 ];
 
 /// Generates the reference documentation. It is compiled only for tests.

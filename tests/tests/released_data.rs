@@ -10,7 +10,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait;
 use kingbus_tests::{binlog, tree};
 use mysql::{Conn, OptsBuilder};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// The request whose responses are in the corpus.
 const CHANGES: &str = "/v1/changes?tables=g.t&after=earliest&until=latest";
@@ -152,16 +152,25 @@ fn assert_changes(node: &Node, release: &Path) {
     }
 }
 
-/// Returns the lines of a change stream without its heartbeats, which depend on timing.
-fn changes(stream: &str) -> Vec<&str> {
-    let lines = stream.lines();
-    lines.filter(|line| !line.contains("heartbeat")).collect()
+/// Returns the lines of a change stream without its heartbeats, which depend on timing, and without
+/// the fields that were added after the release.
+fn changes(stream: &str) -> Vec<Map<String, Value>> {
+    let lines = stream.lines().filter(|line| !line.contains("heartbeat"));
+    let parse = |line| {
+        let mut fields: Map<String, Value> = serde_json::from_str(line).expect(line);
+        fields.retain(|name, value| {
+            !["line", "kind", "columns", "primary_key"].contains(&name.as_str())
+                && value != "columns"
+        });
+        fields
+    };
+    lines.map(parse).collect()
 }
 
 /// Returns the row after each change.
 fn rows(stream: &str) -> Vec<Value> {
-    let parse = |line| serde_json::from_str::<Value>(line).expect(line)["after"].take();
-    changes(stream).into_iter().map(parse).collect()
+    let after = |mut change: Map<String, Value>| change.remove("after");
+    changes(stream).into_iter().filter_map(after).collect()
 }
 
 /// Returns the release's directory in the corpus, and a temporary directory with its data.

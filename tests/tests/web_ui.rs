@@ -3,13 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
-use kingbus_tests::browser;
 use kingbus_tests::check::follow;
 use kingbus_tests::kingbus::Node;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::process::Process;
 use kingbus_tests::replica_set::{Clients, Layout, ReplicaSet, Workload};
 use kingbus_tests::side_by_side::{SideBySide, command};
+use kingbus_tests::{browser, ports};
 use serde_json::{Value, json};
 
 /// Markup that is also valid as the name of an account, a consumer and a table.
@@ -61,7 +61,9 @@ fn every_page_works_and_shows_hostile_names_as_text() {
     let _reader = Process::start("mysqlbinlog", reader, &directory.join("log"));
 
     let gtid = both.source.executed().replace(":1-", ":");
-    let facts = json!({ "hostile": HOSTILE, "gtid": gtid });
+    let (_listener, port) = ports::listen();
+    let webhook = format!("http://127.0.0.1:{port}");
+    let facts = json!({ "hostile": HOSTILE, "gtid": gtid, "webhook": webhook });
     browser::play("hostileNames", node.admin(), &facts);
 }
 

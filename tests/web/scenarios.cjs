@@ -4,13 +4,14 @@ const assert = require('node:assert/strict');
 const fs = require('node:fs');
 
 /** One node without a token. `hostile` is markup, and names an account, a consumer, a table and a value. */
-async function hostileNames(ui, { hostile, gtid }) {
+async function hostileNames(ui, { hostile, gtid, webhook }) {
   const { page } = ui;
   const seesAsText = async (elements, ...texts) => {
     await ui.sees(elements, ...texts);
     assert.equal(await page.locator('main img').count(), 0);
   };
   await seesAsText(ui.region('Topology'), `${hostile}@127.0.0.1`, 'Consumer');
+  assert.doesNotMatch(await page.locator('body').innerText(), /\bstreams?\b/i);
   await ui.open('Replicas');
   await seesAsText(ui.region('Connected'), hostile);
   await seesAsText(ui.region('Consumers'), hostile);
@@ -30,6 +31,42 @@ async function hostileNames(ui, { hostile, gtid }) {
   await seesAsText(ui.row('insert'), `d.${hostile}`, '=18446744073709551615', `=${hostile}\\u202e`);
   await ui.sees(page.getByRole('main'), 'Finished');
   assert.equal(await ui.row('insert').count(), 1);
+
+  await ui.open('Row history');
+  await page.getByLabel('Table', { exact: true }).fill(`d.${hostile}`);
+  await page.getByLabel('Key').fill('18446744073709551615');
+  await page.getByRole('button', { name: 'Search' }).click();
+  await seesAsText(ui.row('insert'), '=18446744073709551615');
+  await page.getByRole('button', { name: 'Undo SQL' }).click();
+  await seesAsText(ui.region('Undo SQL'), 'DELETE FROM', hostile, '18446744073709551615');
+  await ui.look('history');
+  await sinks(ui, webhook);
+}
+
+/** The webhook never answers. */
+async function sinks(ui, webhook) {
+  const { page, dialog } = ui;
+  const click = (name) => page.getByRole('main').getByRole('button', { name }).click();
+  await ui.open('Sinks');
+  await click('Add a sink');
+  await dialog.getByLabel('Name').fill('orders');
+  await dialog.getByLabel('webhook URL').fill(webhook);
+  await ui.confirm('Add', 'signing secret');
+  await click('Pause');
+  await ui.confirm('Pause', 'is paused');
+  await ui.sees(ui.row('orders'), 'Paused', '0 transactions');
+  await click('Reset');
+  await dialog.getByLabel('Start after').fill('earliest');
+  await ui.confirm('Reset', 'has been reset');
+  await ui.sees(ui.row('orders'), /[1-9]\d* transactions/);
+  await page.getByRole('link', { name: 'orders' }).click();
+  await ui.sees(ui.region('Sink orders'), webhook);
+  await ui.look('sinks');
+  await click('Resume');
+  await ui.confirm('Resume', 'has resumed');
+  await click('Remove');
+  await ui.confirm('Remove', 'Removed');
+  await ui.sees(ui.region('Destinations'), 'No sink');
 }
 
 async function healthy(ui, { admin, source, candidates, replica }) {
@@ -241,4 +278,58 @@ async function noQuorum(ui, { admin, replica }) {
   }
 }
 
-module.exports = { hostileNames, healthy, readOnly, actions, failover, noQuorum };
+/** A node with the streams `a` and `b`, which have no source. Creates and deletes the stream `c`. */
+async function streams(ui, { admin }) {
+  const { page } = ui;
+  const start = page.url();
+  const link = (name) => page.getByRole('link', { name, exact: true });
+  const row = (name) => page.getByRole('row').filter({ has: link(name) });
+  if (admin) await ui.signIn(admin);
+  await ui.sees(ui.region('Nodes'), 'Up');
+  await ui.sees(ui.region('Alerts').getByRole('article'), 'no-source', '2 streams: a, b', '--stream a');
+  await ui.sees(row('a'), 'Not configured');
+  await ui.look('streams');
+  await page.getByLabel('Filter').fill('b');
+  await row('a').waitFor({ state: 'detached' });
+
+  await row('b').getByRole('link').click();
+  await ui.sees(page.getByRole('banner'), 'Streams / b');
+  const paths = [];
+  page.on('request', (request) => paths.push(new URL(request.url()).pathname));
+  await ui.open('Source');
+  await ui.sees(ui.region('Replication'), 'kingbus source set --stream b');
+  await ui.open('Replicas');
+  await ui.sees(page.getByRole('main'), 'USER@b');
+  await ui.look('stream');
+  await ui.open('Sinks');
+  await page.getByRole('button', { name: 'Add a sink' }).click();
+  await ui.sees(ui.dialog, 'Stream b');
+  // The empty form is refused. Only its path matters.
+  const sent = page.waitForResponse((response) => response.request().method() === 'POST');
+  await ui.confirm('Add', 'Close');
+  assert.equal((await sent).url(), `${start}v1/streams/b/sinks`);
+  assert.deepEqual(paths.filter((path) => !/^\/(ui|v1\/streams\/b)\//.test(path)), []);
+
+  await link('Streams').click();
+  await page.getByRole('button', { name: 'Create a stream' }).click();
+  await ui.dialog.getByLabel('Name').fill('c');
+  await ui.confirm('Create', 'USER@c');
+  await row('c').getByRole('button', { name: 'Delete' }).click();
+  await ui.sees(ui.dialog, 'Delete stream c?', 'accounts, consumers and sinks');
+  await ui.dialog.getByRole('textbox').fill('b');
+  assert.ok(await ui.dialog.getByRole('button', { name: 'Delete' }).isDisabled());
+  await ui.dialog.getByRole('textbox').fill('c');
+  await ui.screenshot('stream-delete');
+  await ui.confirm('Delete', 'Deleted the stream');
+  await row('c').waitFor({ state: 'detached' });
+
+  for (const [name, error] of [['unknown', 'unknown'], ['..', 'not valid']]) {
+    await page.goto(`${start}?stream=${name}`);
+    await ui.sees(page.getByRole('alert'), error);
+  }
+  await page.goto(`${start}#/nodes`);
+  await ui.sees(page.getByRole('banner'), 'Streams / default');
+  await ui.region('Members').waitFor();
+}
+
+module.exports = { hostileNames, healthy, readOnly, actions, failover, noQuorum, streams };

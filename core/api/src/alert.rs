@@ -108,6 +108,22 @@ pub enum Kind {
     NoLease,
     /// An archived object is lost or corrupt, or the archive has two histories.
     ArchiveCorrupt,
+    /// The query server is unreachable, lags or has another history.
+    QueryServerUnhealthy,
+    /// A sink's deliveries fail and are being retried.
+    SinkStalled,
+    /// A sink has stopped until an operator acts.
+    SinkStopped,
+    /// A stream retains as much binlog as its quota allows.
+    OverQuota,
+    /// A node cannot run its copy of a stream, or open the stream's port.
+    StreamFailed,
+    /// One zone has a quorum of a stream's voters.
+    QuorumInOneZone,
+    /// Two streams have the same source.
+    SourceShared,
+    /// A MariaDB source is set up in a way that weakens a guarantee.
+    SourceMisconfigured,
 }
 
 impl Kind {
@@ -122,10 +138,17 @@ impl Kind {
             | Kind::OlderVersion
             | Kind::SourceLag
             | Kind::SourceDoesNotWait
+            | Kind::SourceMisconfigured
             | Kind::FailoverBlocked
             | Kind::CandidateDiverged
             | Kind::NotArchived
             | Kind::ArchiveCorrupt
+            | Kind::QueryServerUnhealthy
+            | Kind::SinkStalled
+            | Kind::SinkStopped
+            | Kind::OverQuota
+            | Kind::QuorumInOneZone
+            | Kind::SourceShared
             | Kind::ReplicaDisconnected
             | Kind::NoUsableCandidate
             | Kind::MultipleWritable
@@ -151,12 +174,13 @@ impl Kind {
             | Kind::IdentityMismatch
             | Kind::MalformedMessage
             | Kind::DuplicateNode
+            | Kind::StreamFailed
             | Kind::NotAMember => false,
         }
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 38] = [
+    pub const ALL: [Kind; 46] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -195,6 +219,14 @@ impl Kind {
         Kind::StoodDown,
         Kind::NoLease,
         Kind::ArchiveCorrupt,
+        Kind::QueryServerUnhealthy,
+        Kind::SinkStalled,
+        Kind::SinkStopped,
+        Kind::OverQuota,
+        Kind::StreamFailed,
+        Kind::QuorumInOneZone,
+        Kind::SourceShared,
+        Kind::SourceMisconfigured,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
@@ -297,7 +329,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::ArchiveCorrupt as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::SourceMisconfigured as usize + 1, Kind::ALL.len());
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

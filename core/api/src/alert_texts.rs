@@ -169,6 +169,12 @@ impl Kind {
                 "Check the network to the source and the nodes' disk latency. A quorum must write as fast \
                  as the source commits.",
             ),
+            Kind::SourceMisconfigured => (
+                "source-misconfigured",
+                Warning,
+                "Replication works, but without all of its guarantees.",
+                "Change the setting that the alert names. `kingbus doctor` checks the others.",
+            ),
             Kind::SourceDoesNotWait => (
                 "source-does-not-wait",
                 Warning,
@@ -234,8 +240,8 @@ impl Kind {
                 "multiple-writable-servers",
                 Critical,
                 "Writes to a server other than the source are not replicated, and the servers diverge.",
-                "Run `SET GLOBAL super_read_only = ON` on every server except the source. With `kingbus \
-                 failover enable --promote`, kingbus does this itself.",
+                "Run `SET GLOBAL super_read_only = ON` (MariaDB: `read_only`) on every server except the \
+                 source. With `kingbus failover enable --promote`, kingbus does this itself.",
             ),
             Kind::NoWritable => (
                 "no-writable-server",
@@ -278,6 +284,51 @@ impl Kind {
                  leader uploads it again and the alert clears.",
                 "Run `kingbus verify` against the leader. If no node has the file, restore the object from \
                  the bucket's versions, or take a new backup and delete the file's remaining objects.",
+            ),
+            Kind::QueryServerUnhealthy => (
+                "query-server-unhealthy",
+                Warning,
+                "Snapshots wait or fail, and passed-through statements fail or return stale rows.",
+                "Fix that server, or choose another one with `kingbus query-server set`.",
+            ),
+            Kind::SinkStalled => (
+                "sink-stalled",
+                Warning,
+                "Delivery is retried. The binlog that the sink needs is retained up to the grace limits.",
+                "Fix the destination, or change the settings with `kingbus sink set`.",
+            ),
+            Kind::SinkStopped => (
+                "sink-stopped",
+                Warning,
+                "Nothing is delivered. The binlog that the sink needs is retained up to the grace limits.",
+                "Fix the reported cause, and run `kingbus sink resume`.",
+            ),
+            Kind::OverQuota => (
+                "over-quota",
+                Critical,
+                "The stream's ingest is paused, which blocks semi-sync commits on its source.",
+                "Purge binlog, lower the retention, or raise the quota with `kingbus stream set`.",
+            ),
+            Kind::StreamFailed => (
+                "stream-failed",
+                Warning,
+                "The stream, or its own port, is unavailable on this node. Other streams are not affected.",
+                "Fix the reported cause; the node keeps retrying. If the copy is corrupt, run `kingbus \
+                 stream rebuild STREAM --node ID`. If the port is in use, choose another with `kingbus \
+                 stream set`.",
+            ),
+            Kind::QuorumInOneZone => (
+                "quorum-in-one-zone",
+                Warning,
+                "The loss of that zone stops the stream, and can lose acknowledged transactions.",
+                "Add nodes in three zones, and run `kingbus stream move`. For the stream `default`, change \
+                 the voters with `kingbus members`.",
+            ),
+            Kind::SourceShared => (
+                "source-shared",
+                Critical,
+                "Either stream can acknowledge a commit, so a failover in the other one can lose it.",
+                "Run `kingbus source unset` for one of the streams.",
             ),
             Kind::NotArchived => (
                 "not-archived",

@@ -1,7 +1,8 @@
 //! Describes the binlog dump that a client requests.
 
 use kingbus_base::types::Coordinate;
-use kingbus_binlog::event::MAGIC;
+use kingbus_binlog::Flavor;
+use kingbus_binlog::event::{MAGIC, make_heartbeat, make_heartbeat_v2, mariadb};
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
@@ -53,11 +54,34 @@ pub struct DumpRequest {
     pub clock: bool,
     /// Whether the client accepts the named file even if it is only partly stored.
     pub over_holes: bool,
+    /// The node's own scan, which pins no binlog and is not listed as a client.
+    pub is_background: bool,
     /// Send no transaction outside this set.
     pub only: Option<GtidSet>,
 }
 
 impl DumpRequest {
+    /// Whether a MariaDB client has given a [GTID position](crate::gtid_position) as `executed`.
+    pub fn is_by_gtid_position(&self) -> bool {
+        !self.by_gtid && self.place.is_none()
+    }
+
+    /// Builds a heartbeat in the format that the client expects.
+    pub fn heartbeat(
+        &self,
+        flavor: Flavor,
+        server_id: u32,
+        at: (&str, u64),
+        checksum: bool,
+    ) -> Vec<u8> {
+        let make = match flavor {
+            Flavor::MariaDb => mariadb::make_heartbeat,
+            Flavor::MySql if self.heartbeat_v2 => make_heartbeat_v2,
+            Flavor::MySql => make_heartbeat,
+        };
+        make(server_id, at.0, at.1, checksum)
+    }
+
     /// Limits the dump to these transactions. Such a client is restoring a backup, so it loses its
     /// identity: it displaces no replica, and is not missed when it disconnects.
     pub fn limit_to(&mut self, gtids: GtidSet) {
@@ -90,6 +114,7 @@ impl DumpRequest {
             checksum: true,
             clock: false,
             over_holes: true,
+            is_background: false,
             only: None,
             name: None,
         }

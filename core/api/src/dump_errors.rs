@@ -1,6 +1,7 @@
 //! Builds the error messages for rejected dumps, with MySQL's wording where it exists, because
 //! clients match on it.
 
+use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_protocol::packet::ERROR_TEXT_BYTES_MAX;
 use serde::Serialize;
@@ -31,6 +32,14 @@ pub enum DumpError {
 pub const NO_SUCH_FILE: &str = "Could not find first log file name in binary log index file";
 pub const POSITION_PAST_END: &str =
     "Client requested source to start replication from position > file size";
+
+const PURGED_IN_MARIADB: &str = "Could not find GTID state requested by slave in any binlog files. Probably \
+    the slave state is too old and required binlog files have been purged.";
+
+/// Rewords the errors that MariaDB has too.
+pub fn in_words_of_mariadb(text: &str) -> String {
+    in_words_of_5_7(text).replace("position > file size", "impossible position")
+}
 
 /// Rewords the errors that MySQL 5.7 has too, but with "master" for "source".
 pub fn in_words_of_5_7(text: &str) -> String {
@@ -63,7 +72,11 @@ pub fn purged_text(executed: &GtidSet, missing: &GtidSet) -> String {
     let why = "Cannot replicate because the source purged required binary logs. Replicate the missing \
                transactions from elsewhere, or provision a new replica from backup. Consider increasing the \
                source's binary log expiration period.";
-    let (executed, missing) = (executed.to_string(), missing.to_string());
+    let why = match missing.flavor() {
+        Some(Flavor::MariaDb) => PURGED_IN_MARIADB,
+        Some(Flavor::MySql) | None => why,
+    };
+    let (executed, missing) = (executed.position().to_string(), missing.to_string());
     let text = format!(
         "{why} The GTID set sent by the replica is '{executed}', and the missing transactions are '{missing}'"
     );

@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use serde::{Deserialize, Serialize};
 
 /// The state that a source reports when it is queried.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+///
+/// MariaDB reports `gtid_slave_pos` as `owned`, its binlog state as `executed` and a position as `purged`,
+/// until they are [resolved](Self::resolve).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceFacts {
     /// `VERSION()`.
     pub version: String,
@@ -36,9 +40,27 @@ pub struct SourceFacts {
     pub read_only: bool,
 }
 
+impl SourceFacts {
+    pub fn flavor(&self) -> Flavor {
+        Flavor::of(&self.version)
+    }
+
+    /// Translates MariaDB's GTIDs into sets that can be compared with the stored one.
+    pub fn resolve(&mut self, stored: &GtidSet) {
+        if self.flavor().is_mariadb() {
+            self.executed =
+                stored.executed_by_replica(&self.executed, &std::mem::take(&mut self.owned));
+            self.purged = stored.through(&self.purged);
+        }
+    }
+}
+
 /// The source's system variables that describe its binlog format, by name. The map is shared
 /// because it is compared after every step of a node and passed to every client.
 pub type SourceVariables = Arc<BTreeMap<String, String>>;
+
+/// Exists since MySQL 9.6. Unless it is `OFF`, InnoDB executes cascades, which bypasses the binlog.
+pub const NATIVE_FOREIGN_KEYS: &str = "innodb_native_foreign_keys";
 
 /// The system variables that are read from the source and reported to clients as the store's own.
 pub const MIRRORED_VARIABLES: &[&str] = &[

@@ -5,19 +5,26 @@
 
 pub mod alert;
 mod alert_texts;
+pub mod cdc;
 pub mod completeness;
 pub mod doctor;
 pub mod dump;
 pub mod dump_errors;
 pub mod facts;
 pub mod failover;
+pub mod gtid_position;
 pub mod input;
+pub mod inspection;
 pub mod purge_preview;
 pub mod refusal;
 pub mod report;
 pub mod retention;
+pub mod schema;
 pub mod search;
+pub mod sink_settings;
 pub mod states;
 pub mod status;
+pub mod stream_position;
+pub mod streams;
 mod string_enum;
 pub mod timeline;

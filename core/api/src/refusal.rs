@@ -49,6 +49,8 @@ string_enum! {
         NotReceived = "not_received",
         /// The position belongs to a different history than this cluster's.
         Diverged = "diverged",
+        /// The stream is not running on this node. The message names the nodes that have it.
+        WrongNode = "wrong_node",
         /// The current state does not allow the request, for a reason that has no code of its own.
         Rejected = "rejected",
     }

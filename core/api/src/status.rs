@@ -6,9 +6,11 @@ use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
 use super::alert::AlertStatus;
+use super::cdc::{QueryServerStatus, SinkStatus};
 use super::failover::{self, FailoverStatus};
 use super::report::NodeReport;
 use super::retention::Limits;
+use super::schema::SchemaStatus;
 use super::states::{Commits, DiskState, MemberRole, NodeRole, ReplicaState, SourceState};
 
 /// The response of `GET /status`.
@@ -80,6 +82,15 @@ pub struct Status {
     /// Row change consumers that have reported their position.
     #[serde(default)]
     pub consumers: Vec<ConsumerStatus>,
+    /// Status of column names and the schema history. Null until a source has been reached.
+    #[serde(default)]
+    pub schema: Option<SchemaStatus>,
+    /// The server that snapshots and passed-through statements read from. Null if there is none.
+    #[serde(default)]
+    pub query_server: Option<QueryServerStatus>,
+    /// The sinks.
+    #[serde(default)]
+    pub sinks: Vec<SinkStatus>,
     /// Status of this node's disk.
     pub disk: DiskStatus,
     /// The retention limits in effect.
@@ -259,6 +270,10 @@ pub struct ConsumerStatus {
     pub behind: u64,
     /// Seconds since it last reported its position, by this node's clock.
     pub silent_s: Option<u64>,
+    /// Progress of its snapshot: `pending`, the table that is being read, or `complete`. Null if it has
+    /// had none.
+    #[serde(default)]
+    pub snapshot: Option<String>,
 }
 
 /// Status of a node's disk.

@@ -38,7 +38,7 @@ impl FileScanner {
                 kind::FORMAT_DESCRIPTION => {
                     self.format = FormatDescription::parse(piece.bytes).ok()
                 }
-                kind::PREVIOUS_GTIDS => {
+                kind::PREVIOUS_GTIDS | kind::GTID_LIST => {
                     self.previous = parse_previous_gtids(piece.bytes, piece.checksum).ok()
                 }
                 _ => {}
@@ -76,7 +76,7 @@ impl FileScanner {
         let missing = self
             .previous
             .as_ref()
-            .map(|named| named.minus(before))
+            .map(|named| before.through(named).minus(before))
             .unwrap_or_default();
         match (missing.is_empty(), self.gtids.intersection(before)) {
             (true, again) if again.is_empty() => Ok(()),

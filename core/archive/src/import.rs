@@ -120,10 +120,12 @@ impl Import {
                 "at position {position}: duplicate transaction {gtid}; import the files of one server only"
             ));
         }
-        if piece.head.kind == kind::PREVIOUS_GTIDS {
+        if kind::is_previous_gtids(piece.head.kind) {
             let previous = parse_previous_gtids(piece.bytes, piece.checksum);
             let previous = previous.map_err(|error| format!("at position {position}: {error}"))?;
-            let missing = previous.minus(&self.had).minus(&self.came);
+            let mut known = self.had.clone();
+            known.union(&self.came);
+            let missing = known.through(&previous).minus(&known);
             if !missing.is_empty() {
                 return Err(format!(
                     "an earlier file with the GTIDs {missing} is missing"

@@ -3,6 +3,7 @@
 use kingbus_api::states::{NodeRole, SourceState};
 use kingbus_api::status::Status;
 use kingbus_base::types::Index;
+use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::consumers::ARCHIVE;
@@ -26,6 +27,8 @@ pub struct LogState {
     pub is_streaming: bool,
     /// The number of the last transaction that the Raft log records as archived.
     pub archived: Option<u64>,
+    /// Whether the Raft log can record that, which takes cluster version 2.
+    pub can_pin: bool,
 }
 
 impl From<&Status> for LogState {
@@ -40,6 +43,7 @@ impl From<&Status> for LogState {
             executed: status.executed.clone(),
             is_streaming: status.source.state == SourceState::Streaming,
             archived: archive.map(|known| known.scn.number()),
+            can_pin: Version(status.cluster_version) >= Version::SECOND,
         }
     }
 }

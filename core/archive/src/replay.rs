@@ -9,8 +9,8 @@ use kingbus_api::dump_errors::{
 };
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::event::{
-    Checksum, MAGIC, for_mid_file_start, kind, make_heartbeat, make_heartbeat_v2, make_rotate,
-    make_scn_event, without_created,
+    Checksum, MAGIC, for_mid_file_start, kind, make_rotate, make_scn_event, mariadb,
+    without_created,
 };
 use kingbus_source::number;
 
@@ -230,7 +230,15 @@ impl File {
             return Ok(());
         }
         if std::mem::take(&mut self.skipped) {
-            self.heartbeat(request, server_id, out);
+            match request.is_by_gtid_position() {
+                true => out.extend(mariadb::make_gtid_list(
+                    server_id,
+                    &request.executed,
+                    piece.position,
+                    self.checksum == Checksum::Crc32,
+                )),
+                false => self.heartbeat(request, server_id, out),
+            }
         }
         if request.clock && begins.is_some() && !std::mem::replace(&mut self.knows_clock, true) {
             out.extend(make_scn_event(
@@ -282,16 +290,11 @@ impl File {
     }
 
     fn heartbeat(&self, request: &DumpRequest, server_id: u32, out: &mut Vec<u8>) {
-        let make = if request.heartbeat_v2 {
-            make_heartbeat_v2
-        } else {
-            make_heartbeat
-        };
         if let Some(position) = self.resting {
-            out.extend(make(
+            out.extend(request.heartbeat(
+                self.manifest.gtids.flavor().unwrap_or_default(),
                 server_id,
-                &self.manifest.name,
-                position,
+                (&self.manifest.name, position),
                 self.checksum == Checksum::Crc32,
             ));
         }

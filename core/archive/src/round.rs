@@ -34,8 +34,9 @@ pub struct Step<'a> {
     /// The last transaction in or before the file.
     pub last: LastScn,
     pub transfer: Option<Transfer>,
-    /// Once the file is archived, entries before this one may be purged.
-    pub pin: Index,
+    /// Once the file is archived, entries before this one may be purged. `None` if the Raft log cannot
+    /// record that yet.
+    pub pin: Option<Index>,
 }
 
 /// Why a closed file is uploaded.
@@ -101,7 +102,7 @@ impl Round {
     /// binlog is then retained even if the storage never responds.
     pub fn initial_pin(&self) -> Option<Index> {
         let log = &self.log;
-        (log.archived.is_none() && log.start.file.is_some()).then_some(log.first)
+        (log.can_pin && log.archived.is_none() && log.start.file.is_some()).then_some(log.first)
     }
 
     /// Returns the steps for the node's `files`, in order. Stop at the first conflict or failure,
@@ -137,7 +138,7 @@ impl Round {
                         false => LastScn::Search(scn),
                     },
                     transfer,
-                    pin: next.file.first,
+                    pin: self.log.can_pin.then_some(next.file.first),
                 });
                 before.union(&file.gtids);
                 step.map(Ok)
@@ -257,7 +258,9 @@ mod tests {
         let (round, contents) = (round(leader_from(1)), storage.contents());
         let files = files(1..=last_file);
         let steps = round.steps(&contents, &files).map(Result::unwrap);
-        steps.map(|step| (step.transfer, step.pin.0)).collect()
+        steps
+            .map(|step| (step.transfer, step.pin.expect("it can pin").0))
+            .collect()
     }
 
     #[test]

@@ -195,7 +195,9 @@ fn statement_with(pattern: &Pattern, piece: &Piece<'_>, listing: &mut Listing) -
     match piece.head.kind {
         _ if piece.offset > 0 => None,
         kind::QUERY if is_begin() => None,
-        kind::QUERY | kind::ROWS_QUERY => Some(listing.describe(piece.bytes).info).filter(has),
+        kind::QUERY | kind::ROWS_QUERY | kind::QUERY_COMPRESSED | kind::ANNOTATE_ROWS => {
+            Some(listing.describe(piece.bytes).info).filter(has)
+        }
         kind::TRANSACTION_PAYLOAD => {
             let statements = listing
                 .inside(piece.bytes)

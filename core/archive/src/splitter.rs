@@ -55,7 +55,7 @@ impl Piece<'_> {
     pub fn is_file_head(&self) -> bool {
         matches!(
             self.head.kind,
-            kind::FORMAT_DESCRIPTION | kind::PREVIOUS_GTIDS
+            kind::FORMAT_DESCRIPTION | kind::PREVIOUS_GTIDS | kind::GTID_LIST
         )
     }
 
@@ -171,10 +171,11 @@ impl Splitter {
         if verifies && is_whole && !checksum_ok(bytes) {
             return Err(corrupt(counted));
         }
-        // The header has the end position, modulo 2^32.
-        let hole = head
-            .next_position
-            .wrapping_sub((counted + u64::from(head.len)) as u32);
+        // The header has the end position, modulo 2^32. MariaDB omits it inside a transaction since 11.4.
+        let hole = match head.next_position {
+            0 if self.transaction.is_some() => 0,
+            end => end.wrapping_sub((counted + u64::from(head.len)) as u32),
+        };
         if hole > 0 && self.transaction.is_some() {
             return Err(wrong("bytes are missing inside a transaction"));
         }
@@ -266,9 +267,7 @@ impl Splitter {
             Some(checksum) => Ok(checksum),
             None => {
                 let format = FormatDescription::parse(event).map_err(|error| error.to_string())?;
-                if format.server_version.contains("MariaDB") {
-                    return Err("it is a MariaDB binlog, which is not supported".to_owned());
-                }
+
                 Ok(*self.checksum.insert(format.checksum))
             }
         }
@@ -296,6 +295,6 @@ fn misplaced(error: &BoundaryError) -> String {
             "transaction without a GTID; start with a file written under gtid_mode=ON".to_owned()
         }
         BoundaryError::Open(gtid, _) => format!("transaction {gtid} is incomplete"),
-        BoundaryError::Malformed(..) => error.to_string(),
+        BoundaryError::Malformed(..) | BoundaryError::Encrypted => error.to_string(),
     }
 }

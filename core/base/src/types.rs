@@ -49,6 +49,14 @@ axis! {
     /// Identifies a connection to a source. It increases over the life of the stream.
     Epoch
 }
+axis! {
+    /// Identifies a stream in its cluster. It is never reused, unlike the stream's name.
+    StreamId
+}
+
+impl StreamId {
+    pub const DEFAULT: StreamId = StreamId(0);
+}
 
 /// A random ID chosen when a node creates its first segment. It changes if the node's data is
 /// wiped.

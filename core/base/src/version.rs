@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 1 | 0.1 | |
 //! | 2 | 0.2 | the version itself; persistent refusals; skipped GTIDs; compression; future voters |
-//! | 3 | 0.3 | the intents of the failover reconciler |
+//! | 3 | 0.3 | the intents of the failover reconciler; the query server and privilege, snapshots, sinks |
 //!
 //! The Raft log records the cluster version, and each message carries the sender's highest
 //! supported version. The leader raises the cluster version to the highest that all members

@@ -126,8 +126,6 @@ impl Following {
                 | Output::Encrypt
                 | Output::Established(_)
                 | Output::Begun
-                | Output::Ran
-                | Output::Rows(_)
                 | Output::Waits(_) => {}
                 Output::Failed(failure) => panic!("{}", failure.text),
             }

@@ -176,6 +176,7 @@ impl Model {
                 checksum: true,
                 clock: false,
                 over_holes: false,
+                is_background: false,
                 only: None,
                 name: None,
             },
@@ -193,6 +194,9 @@ impl Model {
             position: position(index.next()),
             catalog: Catalog {
                 stood_down: None,
+                cdc: Default::default(),
+                registry: Default::default(),
+                placement: Default::default(),
                 source: None,
                 identity: Some(Identity {
                     version: facts().version,

@@ -242,6 +242,12 @@ pub(crate) fn fence_error(watch: &Watch) -> String {
             watch.error().unwrap_or("it does not respond in time")
         );
     };
+    if seen.is_mariadb() && watch.is_lock_blocked() && seen.waiting_commits() > 0 {
+        return format!(
+            "{error}. Commits are waiting for semi-sync. Stop the server with SIGKILL; killing their \
+             sessions could acknowledge them."
+        );
+    }
     let to_evict = seen.missing_grant(&[Privilege::Process, Privilege::ConnectionAdmin]);
     if let Some(grant) = to_evict.filter(|_| watch.is_lock_blocked() && seen.waiting_commits() > 0)
     {

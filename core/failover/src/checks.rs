@@ -3,6 +3,7 @@
 
 use kingbus_api::failover::{Check, CheckCode};
 use kingbus_base::injected::{Bug, injected};
+use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 
@@ -112,12 +113,28 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         seen,
         checks,
     };
+    if let Some(source) = &topology.view.applied.catalog.identity
+        && Flavor::of(&source.version) != Flavor::of(&seen.version)
+    {
+        let text = format!(
+            "Runs {}, but the source runs {}.",
+            Flavor::of(&seen.version),
+            Flavor::of(&source.version)
+        );
+        checker.checks.forbid(CheckCode::Version, text);
+        return checker.checks;
+    }
     if Some(seen.uuid) == topology.source_uuid() {
         let text = "Has the server_uuid of the source. If this is another address of the source, remove it \
                     with `kingbus candidates remove`. A copy of the source needs a server_uuid of its own.";
-        checker
-            .checks
-            .forbid(CheckCode::SameServer, text.to_owned());
+        checker.checks.forbid(
+            CheckCode::SameServer,
+            if seen.is_mariadb() {
+                text.replace("_uuid", "_id")
+            } else {
+                text.to_owned()
+            },
+        );
         return checker.checks;
     }
     checker.history();
@@ -201,16 +218,24 @@ impl Checker<'_> {
 
     fn binlog(&mut self) {
         let (seen, checks) = (self.seen, &mut self.checks);
-        for name in ["log_bin", "gtid_mode"]
+        if seen.is_mariadb()
+            && let Some(text) = kingbus_source::mariadb::unsupported(&seen.variables)
+        {
+            checks.forbid(CheckCode::BinlogDisabled, format!("{text}."));
+        }
+        for name in ["log_bin"]
             .into_iter()
+            .chain((!seen.is_mariadb()).then_some("gtid_mode"))
             .filter(|name| !seen.is_on(name))
         {
             checks.forbid(CheckCode::BinlogDisabled, format!("{name} must be ON."));
         }
         if !seen.is_on("log_replica_updates") {
-            let text =
-                "log_replica_updates is OFF, so its binlog is missing what it has replicated.";
-            checks.block(CheckCode::BinlogDisabled, text.to_owned());
+            let replica = seen.dialect().replica().to_lowercase();
+            let text = format!(
+                "log_{replica}_updates is OFF, so its binlog is missing what it has replicated."
+            );
+            checks.block(CheckCode::BinlogDisabled, text);
         }
         let expected = &self.topology.view.intents.source.binlog_filters;
         if let Some(filters) = seen
@@ -241,7 +266,7 @@ impl Checker<'_> {
         let series = |version: &str| kingbus_source::Release::of(version).0[..2].to_vec();
         if series(&seen.version) != series(&source.version) {
             let text = format!(
-                "Runs MySQL {}, and the source {}. MySQL does not support replication to an older series.",
+                "Runs {}, and the source {}. Replication to an older series is not supported.",
                 seen.version, source.version
             );
             checks.warn(CheckCode::Version, text);
@@ -292,7 +317,7 @@ impl Checker<'_> {
         } else if seen.is_writable() && !self.topology.was_promoted(self.server, seen) {
             checks.warn(
                 CheckCode::Writable,
-                "Is writable. Set super_read_only = ON.".to_owned(),
+                format!("Is writable. Set {} = ON.", seen.dialect().fence_variable()),
             );
         }
         if seen.is_on("offline_mode") {

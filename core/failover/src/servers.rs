@@ -144,7 +144,8 @@ impl Watch {
         }
     }
 
-    fn observed(&mut self, seen: Observation, asked_at: Tick, now: Tick, store: &GtidSet) {
+    fn observed(&mut self, mut seen: Observation, asked_at: Tick, now: Tick, store: &GtidSet) {
+        seen.resolve(store);
         self.set_reach(Reach::Observed, asked_at);
         let before = self.seen.as_ref();
         if before.is_none_or(|before| before.executed != seen.executed) {

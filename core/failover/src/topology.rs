@@ -84,6 +84,7 @@ impl<'a> Topology<'a> {
             .get(server)
             .and_then(|watch| watch.own_channel.as_deref());
         let is_own = |channel: &&Channel| match channel.source_uuid {
+            Some(uuid) if uuid == Uuid::of_mariadb_server(self.view.store_server_id) => true,
             Some(uuid) if uuid == self.view.store_uuid || Some(uuid) == self.source_uuid() => true,
             None if channel.name == CHANNEL || remembered == Some(&channel.name) => true,
             _ => self.servers.iter().any(|(other, watch)| {

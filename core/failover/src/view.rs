@@ -33,6 +33,7 @@ pub struct View<'a> {
     pub voters_cannot_reach: bool,
     /// The server UUID that the cluster presents to its replicas.
     pub store_uuid: Uuid,
+    pub store_server_id: u32,
     pub hooks: HookOptions,
     /// Whether this node's replication password is too long for a MySQL replica.
     pub has_long_password: bool,

@@ -181,6 +181,11 @@ impl Writer {
         self.in_flight.is_empty()
     }
 
+    /// Changes the length of the segments that are started from now on.
+    pub fn set_segment_bytes(&mut self, bytes: u64) {
+        self.layout.segment_bytes = bytes;
+    }
+
     fn seal(&mut self, out: &mut Vec<DiskEffect>) {
         let mut batch = Batch {
             parts: Vec::new(),

@@ -215,6 +215,8 @@ pub const STEADY_MS: u64 = 1_000;
 
 /// Interval at which the source's state is queried while it streams.
 pub const PROBE_INTERVAL_MS: u64 = 5_000;
+/// The interval while a replica waits for the result. It is sent nothing meanwhile, and may time out.
+pub const URGENT_PROBE_TICKS: u64 = 100;
 /// GTIDs that the source has purged are investigated if they are still missing from the cluster
 /// after this long.
 pub const PURGED_GTIDS_GRACE_MS: u64 = 1_000;

@@ -58,6 +58,12 @@ pub enum Event {
     ArchivePosition(Option<Scn>),
     /// This node is the leader and should rewrite the schema history.
     SchemaHistoryDue,
+    /// A command for the schema history was applied. Emitted before any later binlog is served.
+    SchemaHistoryChanged,
+    /// The query server, a snapshot request, a sink or the row index has changed.
+    CdcChanged,
+    /// The registry of streams, or this stream's placement, has changed.
+    StreamsChanged,
     /// The state of replication from the source changed.
     SourceChanged {
         state: SourceState,

@@ -65,6 +65,18 @@ impl TransferHandler<'_> {
         self.retry_requested();
     }
 
+    /// Makes one attempt to transfer leadership, unless that would interrupt a failover or a large
+    /// transaction.
+    pub(crate) fn rebalance(&mut self, to: NodeId) {
+        let applied = &self.node.applied;
+        let intents = &applied.catalog.failover_state.intents;
+        let is_busy =
+            intents.operation.is_some() || intents.promotion.is_some() || applied.open.is_some();
+        if !is_busy && self.check(Some(to)).is_ok() && self.health.is_intact(self.node, to) {
+            self.consensus.transfer_leader(to);
+        }
+    }
+
     fn check(&self, to: Option<NodeId>) -> Result<(), Refusal> {
         if self.transfer.pending.is_some() {
             let text = "a leadership transfer is already in progress";

@@ -60,6 +60,9 @@ impl Observer {
             | Event::IdentityMismatch(_)
             | Event::FileStarted(_)
             | Event::ArchivePosition(_)
+            | Event::SchemaHistoryChanged
+            | Event::CdcChanged
+            | Event::StreamsChanged
             | Event::SchemaHistoryDue
             | Event::DiskChanged { .. }
             | Event::PurgeBlocked(_)

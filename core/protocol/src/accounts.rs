@@ -16,6 +16,7 @@ const ACCOUNTS_MAX: usize = 1000;
 
 /// The privileges of an account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredPrivileges", into = "StoredPrivileges")]
 pub struct Privileges {
     /// Read the binlog: REPLICATION SLAVE.
     pub replicate: bool,
@@ -23,6 +24,33 @@ pub struct Privileges {
     pub monitor: bool,
     /// Purge, pause, configure the source, and manage accounts.
     pub admin: bool,
+    /// Pass statements through to the query server: SELECT.
+    pub query: bool,
+}
+
+/// Cluster version 2 stores three booleans. Version 3 adds `query` as the second bit of the last one.
+#[derive(Serialize, Deserialize)]
+struct StoredPrivileges(bool, bool, u8);
+
+impl From<Privileges> for StoredPrivileges {
+    fn from(all: Privileges) -> StoredPrivileges {
+        StoredPrivileges(
+            all.replicate,
+            all.monitor,
+            u8::from(all.admin) | u8::from(all.query) << 1,
+        )
+    }
+}
+
+impl From<StoredPrivileges> for Privileges {
+    fn from(StoredPrivileges(replicate, monitor, bits): StoredPrivileges) -> Privileges {
+        Privileges {
+            replicate,
+            monitor,
+            admin: bits & 1 != 0,
+            query: bits & 2 != 0,
+        }
+    }
 }
 
 impl Privileges {
@@ -31,6 +59,12 @@ impl Privileges {
         replicate: true,
         monitor: true,
         admin: false,
+        query: false,
+    };
+    /// The privileges of the administrator in the configuration file.
+    pub const OF_ADMIN: Privileges = Privileges {
+        query: false,
+        ..Privileges::ALL
     };
 
     /// All privileges.
@@ -38,6 +72,7 @@ impl Privileges {
         replicate: true,
         monitor: true,
         admin: true,
+        query: true,
     };
 
     fn change(&mut self, of: Privileges, to: bool) {
@@ -45,6 +80,7 @@ impl Privileges {
             (&mut self.replicate, of.replicate),
             (&mut self.monitor, of.monitor),
             (&mut self.admin, of.admin),
+            (&mut self.query, of.query),
         ] {
             *right = if is_meant { to } else { *right };
         }

@@ -29,6 +29,12 @@ pub(crate) fn blockers(
 ) -> Vec<String> {
     let seen = &server.seen;
     if !target.known.of_uuid(seen.uuid).is_empty() {
+        if let Some((_, id)) = seen.uuid.as_mariadb() {
+            return vec![format!(
+                "The server's ID {id} occurs in the binlog, so it is a source or a copy of one. If it is a \
+                 copy, change its server_id."
+            )];
+        }
         return vec![format!(
             "The server's UUID {} occurs in the binlog, so it is a source or a copy of one. If it is a \
              copy, delete auto.cnf from its data directory and restart it.",
@@ -72,7 +78,13 @@ fn backup_blockers(
             shown(&later)
         ));
     }
-    if !local.is_empty() && !allows_local_changes {
+    if !local.is_empty() && server.seen.is_mariadb() {
+        all.push(format!(
+            "The server has logged transactions of its own, up to {}. If they came from loading the backup, \
+             run RESET MASTER and load it again with sql_log_bin = 0.",
+            shown(&local)
+        ));
+    } else if !local.is_empty() && !allows_local_changes {
         all.push(format!(
             "The server has transactions that are not from this binlog: {}. Check that the backup is of \
              this source. If they are harmless, such as the creation of an account, use \
@@ -82,11 +94,18 @@ fn backup_blockers(
     }
     let missing = target.expected.minus(executed).minus(&target.available);
     if server.has_databases && !executed.intersects(&target.known) && !allows_local_changes {
-        all.push(
+        let remedy = match server.seen.is_mariadb() {
+            true => {
+                "gtid_slave_pos to the backup's position (mariadb-dump does with --gtid --master-data)"
+            }
+            false => {
+                "gtid_purged to the backup's GTID set (mysqldump does with --set-gtid-purged=ON)"
+            }
+        };
+        all.push(format!(
             "The server has databases but none of the source's GTIDs, so it is not known where the backup \
-             ends. Set gtid_purged to the backup's GTID set (mysqldump does with --set-gtid-purged=ON)."
-                .to_owned(),
-        );
+             ends. Set {remedy}."
+        ));
     } else if !missing.is_empty() {
         all.push(format!(
             "Neither the backup nor the nodes or the archive have these transactions: {}. Restore a \
@@ -99,7 +118,7 @@ fn backup_blockers(
 
 fn server_blockers(seen: &Observation, target: &Target) -> Vec<String> {
     let mut all = Vec::new();
-    if !seen.is_on("gtid_mode") {
+    if !seen.is_on("gtid_mode") && !seen.is_mariadb() {
         all.push(
             "GTIDs are off. Start the server with gtid_mode=ON and enforce_gtid_consistency=ON."
                 .to_owned(),
@@ -122,7 +141,9 @@ fn server_blockers(seen: &Observation, target: &Target) -> Vec<String> {
         .filter(|of| *of > series(seen.release()))
     {
         all.push(format!(
-            "The binlog is from MySQL {major}.{minor}, and the server runs {}. Use {major}.{minor} or later.",
+            "The binlog is from {} {major}.{minor}, and the server runs {}. \
+             Use {major}.{minor} or later.",
+            seen.release().flavor(),
             seen.version
         ));
     }

@@ -3,9 +3,11 @@
 //! Plain SQL cannot raise an error, so a guard that fails assigns its message to `sql_mode`. The server
 //! quotes the invalid value in its error, up to the first comma.
 
+use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::Release;
 
+use crate::Settings;
 use crate::server::name_in;
 use crate::{Target, series};
 
@@ -20,6 +22,9 @@ const SEMI_SYNC: &str = "performance_schema.global_variables WHERE VARIABLE_VALU
 
 /// Returns statements that fail unless a server of this release can be brought to the target.
 pub fn guards(target: &Target, release: Release) -> String {
+    if release.flavor().is_mariadb() {
+        return mariadb_guards(target);
+    }
     let (expected, required) = (
         literal(&target.expected),
         target.expected.minus(&target.available),
@@ -75,8 +80,73 @@ pub fn guards(target: &Target, release: Release) -> String {
     all.concat()
 }
 
+fn mariadb_guards(target: &Target) -> String {
+    let ids = [0].iter().chain(&target.server_ids).map(u32::to_string);
+    [
+        guard(
+            &format!("@@server_id NOT IN ({})", list(ids)),
+            "This server has the server_id of a source: change it",
+        ),
+        guard(&is_not_past(target), "The backup is newer than the target"),
+        guard(
+            &has_reached(&target.expected.minus(&target.available)),
+            "The backup is older than the available binlog",
+        ),
+        guard(
+            "@@slave_skip_errors = 'OFF' AND @@slave_exec_mode = 'STRICT'",
+            "slave_skip_errors or slave_exec_mode hides errors",
+        ),
+        guard(
+            &format!(
+                "@@slave_parallel_threads <= {}",
+                Settings::safe_workers(u16::MAX, &target.expected)
+            ),
+            "Parallel threads would reorder the domains",
+        ),
+        guard(
+            "NOT @@rpl_semi_sync_master_enabled",
+            "Commits would wait for a semi-sync replica: disable it",
+        ),
+        guard(
+            "@@event_scheduler <> 'ON'",
+            "Scheduled events could change data: turn event_scheduler off",
+        ),
+        "-- Check gtid_slave_pos and the replicate-* options by hand.\n".to_owned(),
+    ]
+    .concat()
+}
+
+/// Returns the condition that a MariaDB replica has applied these transactions.
+fn has_reached(gtids: &GtidSet) -> String {
+    format!("MASTER_GTID_WAIT('{}', 0) = 0", gtids.position())
+}
+
+/// Returns the condition that it has applied nothing after the target in any domain.
+fn is_not_past(target: &Target) -> String {
+    let ends = target.expected.domain_ends();
+    let conditions = target
+        .known
+        .domain_ends()
+        .into_iter()
+        .map(|(domain, mut next)| {
+            next.gno = ends.get(&domain).map_or(1, |end| end.gno + 1);
+            format!("MASTER_GTID_WAIT('{next}', 0) < 0")
+        });
+    conditions.collect::<Vec<_>>().join(" AND ")
+}
+
 /// Returns a statement that fails unless the server is exactly at the target.
 pub fn arrival_guard(target: &Target) -> String {
+    if target.known.flavor() == Some(Flavor::MariaDb) {
+        return guard(
+            &format!(
+                "{} AND {}",
+                has_reached(&target.expected),
+                is_not_past(target)
+            ),
+            "The server is not at the target",
+        );
+    }
     let expected = literal(&target.expected);
     guard(
         &format!(

@@ -22,6 +22,17 @@ pub struct Settings {
     pub allows_local_changes: bool,
 }
 
+impl Settings {
+    /// Limits the workers for these transactions. MariaDB's do not keep the order between domains.
+    pub fn safe_workers(wanted: u16, needed: &GtidSet) -> u16 {
+        if needed.domain_ends().len() > 1 {
+            1
+        } else {
+            wanted
+        }
+    }
+}
+
 /// A restore whose channel is running.
 pub struct Restore<'a> {
     server: Server<'a>,

@@ -1,6 +1,8 @@
 //! Queries and changes the server that is being restored.
 
 use kingbus_api::dump::split_until;
+use kingbus_binlog::Flavor;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::mysql::{
     Action, Channel, Observation, Question, StoreAccount, printable, without_literals,
 };
@@ -20,8 +22,10 @@ const ANY_SCHEMA: &str = "SELECT SCHEMA_NAME FROM information_schema.schemata WH
 const ANY_EVENT: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
     WHERE STATUS = 'ENABLED' LIMIT 1";
 
+/// The original error. The other workers then stop with error 3030 to preserve the commit order.
 const WORKER_ERROR: &str = "SELECT LAST_ERROR_MESSAGE FROM \
-    performance_schema.replication_applier_status_by_worker WHERE LAST_ERROR_NUMBER <> 0 LIMIT 1";
+    performance_schema.replication_applier_status_by_worker WHERE LAST_ERROR_NUMBER <> 0 \
+    ORDER BY LAST_ERROR_NUMBER = 3030, LAST_ERROR_TIMESTAMP LIMIT 1";
 
 /// `ER_PARSE_ERROR`, whose message quotes the statement and so perhaps a password.
 const PARSE_ERROR: u16 = 1064;
@@ -32,6 +36,7 @@ const REPLICA_VARIABLES: Release = Release([8, 0, 26]);
 /// A server and what was last seen of it.
 pub struct Server<'a> {
     connection: Connection<'a>,
+    stored: &'a GtidSet,
     pub(crate) seen: Observation,
     pub(crate) has_databases: bool,
     /// A scheduled event that can run.
@@ -39,20 +44,23 @@ pub struct Server<'a> {
 }
 
 impl<'a> Server<'a> {
-    /// Reads the server's state.
-    pub fn inspect(connection: Connection<'a>) -> Result<Server<'a>, String> {
+    /// Reads the server's state. `stored` has the GTIDs of the cluster.
+    pub fn inspect(connection: Connection<'a>, stored: &'a GtidSet) -> Result<Server<'a>, String> {
         let mut server = Server {
             connection,
+            stored,
             seen: Observation::default(),
             has_databases: false,
             enabled_event: None,
         };
         server.execute(SESSION)?;
         server.ask(Question::Identity)?;
-        if server.seen.version.contains("MariaDB") {
-            return Err(
-                "The server is MariaDB, which cannot replicate by MySQL's GTIDs.".to_owned(),
-            );
+        server.ask(Question::MariadbIdentity)?;
+        let own = Flavor::of(&server.seen.version);
+        if let Some(other) = stored.flavor().filter(|flavor| *flavor != own) {
+            return Err(format!(
+                "The server is {own}, but the binlog is from {other}. Use a {other} server."
+            ));
         }
         let variables = server.execute("SHOW GLOBAL VARIABLES")?;
         Question::Variables.record(&mut server.seen, variables)?;
@@ -73,7 +81,14 @@ impl<'a> Server<'a> {
     /// Reads the channels and the GTIDs again.
     pub(crate) fn refresh(&mut self) -> Result<(), String> {
         self.ask(Question::Channels)?;
-        self.ask(Question::Gtids)
+        self.ask(Question::Gtids)?;
+        if self.seen.is_mariadb() {
+            // Replication resumes at `gtid_slave_pos`, whatever the server's own binlog has.
+            let local = std::mem::take(&mut self.seen.executed).of_uuid(self.seen.uuid);
+            self.seen.resolve(self.stored);
+            self.seen.executed.union(&local);
+        }
+        Ok(())
     }
 
     /// Returns the channel of a restore. It is the default channel, because MySQL 5.7 has no other
@@ -163,7 +178,7 @@ pub(crate) fn is_of_restore(channel: &Channel) -> bool {
 
 /// Returns the name that a release has for a variable of MySQL 8.4.
 pub(crate) fn name_in(release: Release, name: &str) -> String {
-    match release >= REPLICA_VARIABLES {
+    match release >= REPLICA_VARIABLES && !release.flavor().is_mariadb() {
         true => name.to_owned(),
         false => name.replace("replica", "slave"),
     }

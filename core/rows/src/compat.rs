@@ -1,15 +1,27 @@
 //! Converts values to the representations of Debezium and Maxwell. They are derived from kingbus's
 //! own text, so that each stored format has one decoder. Debezium's follow its defaults, with
-//! `decimal.handling.mode=string` because a line has no schema to carry the scale.
+//! `decimal.handling.mode=string` because a line need not have a schema to carry the scale.
 
+use num_bigint::BigInt;
 use time::{Date, Month};
 
-use super::geometry;
 use super::line::Format;
 use super::table::{Column, Kind};
-use super::text::{put_base64, put_signed, put_text};
+use super::text::{close, put_base64, put_signed, put_text};
+use super::value::{Written, set_members};
+use super::{geometry, selected};
 
 const DAY_US: i64 = 86_400_000_000;
+
+/// Debezium's `decimal.handling.mode`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Decimals {
+    #[default]
+    String,
+    /// The unscaled value in two's complement, as base64.
+    Precise,
+    Double,
+}
 
 /// Converts the value in `out[from..]` in place. Returns None if it is malformed.
 pub(super) fn convert(
@@ -18,16 +30,47 @@ pub(super) fn convert(
     from: usize,
     column: &Column,
     bytes: &[u8],
-) -> Option<()> {
+    written: Written,
+) -> Option<Written> {
     match format {
-        Format::Kingbus => Some(()),
-        Format::Debezium => debezium(out, from, column, bytes),
-        Format::Maxwell => maxwell(out, from, column, bytes),
+        Format::Kingbus => Some(written),
+        // The implicit default of a NOT NULL column is not a geometry.
+        Format::Debezium | Format::Maxwell
+            if matches!(column.kind, Kind::Geometry(_)) && bytes.is_empty() =>
+        {
+            out.truncate(from);
+            out.extend_from_slice(b"null");
+            Some(Written::Exact)
+        }
+        Format::Debezium => debezium(out, from, column, bytes).map(|()| written),
+        Format::Maxwell => maxwell(out, from, column, bytes, written),
+    }
+}
+
+/// Replaces a zero date in `out[from..]` with the epoch, because no field of Debezium's record key
+/// is optional.
+pub(super) fn replace_zero_date(out: &mut Vec<u8>, from: usize, column: &Column) {
+    let epoch: &[u8] = match column.kind {
+        Kind::Date | Kind::DateTime(_) | Kind::OldDateTime => b"0",
+        Kind::Timestamp(_) | Kind::OldTimestamp => b"\"1970-01-01T00:00:00Z\"",
+        _ => return,
+    };
+    if out[from..] == *b"null" {
+        out.truncate(from);
+        out.extend_from_slice(epoch);
     }
 }
 
 fn debezium(out: &mut Vec<u8>, from: usize, column: &Column, bytes: &[u8]) -> Option<()> {
     match column.kind {
+        Kind::Decimal(_) if column.decimals == Decimals::Double => unquote(out, from),
+        Kind::Decimal(_) if column.decimals == Decimals::Precise => {
+            let digits: Vec<u8> = out
+                .drain(from..)
+                .filter(|byte| !b"\".".contains(byte))
+                .collect();
+            put_base64(out, &BigInt::parse_bytes(&digits, 10)?.to_signed_bytes_be());
+        }
         Kind::Date => since_1970(out, from, DAY_US),
         Kind::DateTime(..=3) | Kind::OldDateTime => since_1970(out, from, 1_000),
         Kind::DateTime(_) => since_1970(out, from, 1),
@@ -60,35 +103,55 @@ fn debezium(out: &mut Vec<u8>, from: usize, column: &Column, bytes: &[u8]) -> Op
         }
         Kind::Geometry(_) => {
             out.truncate(from);
-            geometry::put_parts(out, bytes, column.is_point)?;
+            geometry::put_parts(out, bytes, column.is_point())?;
         }
         _ => {}
     }
     Some(())
 }
 
-fn maxwell(out: &mut Vec<u8>, from: usize, column: &Column, bytes: &[u8]) -> Option<()> {
+fn maxwell(
+    out: &mut Vec<u8>,
+    from: usize,
+    column: &Column,
+    bytes: &[u8],
+    written: Written,
+) -> Option<Written> {
     match column.kind {
-        Kind::Decimal(_) => {
-            out.pop();
-            out.remove(from);
-        }
-        // No member of a SET has a comma.
-        Kind::Set(_) if !column.values.is_empty() => {
-            let members = String::from_utf8_lossy(&out.split_off(from)).replace(',', "\",\"");
+        Kind::Decimal(_) => unquote(out, from),
+        Kind::Set(_) if written == Written::Exact => {
+            out.truncate(from);
             out.push(b'[');
-            if members != "\"\"" {
-                out.extend_from_slice(members.as_bytes());
+            let put = |member: &str| {
+                put_text(out, member);
+                out.push(b',');
+            };
+            match column.is_textual {
+                true => column
+                    .charset
+                    .member(selected::choice(bytes)?.1)?
+                    .split_terminator(',')
+                    .for_each(put),
+                false => set_members(column, bytes)?.for_each(put),
             }
-            out.push(b']');
+            close(out, b']');
         }
         Kind::Geometry(_) => {
-            out.truncate(from);
-            geometry::put_well_known_text(out, bytes)?;
+            let base64_end = out.len();
+            if geometry::put_well_known_text(out, bytes).is_none() {
+                out.truncate(base64_end);
+                return Some(Written::Unconverted);
+            }
+            out.drain(from..base64_end);
         }
         _ => {}
     }
-    Some(())
+    Some(written)
+}
+
+pub(super) fn unquote(out: &mut Vec<u8>, from: usize) {
+    out.pop();
+    out.remove(from);
 }
 
 /// Converts a date or datetime to units of `unit_us` microseconds since 1970; null if its month or

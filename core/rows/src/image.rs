@@ -18,6 +18,15 @@ pub(super) enum Cell<'a> {
     Patched(Patches<'a>),
 }
 
+impl<'a> Cell<'a> {
+    pub(super) fn value(self) -> Option<&'a [u8]> {
+        match self {
+            Cell::Value(bytes) => Some(bytes),
+            Cell::Absent | Cell::Null | Cell::Patched(_) => None,
+        }
+    }
+}
+
 /// The kind of row change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {

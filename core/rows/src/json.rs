@@ -4,175 +4,139 @@
 //! takes two bytes in a small container and four in a large one; short values are inlined instead
 //! of an offset.
 
-use std::borrow::Cow;
-use std::io::Write;
-
 use kingbus_base::reader::Reader;
 
 use super::decimal::{Shape, put_decimal};
-use super::text::{put_base64_digits, put_escaped, put_real, put_signed, put_text, put_unsigned};
+use super::text::{put_base64_digits, put_real, put_signed, put_text, put_unsigned};
 use super::time::{JsonTime, put_json_time};
+use super::value::Written;
 
 /// MySQL's nesting limit.
 pub(super) const DEPTH_MAX: usize = 100;
 
+/// MySQL wraps base64 at 76 characters.
+const BASE64_LINE_BYTES: usize = 57;
+
 /// Type tags of values.
-mod tag {
-    pub(super) const SMALL_OBJECT: u8 = 0;
-    pub(super) const LARGE_OBJECT: u8 = 1;
-    pub(super) const SMALL_ARRAY: u8 = 2;
-    pub(super) const LARGE_ARRAY: u8 = 3;
-    pub(super) const LITERAL: u8 = 4;
-    pub(super) const INT16: u8 = 5;
-    pub(super) const UINT16: u8 = 6;
-    pub(super) const INT32: u8 = 7;
-    pub(super) const UINT32: u8 = 8;
-    pub(super) const INT64: u8 = 9;
-    pub(super) const UINT64: u8 = 10;
-    pub(super) const DOUBLE: u8 = 11;
-    pub(super) const STRING: u8 = 12;
-    pub(super) const OPAQUE: u8 = 15;
+pub(super) mod tag {
+    pub(crate) const SMALL_OBJECT: u8 = 0;
+    pub(crate) const LARGE_OBJECT: u8 = 1;
+    pub(crate) const SMALL_ARRAY: u8 = 2;
+    pub(crate) const LARGE_ARRAY: u8 = 3;
+    pub(crate) const LITERAL: u8 = 4;
+    pub(crate) const INT16: u8 = 5;
+    pub(crate) const UINT16: u8 = 6;
+    pub(crate) const INT32: u8 = 7;
+    pub(crate) const UINT32: u8 = 8;
+    pub(crate) const INT64: u8 = 9;
+    pub(crate) const UINT64: u8 = 10;
+    pub(crate) const DOUBLE: u8 = 11;
+    pub(crate) const STRING: u8 = 12;
+    pub(crate) const OPAQUE: u8 = 15;
 }
 
 /// Column types of opaque values, which have no JSON type.
-mod opaque {
-    pub(super) const TIMESTAMP: u8 = 7;
-    pub(super) const DATE: u8 = 10;
-    pub(super) const TIME: u8 = 11;
-    pub(super) const DATETIME: u8 = 12;
-    pub(super) const NEWDECIMAL: u8 = 246;
+pub(super) mod opaque {
+    pub(crate) const TIMESTAMP: u8 = 7;
+    pub(crate) const DATE: u8 = 10;
+    pub(crate) const TIME: u8 = 11;
+    pub(crate) const DATETIME: u8 = 12;
+    pub(crate) const VARCHAR: u8 = 15;
+    pub(crate) const NEWDECIMAL: u8 = 246;
 }
 
-/// Appends a document as text, without building its tree. Returns None if it is malformed.
-pub(super) fn put_json(out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
-    match bytes.split_first() {
-        // The implicit default of a NOT NULL column.
-        None => out.extend_from_slice(b"null"),
-        Some((tag, value)) => Decoder::of(bytes).put(out, *tag, value, 0)?,
-    }
-    Some(())
+/// Appends a document as text. Returns None if it is malformed.
+pub(super) fn put_json(out: &mut Vec<u8>, bytes: &[u8]) -> Option<Written> {
+    let mut decoder = Decoder::new(bytes.len());
+    decoder.put(out, Stored::document(bytes), 0)?;
+    Some(decoder.written)
 }
 
-/// A mutable document tree. Scalars are kept as text.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Document {
-    Object(Vec<(String, Document)>),
-    Array(Vec<Document>),
-    Scalar(Vec<u8>),
+/// A value in the binary format.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stored<'a> {
+    pub(super) tag: u8,
+    /// May extend past the end of the value.
+    pub(super) bytes: &'a [u8],
 }
 
-impl Document {
-    /// Parses the binary format. Returns None if it is malformed.
-    pub(super) fn parse(bytes: &[u8]) -> Option<Document> {
-        match bytes.split_first() {
-            // The implicit default of a NOT NULL column.
-            None => Some(Document::Scalar(b"null".to_vec())),
-            Some((tag, value)) => Decoder::of(bytes).tree(*tag, value, 0),
-        }
+impl Stored<'_> {
+    pub(super) fn document(bytes: &[u8]) -> Stored<'_> {
+        // The implicit default of a NOT NULL column is empty, and reads as the literal `null`.
+        let (&tag, bytes) = bytes.split_first().unwrap_or((&tag::LITERAL, &[0]));
+        Stored { tag, bytes }
     }
 
-    /// Appends it as text.
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
-        match self {
-            Document::Scalar(text) => out.extend_from_slice(text),
-            Document::Array(members) => {
-                out.push(b'[');
-                for (number, member) in members.iter().enumerate() {
-                    if number > 0 {
-                        out.push(b',');
-                    }
-                    member.put(out);
-                }
-                out.push(b']');
-            }
-            Document::Object(members) => {
-                out.push(b'{');
-                for (number, (name, member)) in members.iter().enumerate() {
-                    if number > 0 {
-                        out.push(b',');
-                    }
-                    put_text(out, name);
-                    out.push(b':');
-                    member.put(out);
-                }
-                out.push(b'}');
-            }
-        }
+    pub(super) fn is_object(self) -> bool {
+        matches!(self.tag, tag::SMALL_OBJECT | tag::LARGE_OBJECT)
+    }
+
+    pub(super) fn is_container(self) -> bool {
+        self.is_object() || matches!(self.tag, tag::SMALL_ARRAY | tag::LARGE_ARRAY)
     }
 }
 
 /// Decodes one document. Offsets can make members overlap, so that a few bytes would expand without
 /// limit. MySQL never writes that, so a document is malformed if its parts add up to more than its
 /// length.
-struct Decoder {
+pub(super) struct Decoder {
     unread_bytes: usize,
+    pub(super) written: Written,
+    /// Whether it has seen a double or an opaque value.
+    pub(super) has_sql_types: bool,
 }
 
 /// An object or array whose members are being read.
-struct Container<'a> {
+pub(super) struct Container<'a> {
     /// All of its bytes, which offsets refer to.
     bytes: &'a [u8],
     is_wide: bool,
-    count: usize,
+    pub(super) count: usize,
     /// The key entries of an object.
     keys: Option<Reader<'a>>,
     values: Reader<'a>,
 }
 
-/// A member of a container.
-struct Member<'a> {
-    /// Empty in an array.
-    key: Cow<'a, str>,
-    tag: u8,
-    value: &'a [u8],
-}
-
 impl Decoder {
-    fn of(document: &[u8]) -> Decoder {
+    pub(super) fn new(input_bytes: usize) -> Decoder {
         Decoder {
-            unread_bytes: document.len(),
+            unread_bytes: input_bytes,
+            written: Written::Exact,
+            has_sql_types: false,
         }
     }
 
-    fn put(&mut self, out: &mut Vec<u8>, tag: u8, value: &[u8], depth: usize) -> Option<()> {
-        if !is_container(tag) {
-            return self.put_scalar(out, tag, value);
+    pub(super) fn put(&mut self, out: &mut Vec<u8>, value: Stored<'_>, depth: usize) -> Option<()> {
+        if !value.is_container() {
+            return self.put_scalar(out, value);
         }
-        let mut container = self.container(tag, value, depth)?;
-        let is_object = container.keys.is_some();
-        out.push(if is_object { b'{' } else { b'[' });
+        if depth > DEPTH_MAX {
+            return None;
+        }
+        let mut container = self.container(value)?;
+        out.push(if value.is_object() { b'{' } else { b'[' });
         for number in 0..container.count {
-            let member = self.member(&mut container)?;
+            let (key, member) = self.member(&mut container)?;
             if number > 0 {
                 out.push(b',');
             }
-            if is_object {
-                put_text(out, &member.key);
+            if value.is_object() {
+                self.put_string(out, key);
                 out.push(b':');
             }
-            self.put(out, member.tag, member.value, depth + 1)?;
+            self.put(out, member, depth + 1)?;
         }
-        out.push(if is_object { b'}' } else { b']' });
+        out.push(if value.is_object() { b'}' } else { b']' });
         Some(())
     }
 
-    fn tree(&mut self, tag: u8, value: &[u8], depth: usize) -> Option<Document> {
-        if !is_container(tag) {
-            let mut text = Vec::new();
-            self.put_scalar(&mut text, tag, value)?;
-            return Some(Document::Scalar(text));
-        }
-        let mut container = self.container(tag, value, depth)?;
-        let (count, is_object) = (container.count, container.keys.is_some());
-        let members = (0..count).map(|_| {
-            let Member { key, tag, value } = self.member(&mut container)?;
-            Some((key.into_owned(), self.tree(tag, value, depth + 1)?))
-        });
-        match is_object {
-            true => members.collect::<Option<_>>().map(Document::Object),
-            false => {
-                let values = members.map(|member| Some(member?.1));
-                values.collect::<Option<_>>().map(Document::Array)
+    /// Appends a string or key. MySQL 5.7 lets it contain surrogates, which are not valid UTF-8.
+    pub(super) fn put_string(&mut self, out: &mut Vec<u8>, bytes: &[u8]) {
+        match str::from_utf8(bytes) {
+            Ok(text) => put_text(out, text),
+            Err(_) => {
+                self.written = Written::Lossy;
+                put_text(out, &String::from_utf8_lossy(bytes));
             }
         }
     }
@@ -182,10 +146,8 @@ impl Decoder {
         Some(())
     }
 
-    fn container<'a>(&mut self, tag: u8, value: &'a [u8], depth: usize) -> Option<Container<'a>> {
-        if depth > DEPTH_MAX {
-            return None;
-        }
+    pub(super) fn container<'a>(&mut self, value: Stored<'a>) -> Option<Container<'a>> {
+        let Stored { tag, bytes: value } = value;
         let is_wide = matches!(tag, tag::LARGE_OBJECT | tag::LARGE_ARRAY);
         let offset_len = if is_wide { 4 } else { 2 };
         let mut r = Reader::new(value);
@@ -207,12 +169,13 @@ impl Decoder {
         })
     }
 
-    fn member<'a>(&mut self, of: &mut Container<'a>) -> Option<Member<'a>> {
-        let mut key = Cow::default();
+    /// Reads the next member and its key, which is empty in an array.
+    pub(super) fn member<'a>(&mut self, of: &mut Container<'a>) -> Option<(&'a [u8], Stored<'a>)> {
+        let mut key: &[u8] = &[];
         if let Some(keys) = &mut of.keys {
             let (from, len) = (offset(keys, of.is_wide)?, usize::from(keys.u16()?));
             self.consume(len)?;
-            key = String::from_utf8_lossy(of.bytes.get(from..)?.get(..len)?);
+            key = of.bytes.get(from..)?.get(..len)?;
         }
         let tag = of.values.u8()?;
         let entry = of.values.rest();
@@ -222,29 +185,24 @@ impl Decoder {
             tag::INT32 | tag::UINT32 => of.is_wide,
             _ => false,
         };
-        let value = match is_inlined {
+        let bytes = match is_inlined {
             true => entry,
             false => of.bytes.get(at..)?,
         };
-        Some(Member { key, tag, value })
+        Some((key, Stored { tag, bytes }))
     }
 
-    fn put_scalar(&mut self, out: &mut Vec<u8>, tag: u8, value: &[u8]) -> Option<()> {
-        let mut r = Reader::new(value);
-        put_scalar(out, tag, &mut r)?;
-        // The other types have a fixed length, and their entry has been counted.
-        match tag {
-            tag::STRING | tag::OPAQUE => self.consume(value.len() - r.len()),
-            _ => Some(()),
+    fn put_scalar(&mut self, out: &mut Vec<u8>, value: Stored<'_>) -> Option<()> {
+        let mut r = Reader::new(value.bytes);
+        self.has_sql_types |= matches!(value.tag, tag::DOUBLE | tag::OPAQUE);
+        match value.tag {
+            tag::STRING => self.put_string(out, long_bytes(&mut r)?),
+            tag::OPAQUE => put_opaque(out, r.u8()?, long_bytes(&mut r)?)?,
+            // Its entry in the container has been counted.
+            tag => return put_fixed_length(out, tag, &mut r),
         }
+        self.consume(value.bytes.len() - r.len())
     }
-}
-
-fn is_container(tag: u8) -> bool {
-    matches!(
-        tag,
-        tag::SMALL_OBJECT | tag::LARGE_OBJECT | tag::SMALL_ARRAY | tag::LARGE_ARRAY
-    )
 }
 
 fn offset(r: &mut Reader<'_>, is_wide: bool) -> Option<usize> {
@@ -254,7 +212,7 @@ fn offset(r: &mut Reader<'_>, is_wide: bool) -> Option<usize> {
     }
 }
 
-fn put_scalar(out: &mut Vec<u8>, tag: u8, r: &mut Reader<'_>) -> Option<()> {
+fn put_fixed_length(out: &mut Vec<u8>, tag: u8, r: &mut Reader<'_>) -> Option<()> {
     match tag {
         tag::LITERAL => out.extend_from_slice(match r.u8()? {
             0 => b"null",
@@ -269,21 +227,13 @@ fn put_scalar(out: &mut Vec<u8>, tag: u8, r: &mut Reader<'_>) -> Option<()> {
         tag::INT64 => put_signed(out, r.u64()? as i64),
         tag::UINT64 => put_unsigned(out, r.u64()?),
         tag::DOUBLE => put_double(out, f64::from_bits(r.u64()?)),
-        tag::STRING => {
-            let text = long_bytes(r)?;
-            put_text(out, &String::from_utf8_lossy(text));
-        }
-        tag::OPAQUE => {
-            let of = r.u8()?;
-            put_opaque(out, of, long_bytes(r)?)?;
-        }
         _ => return None,
     }
     Some(())
 }
 
 /// Appends a double, always with a point or exponent, so that `1.0` is not read as an integer.
-fn put_double(out: &mut Vec<u8>, number: f64) {
+pub(super) fn put_double(out: &mut Vec<u8>, number: f64) {
     let begun = out.len();
     put_real(out, number);
     if out[begun..]
@@ -326,10 +276,13 @@ fn put_opaque(out: &mut Vec<u8>, of: u8, bytes: &[u8]) -> Option<()> {
     match time {
         Some(with) => put_json_time(out, bytes, with)?,
         None => {
-            let mut head = Vec::new();
-            write!(head, "base64:type{of}:").expect("writing to a vector cannot fail");
-            put_escaped(out, &String::from_utf8_lossy(&head));
-            put_base64_digits(out, bytes);
+            out.extend_from_slice(format!("base64:type{of}:").as_bytes());
+            for (number, line) in bytes.chunks(BASE64_LINE_BYTES).enumerate() {
+                if number > 0 {
+                    out.extend_from_slice(b"\\n");
+                }
+                put_base64_digits(out, line);
+            }
         }
     }
     out.push(b'"');
@@ -343,11 +296,8 @@ mod tests {
     use super::*;
 
     fn text(bytes: &[u8]) -> Option<String> {
-        let (mut direct, mut out) = (Vec::new(), Vec::new());
-        let (is_put, tree) = (put_json(&mut direct, bytes), Document::parse(bytes));
-        assert_eq!(is_put.is_some(), tree.is_some());
-        tree?.put(&mut out);
-        assert_eq!(direct, out);
+        let mut out = Vec::new();
+        put_json(&mut out, bytes)?;
         Some(String::from_utf8(out).expect("text"))
     }
 

@@ -14,27 +14,38 @@
 
 #![forbid(unsafe_code)]
 
+mod blocks;
 mod charset;
 mod compat;
-mod compressed;
+mod consistency;
+mod debezium_schema;
 mod decimal;
 mod filter;
 mod geometry;
 mod image;
 mod json;
+mod key;
 mod line;
+mod mariadb;
 mod patch;
 pub mod resume;
 mod row;
+pub mod scan;
 pub mod schema;
+mod selected;
+pub mod snapshot;
+mod sql;
 mod statement;
 mod stream;
 mod table;
 mod tables;
 mod text;
 mod time;
+pub mod undo;
 mod value;
 
-pub use filter::{Filter, InvalidPattern};
+pub use compat::Decimals;
+pub use filter::{InvalidPattern, Selection, exact_pattern};
+pub use key::RowKey;
 pub use line::Format;
 pub use stream::{Changes, StreamOptions, Unreadable};

@@ -1,13 +1,33 @@
 //! Finds the GTID set from which a consumer resumes, given the SCN of its last transaction.
 
 use kingbus_api::dump::DumpRequest;
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::FoundTransaction;
 use kingbus_api::status::Status;
+use kingbus_api::stream_position::StreamPosition;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 
 /// Interval at which an idle consumer receives a heartbeat.
 pub const HEARTBEAT_MS: u64 = 1_000;
+
+/// A position inside a transaction, written as `SCN/LINE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+pub struct LinePosition {
+    pub scn: Scn,
+    /// How many of the transaction's lines precede the position.
+    pub line: u64,
+}
+
+impl LinePosition {
+    /// Returns None for a position between transactions.
+    pub fn of(position: &StreamPosition) -> Option<LinePosition> {
+        (position.lines > 0).then(|| LinePosition {
+            scn: Scn(position.scn.0 + 1),
+            line: position.lines,
+        })
+    }
+}
 
 /// Why a consumer cannot resume at the given SCN.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +38,16 @@ pub enum ResumeError {
     Purged(String),
     /// A different transaction is stored at that number.
     Diverged(String),
+}
+
+impl From<ResumeError> for Refusal {
+    fn from(error: ResumeError) -> Refusal {
+        match error {
+            ResumeError::Ahead(text) => Refusal::new(ErrorCode::NotReceived, text),
+            ResumeError::Diverged(text) => Refusal::new(ErrorCode::Diverged, text),
+            ResumeError::Purged(text) => Refusal::new(ErrorCode::Purged, text),
+        }
+    }
 }
 
 impl std::fmt::Display for ResumeError {
@@ -79,6 +109,7 @@ pub fn request(client: &str, executed: GtidSet, non_block: bool) -> DumpRequest 
         checksum: true,
         clock: true,
         over_holes: false,
+        is_background: false,
         only: None,
         name: None,
     }

@@ -1,24 +1,36 @@
 //! Writes the row-specific fields of a line: the operation, the images, and notes on missing
 //! information.
 
+use super::charset::Charset;
 use super::compat;
 use super::image::Cell;
-use super::json::Document;
 use super::line::Format;
 use super::table::{MetadataLevel, Table};
-use super::text::{put_name, put_string, put_text};
-use super::value::put_value;
+use super::text::{close, put_base64, put_name, put_string, put_text};
+use super::value::{Written, put_value};
 
 /// The change of one row. A missing image is empty.
 pub(super) struct Row<'a> {
     pub(super) format: Format,
+    /// Whether Debezium and Maxwell lines have the primary key. Native lines always have it.
+    pub(super) with_keys: bool,
+    /// The key's Kafka Connect schema; empty unless a Debezium line is the payload of one.
+    pub(super) key_schema: &'a [u8],
     pub(super) table: &'a Table,
     pub(super) before: &'a [Cell<'a>],
     pub(super) after: &'a [Cell<'a>],
 }
 
-/// Strings written as base64: the column index and its character set.
-type Encoded = Vec<(usize, &'static str)>;
+/// Collects what a line has to say about its values.
+#[derive(Default)]
+struct Notes {
+    /// The columns to list in `base64`.
+    base64: Vec<usize>,
+    /// The columns with a value that cannot be converted, sorted.
+    unconverted: Vec<usize>,
+    has_unknown_member: bool,
+    is_lossy: bool,
+}
 
 impl Row<'_> {
     /// Returns the operation of each line to write. For Debezium, a primary key change is a delete
@@ -27,9 +39,7 @@ impl Row<'_> {
         match (self.format, self.before, self.after) {
             (Format::Debezium, [], _) => &["c"],
             (Format::Debezium, _, []) => &["d"],
-            (Format::Debezium, ..) if self.table.key.iter().any(|at| self.has_changed(*at)) => {
-                &["d", "c"]
-            }
+            (Format::Debezium, ..) if self.changes_key() => &["d", "c"],
             (Format::Debezium, ..) => &["u"],
             (_, [], _) => &["insert"],
             (_, _, []) => &["delete"],
@@ -39,8 +49,6 @@ impl Row<'_> {
 
     /// Appends the fields after the line's prefix. The error names the malformed value.
     pub(super) fn put(&self, out: &mut Vec<u8>, op: &str) -> Result<(), String> {
-        let (before, after, key) = (self.before, self.after, &self.table.key);
-        let (all, encoded) = (0..self.table.columns.len(), &mut Encoded::new());
         put_string(
             out,
             if self.format == Format::Maxwell {
@@ -50,6 +58,20 @@ impl Row<'_> {
             },
             op,
         );
+        let (start, notes) = (out.len(), &mut Notes::default());
+        self.put_images(out, op, notes)?;
+        // `base64` applies to the whole line, so the column's earlier values must be encoded too.
+        if !notes.unconverted.is_empty() && !self.before.is_empty() && !self.after.is_empty() {
+            out.truncate(start);
+            self.put_images(out, op, notes)?;
+        }
+        self.put_notes(out, notes)
+    }
+
+    fn put_images(&self, out: &mut Vec<u8>, op: &str, notes: &mut Notes) -> Result<(), String> {
+        let (before, after, key) = (self.before, self.after, &self.table.key);
+        let all = 0..self.table.columns.len();
+        let newest = all.clone().map(|at| (at, self.newest(at)));
         match self.format {
             Format::Kingbus => {
                 let identifies = if before.is_empty() { after } else { before };
@@ -58,48 +80,110 @@ impl Row<'_> {
                         out,
                         "key",
                         key.iter().map(|at| (*at, identifies[*at])),
-                        encoded,
+                        notes,
                     )?;
                 }
                 for (name, cells) in [("before", before), ("after", after)] {
                     if !cells.is_empty() {
-                        self.image(out, name, cells.iter().copied().enumerate(), encoded)?;
+                        self.image(out, name, cells.iter().copied().enumerate(), notes)?;
                     }
                 }
             }
             Format::Debezium => {
+                if self.with_keys {
+                    self.put_debezium_key(out, op, notes)?;
+                }
                 match op {
-                    "c" => out.extend_from_slice(b",\"before\":null"),
-                    _ => self.image(out, "before", before.iter().copied().enumerate(), encoded)?,
+                    "c" | "r" => out.extend_from_slice(b",\"before\":null"),
+                    _ => self.image(out, "before", before.iter().copied().enumerate(), notes)?,
                 }
                 match op {
                     "d" => out.extend_from_slice(b",\"after\":null"),
-                    _ => self.image(out, "after", all.map(|at| (at, self.newest(at))), encoded)?,
+                    _ => self.image(out, "after", newest, notes)?,
                 }
             }
             Format::Maxwell => {
-                self.image(
-                    out,
-                    "data",
-                    all.clone().map(|at| (at, self.newest(at))),
-                    encoded,
-                )?;
+                if self.with_keys {
+                    self.put_maxwell_key(out, notes)?;
+                }
+                self.image(out, "data", newest, notes)?;
                 if op == "update" {
-                    let old = all
-                        .filter(|at| self.has_changed(*at))
-                        .map(|at| (at, before[at]));
-                    self.image(out, "old", old, encoded)?;
+                    let old = all.filter(|at| self.has_changed(*at));
+                    self.image(out, "old", old.map(|at| (at, before[at])), notes)?;
                 }
             }
         }
-        self.put_unknown(out, encoded)
+        Ok(())
     }
 
-    fn has_changed(&self, at: usize) -> bool {
+    /// Appends the Kafka record key, which is null unless the image has the whole primary key.
+    fn put_debezium_key(
+        &self,
+        out: &mut Vec<u8>,
+        op: &str,
+        notes: &mut Notes,
+    ) -> Result<(), String> {
+        let Table { key, columns, .. } = self.table;
+        let cell = |at: usize| {
+            if op == "d" {
+                self.before[at]
+            } else {
+                self.newest(at)
+            }
+        };
+        put_name(out, "key");
+        if key.is_empty() || !key.iter().all(|at| matches!(cell(*at), Cell::Value(_))) {
+            out.extend_from_slice(b"null");
+            return Ok(());
+        }
+        if !self.key_schema.is_empty() {
+            out.extend_from_slice(b"{\"schema\":");
+            out.extend_from_slice(self.key_schema);
+            put_name(out, "payload");
+        }
+        out.push(b'{');
+        for &at in key {
+            out.extend_from_slice(&columns[at].label);
+            let start = out.len();
+            self.put_cell(out, at, cell(at), notes)?;
+            compat::replace_zero_date(out, start, &columns[at]);
+            out.push(b',');
+        }
+        close(out, b'}');
+        if !self.key_schema.is_empty() {
+            out.push(b'}');
+        }
+        Ok(())
+    }
+
+    /// Appends the primary key of `data` as two arrays: its values and its column names.
+    fn put_maxwell_key(&self, out: &mut Vec<u8>, notes: &mut Notes) -> Result<(), String> {
+        out.extend_from_slice(b",\"primary_key\":[");
+        for &at in &self.table.key {
+            self.put_cell(out, at, self.newest(at), notes)?;
+            out.push(b',');
+        }
+        close(out, b']');
+        out.extend_from_slice(b",\"primary_key_columns\":[");
+        for &at in &self.table.key {
+            put_text(out, &self.table.columns[at].name);
+            out.push(b',');
+        }
+        close(out, b']');
+        Ok(())
+    }
+
+    pub(super) fn changes_key(&self) -> bool {
+        !self.before.is_empty()
+            && !self.after.is_empty()
+            && self.table.key.iter().any(|at| self.has_changed(*at))
+    }
+
+    pub(super) fn has_changed(&self, at: usize) -> bool {
         self.after[at] != Cell::Absent && self.after[at] != self.before[at]
     }
 
-    fn newest(&self, at: usize) -> Cell<'_> {
+    pub(super) fn newest(&self, at: usize) -> Cell<'_> {
         let after = self.after.get(at).filter(|cell| **cell != Cell::Absent);
         after
             .or(self.before.get(at))
@@ -121,52 +205,77 @@ impl Row<'_> {
         out: &mut Vec<u8>,
         name: &str,
         cells: impl Iterator<Item = (usize, Cell<'c>)>,
-        encoded: &mut Encoded,
+        notes: &mut Notes,
     ) -> Result<(), String> {
         put_name(out, name);
         out.push(b'{');
         for (at, cell) in cells {
-            let (column, begun) = (&self.table.columns[at], out.len());
-            out.extend_from_slice(&column.label);
-            let value = out.len();
-            match (cell, self.document(at)) {
-                (Cell::Absent, _) | (Cell::Patched(_), None) => {
-                    out.truncate(begun);
-                    continue;
-                }
-                (Cell::Null, _) => out.extend_from_slice(b"null"),
-                (Cell::Value(bytes), _) => {
-                    let malformed = || self.malformed(at, "malformed value");
-                    let charset = put_value(out, column, bytes).ok_or_else(malformed)?;
-                    compat::convert(self.format, out, value, column, bytes)
-                        .ok_or_else(malformed)?;
-                    // Consumers of other formats know which columns are binary.
-                    let charset =
-                        charset.filter(|name| self.format == Format::Kingbus || *name != "binary");
-                    encoded.extend(charset.map(|charset| (at, charset)));
-                }
-                (Cell::Patched(patches), Some(bytes)) => {
-                    let malformed = || {
-                        self.malformed(
-                            at,
-                            "partial JSON update that does not apply to the document",
-                        )
-                    };
-                    let mut document = Document::parse(bytes).ok_or_else(malformed)?;
-                    patches.apply(&mut document).ok_or_else(malformed)?;
-                    document.put(out);
-                    compat::convert(self.format, out, value, column, bytes)
-                        .ok_or_else(malformed)?;
-                }
+            let is_known = match cell {
+                Cell::Absent => false,
+                Cell::Patched(_) => self.document(at).is_some(),
+                Cell::Null | Cell::Value(_) => true,
+            };
+            if is_known {
+                out.extend_from_slice(&self.table.columns[at].label);
+                self.put_cell(out, at, cell, notes)?;
+                out.push(b',');
             }
-            out.push(b',');
         }
-        out.pop_if(|last| *last == b',');
-        out.push(b'}');
+        close(out, b'}');
         Ok(())
     }
 
-    fn put_unknown(&self, out: &mut Vec<u8>, encoded: &mut Encoded) -> Result<(), String> {
+    #[inline(always)]
+    fn put_cell(
+        &self,
+        out: &mut Vec<u8>,
+        at: usize,
+        cell: Cell<'_>,
+        notes: &mut Notes,
+    ) -> Result<(), String> {
+        let (column, start) = (&self.table.columns[at], out.len());
+        let (written, bytes, problem) = match cell {
+            Cell::Absent | Cell::Null => {
+                out.extend_from_slice(b"null");
+                return Ok(());
+            }
+            Cell::Value(bytes) if notes.unconverted.binary_search(&at).is_ok() => {
+                put_base64(out, bytes);
+                return Ok(());
+            }
+            Cell::Value(bytes) => (put_value(out, column, bytes), bytes, "malformed value"),
+            Cell::Patched(patches) => {
+                let bytes = self.document(at).unwrap_or_default();
+                let problem = "partial JSON update that does not apply to the document";
+                (patches.put_applied(out, bytes), bytes, problem)
+            }
+        };
+        let written = written
+            .and_then(|written| compat::convert(self.format, out, start, column, bytes, written))
+            .ok_or_else(|| self.malformed(at, problem))?;
+        match written {
+            Written::Binary if self.format == Format::Kingbus => notes.base64.push(at),
+            // Consumers of the other formats know which columns are binary.
+            Written::Exact | Written::Binary => {}
+            Written::Unconverted => {
+                let position = notes.unconverted.partition_point(|other| *other < at);
+                notes.unconverted.insert(position, at);
+                notes.base64.push(at);
+            }
+            Written::Number => {
+                notes.has_unknown_member = true;
+                // The schema declares a string, and Kafka Connect would read a number as null.
+                if !self.key_schema.is_empty() {
+                    out.insert(start, b'"');
+                    out.push(b'"');
+                }
+            }
+            Written::Lossy => notes.is_lossy = true,
+        }
+        Ok(())
+    }
+
+    fn put_notes(&self, out: &mut Vec<u8>, notes: &mut Notes) -> Result<(), String> {
         let columns = &self.table.columns;
         let patched = self
             .after
@@ -179,33 +288,58 @@ impl Row<'_> {
         let mut failed = None;
         put_list(out, "changed", *b"{}", patched, |out, (at, patches)| {
             out.extend_from_slice(&columns[at].label);
-            failed = failed.or(patches.put(out).is_none().then_some(at));
+            match patches.put(out) {
+                Some(written) => notes.is_lossy |= written == Written::Lossy,
+                None => failed = Some(at),
+            }
         });
         let absent = (0..columns.len()).filter(|at| self.newest(*at) == Cell::Absent);
         put_list(out, "absent", *b"[]", absent, |out, at| {
             put_text(out, &columns[at].name)
         });
-        encoded.sort_unstable();
-        encoded.dedup();
-        put_list(
-            out,
-            "base64",
-            *b"{}",
-            encoded.iter(),
-            |out, (at, charset)| {
-                out.extend_from_slice(&columns[*at].label);
-                put_text(out, charset);
-            },
-        );
-        match self.table.known {
-            MetadataLevel::Names => {}
-            MetadataLevel::History => put_string(out, "names", "history"),
-            MetadataLevel::Signs => put_string(out, "unknown", "names"),
-            MetadataLevel::Types => put_string(out, "unknown", "names, signs, character sets"),
+        notes.base64.sort_unstable();
+        notes.base64.dedup();
+        put_list(out, "base64", *b"{}", notes.base64.iter(), |out, at| {
+            out.extend_from_slice(&columns[*at].label);
+            put_text(out, columns[*at].charset.name());
+        });
+        if self.table.known == MetadataLevel::History {
+            put_string(out, "names", "history");
         }
+        self.put_unknown(out, notes);
         failed.map_or(Ok(()), |at| {
             Err(self.malformed(at, "malformed partial JSON update"))
         })
+    }
+
+    /// Appends `unknown`, a comma-separated list. Unknown names imply unknown members.
+    fn put_unknown(&self, out: &mut Vec<u8>, notes: &Notes) {
+        let Table { known, columns, .. } = self.table;
+        let (has_names, has_signs) = (*known > MetadataLevel::Signs, *known > MetadataLevel::Types);
+        let has_charset = |at: &usize| columns[*at].charset != Charset::Unknown;
+        let unknown = [
+            ("names", !has_names),
+            ("signs", !has_signs),
+            (
+                "character sets",
+                !has_signs || !notes.unconverted.iter().all(has_charset),
+            ),
+            ("members", has_names && notes.has_unknown_member),
+            ("JSON text", notes.is_lossy),
+        ];
+        let unknown = unknown.iter().filter(|(_, applies)| *applies).enumerate();
+        put_list(
+            out,
+            "unknown",
+            *b"\"\"",
+            unknown,
+            |out, (nth, (name, _))| {
+                if nth > 0 {
+                    out.push(b' ');
+                }
+                out.extend_from_slice(name.as_bytes());
+            },
+        );
     }
 
     fn malformed(&self, at: usize, what: &str) -> String {
@@ -234,4 +368,70 @@ fn put_list<T>(
         put(out, item);
     }
     out.push(close);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the insert of one value, into a column of this type code and type metadata.
+    fn insert(format: Format, column: &[u8], value: &[u8], change: fn(&mut Table)) -> String {
+        let body = [b"\x01\0\0\0\0\0\0\0\x01d\0\x01t\0\x01", column, &[0]].concat();
+        let mut table = Table::parse(&body, Default::default()).expect("a table map");
+        table.known = MetadataLevel::Names;
+        change(&mut table);
+        let row = Row {
+            format,
+            with_keys: false,
+            key_schema: if format == Format::Debezium {
+                b"{}"
+            } else {
+                b""
+            },
+            table: &table,
+            before: &[],
+            after: &[Cell::Value(value)],
+        };
+        let mut out = Vec::new();
+        row.put(&mut out, "c").expect("a line");
+        let line = String::from_utf8(out).expect("UTF-8");
+        line.split_once(r#""@1":"#)
+            .expect("the column")
+            .1
+            .to_owned()
+    }
+
+    #[test]
+    fn unknown_character_set_is_marked() {
+        let forget = |table: &mut Table| table.columns[0].charset = Charset::Unknown;
+        let expected = r#""YQ=="},"base64":{"@1":"unknown"},"unknown":"character sets""#;
+        assert_eq!(
+            insert(Format::Kingbus, &[252, 1, 2], b"a", forget),
+            expected
+        );
+    }
+
+    #[test]
+    fn unknown_member_is_a_string_under_a_schema() {
+        let line = insert(Format::Debezium, &[254, 2, 247, 1], &[2], |_| {});
+        assert_eq!(line, r#""2"},"unknown":"members""#);
+    }
+
+    #[test]
+    fn surrogate_in_a_document_is_marked() {
+        let line = insert(
+            Format::Kingbus,
+            &[245, 1, 4],
+            b"\x0c\x03\xed\xa0\x80",
+            |_| {},
+        );
+        assert!(line.ends_with(r#""unknown":"JSON text""#), "{line}");
+    }
+
+    #[test]
+    fn geometry_without_bytes_is_null() {
+        for format in [Format::Debezium, Format::Maxwell] {
+            assert_eq!(insert(format, &[255, 1, 4], &[], |_| {}), "null}");
+        }
+    }
 }

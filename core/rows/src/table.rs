@@ -4,13 +4,19 @@
 //! `binlog_row_metadata=FULL` adds names, keys and the values of ENUM and SET. Missing metadata is
 //! never guessed: an unnamed column is identified by its position, starting with `@1`.
 
+use std::borrow::Cow;
+
 use kingbus_base::reader::Reader;
+use kingbus_binlog::Flavor;
 
 use super::charset::Charset;
+use super::compat::Decimals;
+use super::consistency::{geometry_type, is_consistent};
 use super::decimal::Shape;
 use super::text::put_text;
 use super::time::fraction_len;
-use crate::schema::{Definition, Family};
+use crate::mariadb::Encoding;
+use crate::schema::Definition;
 
 /// MySQL's limit on columns per table.
 const COLUMNS_MAX: usize = 4_096;
@@ -36,6 +42,8 @@ mod code {
     pub(super) const TIMESTAMP2: u8 = 17;
     pub(super) const DATETIME2: u8 = 18;
     pub(super) const TIME2: u8 = 19;
+    pub(super) const BLOB_COMPRESSED: u8 = 140;
+    pub(super) const VARCHAR_COMPRESSED: u8 = 141;
     pub(super) const VECTOR: u8 = 242;
     pub(super) const JSON: u8 = 245;
     pub(super) const NEWDECIMAL: u8 = 246;
@@ -134,11 +142,18 @@ pub(super) struct Column {
     pub(super) label: Vec<u8>,
     pub(super) name: String,
     pub(super) unsigned: bool,
-    /// Its type is POINT.
-    pub(super) is_point: bool,
+    pub(super) nullable: bool,
+    /// The maximum length of a VARCHAR or VARBINARY.
+    pub(super) varchar_bytes: Option<u16>,
+    /// The WKB code of a spatial column's type, or 0 for GEOMETRY.
+    pub(super) geometry_type: Option<u8>,
     pub(super) charset: Charset,
-    /// The members of an ENUM or SET; empty if unknown.
-    pub(super) values: Vec<String>,
+    pub(super) encoding: Encoding,
+    /// The members of an ENUM or SET; empty if all are unknown.
+    pub(super) values: Vec<Option<String>>,
+    /// Whether its values are text from a [`SELECT`](crate::selected).
+    pub(super) is_textual: bool,
+    pub(super) decimals: Decimals,
 }
 
 /// How much column metadata is available.
@@ -163,6 +178,7 @@ pub(super) struct Table {
     /// The columns of the primary key, in its order.
     pub(super) key: Vec<usize>,
     pub(super) known: MetadataLevel,
+    pub(super) flavor: Flavor,
 }
 
 /// Parses only the table ID, database and name, for filtering.
@@ -182,7 +198,7 @@ fn short_text<'a>(r: &mut Reader<'a>) -> Option<&'a [u8]> {
 
 impl Table {
     /// Parses the body of a TABLE_MAP. The error describes what is malformed or unsupported.
-    pub(super) fn parse(body: &[u8]) -> Result<Table, String> {
+    pub(super) fn parse(body: &[u8], flavor: Flavor) -> Result<Table, String> {
         let short = || "truncated table map".to_owned();
         let (_, database, name) = names(body).ok_or_else(short)?;
         let mut r = Reader::new(body);
@@ -195,23 +211,39 @@ impl Table {
         let count = count.ok_or("the table map has too many columns")?;
         let types = r.bytes(count).ok_or_else(short)?;
         let mut shapes = Reader::new(r.lenenc_bytes().ok_or_else(short)?);
-        let _nullable = r.bytes(count.div_ceil(8)).ok_or_else(short)?;
+        let nullable = r.bytes(count.div_ceil(8)).ok_or_else(short)?;
         let mut table = Table {
             database: String::from_utf8_lossy(database).into_owned(),
             name: String::from_utf8_lossy(name).into_owned(),
             columns: Vec::with_capacity(count),
             key: Vec::new(),
             known: MetadataLevel::Types,
+            flavor,
         };
         for (number, code) in types.iter().enumerate() {
+            let is_compressed = matches!(*code, code::BLOB_COMPRESSED | code::VARCHAR_COMPRESSED);
+            let varchar_bytes = Reader::new(shapes.rest()).u16().filter(|_| {
+                matches!(
+                    *code,
+                    code::VARCHAR | code::VAR_STRING | code::VARCHAR_COMPRESSED
+                )
+            });
             let kind = kind(*code, &mut shapes).ok_or_else(|| {
                 let (database, name) = (&table.database, &table.name);
                 let number = number + 1;
                 format!("column {number} of {database}.{name} has unsupported type {code}")
             })?;
-            table
-                .columns
-                .push(Column::new(kind, format!("@{}", number + 1)));
+            table.columns.push(Column {
+                nullable: nullable[number / 8] >> (number % 8) & 1 != 0,
+                varchar_bytes: varchar_bytes
+                    .map(|bytes| bytes.saturating_sub(is_compressed.into())),
+                encoding: if is_compressed {
+                    Encoding::Compressed
+                } else {
+                    Encoding::Plain
+                },
+                ..Column::new(kind, format!("@{}", number + 1))
+            });
         }
         table.read_more(r).ok_or_else(short)?;
         Ok(table)
@@ -221,6 +253,10 @@ impl Table {
     fn read_more(&mut self, mut r: Reader<'_>) -> Option<()> {
         // ENUM and SET values are decoded last, because their character sets may come after them.
         let (mut enums, mut sets) = (None, None);
+        let has_charset = match self.flavor {
+            Flavor::MySql => Kind::is_text,
+            Flavor::MariaDb => |kind: Kind| kind.is_text() || matches!(kind, Kind::Geometry(_)),
+        };
         while !r.is_empty() {
             let field = r.u8()?;
             let mut of = Reader::new(r.lenenc_bytes()?);
@@ -236,8 +272,8 @@ impl Table {
                         column.unsigned = byte & (0x80 >> (number % 8)) != 0;
                     }
                 }
-                field::DEFAULT_CHARSET => self.default_charset(Kind::is_text, &mut of)?,
-                field::CHARSETS => self.charsets(Kind::is_text, &mut of)?,
+                field::DEFAULT_CHARSET => self.default_charset(has_charset, &mut of)?,
+                field::CHARSETS => self.charsets(has_charset, &mut of)?,
                 field::ENUM_DEFAULT_CHARSET => self.default_charset(Kind::is_choice, &mut of)?,
                 field::ENUM_CHARSETS => self.charsets(Kind::is_choice, &mut of)?,
                 field::NAMES => {
@@ -253,7 +289,7 @@ impl Table {
                         .iter_mut()
                         .filter(|column| matches!(column.kind, Kind::Geometry(_)))
                     {
-                        column.is_point = of.lenenc()? == 1;
+                        column.geometry_type = u8::try_from(of.lenenc()?).ok();
                     }
                 }
                 field::SET_VALUES => sets = Some(of),
@@ -283,7 +319,7 @@ impl Table {
             for column in self.columns.iter_mut().filter(|column| is(column.kind)) {
                 for _ in 0..of.lenenc()? {
                     let value = of.lenenc_bytes()?;
-                    column.values.push(column.charset.text(value));
+                    column.values.push(column.charset.member(value));
                 }
             }
         }
@@ -319,30 +355,37 @@ impl Table {
         Some(())
     }
 
+    /// Whether a definition is consistent with the table map.
+    pub(super) fn fits(&self, definition: &Definition) -> bool {
+        let has_signs = self.known > MetadataLevel::Types;
+        let mut pairs = self.columns.iter().zip(&definition.columns);
+        let extra = self.columns.len().checked_sub(definition.columns.len());
+        extra.is_some_and(|extra| extra <= self.hash_columns().min(definition.unique_keys()))
+            && pairs.all(|(column, defined)| is_consistent(column, defined, has_signs))
+    }
+
     /// Fills in missing metadata from a definition, provided that it is consistent with the table
     /// map.
     pub(super) fn complete(&mut self, definition: &Definition) {
         let (defined, has_signs) = (&definition.columns, self.known > MetadataLevel::Types);
-        let fits = self.columns.iter().zip(defined).all(|(column, defined)| {
-            let is_checked = has_signs && matches!(column.kind, Kind::Int(_));
-            column.kind.family() == Some(defined.family)
-                && (!is_checked || column.unsigned == defined.unsigned)
-        });
-        if self.known == MetadataLevel::Names || !fits || defined.len() != self.columns.len() {
+        if !self.fits(definition) {
             return;
+        } else if self.known == MetadataLevel::Names {
+            return self.refine_types(definition);
         }
         for (column, defined) in self.columns.iter_mut().zip(defined) {
             *column = column.called(defined.name.clone());
-            column.values.clone_from(&defined.values);
+            column.values = defined.members().map(|member| member.cloned()).collect();
             if !has_signs {
                 column.unsigned = defined.unsigned;
+                column.geometry_type = defined.column_type.as_deref().and_then(geometry_type);
+            }
+            if column.kind.is_text() && (!has_signs || column.charset == Charset::Unknown) {
                 column.charset = Charset::named(defined.charset.as_deref().unwrap_or_default());
             }
         }
-        self.key = (0..defined.len())
-            .filter(|at| defined[*at].key.is_some())
-            .collect();
-        self.key.sort_by_key(|at| defined[*at].key);
+        self.refine_types(definition);
+        self.key = definition.key();
         self.known = MetadataLevel::History;
     }
 
@@ -362,11 +405,44 @@ impl Column {
             label: Vec::new(),
             name: String::new(),
             unsigned: false,
-            is_point: false,
-            charset: Charset::Utf8,
+            nullable: true,
+            varchar_bytes: None,
+            geometry_type: None,
+            charset: match kind {
+                Kind::Geometry(_) => Charset::Binary,
+                _ => Charset::Utf8,
+            },
+            encoding: Encoding::Plain,
             values: Vec::new(),
+            is_textual: false,
+            decimals: Decimals::default(),
         };
         column.called(name)
+    }
+
+    /// Restores the trailing zeros of a BINARY value, which the binlog omits.
+    pub(super) fn padded<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+        let mut bytes = Cow::from(bytes);
+        if let (Kind::Char(len), Charset::Binary) = (self.kind, self.charset)
+            && bytes.len() < len.into()
+        {
+            bytes.to_mut().resize(len.into(), 0);
+        }
+        bytes
+    }
+
+    pub(super) fn is_point(&self) -> bool {
+        self.geometry_type == Some(1)
+    }
+
+    /// Estimates the memory that the column takes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let members: usize = self.values.iter().flatten().map(String::len).sum();
+        size_of::<Column>()
+            + self.name.len()
+            + self.label.len()
+            + size_of_val(&*self.values)
+            + members
     }
 
     fn called(&self, name: String) -> Column {
@@ -382,30 +458,6 @@ impl Column {
 }
 
 impl Kind {
-    fn family(self) -> Option<Family> {
-        Some(match self {
-            Kind::Null => return None,
-            Kind::Int(len) => Family::Int(len),
-            Kind::Float | Kind::Double => Family::Real,
-            Kind::Decimal(_) => Family::Decimal,
-            Kind::Year
-            | Kind::Date
-            | Kind::Time(_)
-            | Kind::DateTime(_)
-            | Kind::Timestamp(_)
-            | Kind::OldTime
-            | Kind::OldDateTime
-            | Kind::OldTimestamp => Family::Temporal,
-            Kind::Bit(_) => Family::Bit,
-            Kind::Enum(_) => Family::Enum,
-            Kind::Set(_) => Family::Set,
-            Kind::Text(_) | Kind::Char(_) => Family::Text,
-            Kind::Json(_) => Family::Json,
-            Kind::Geometry(_) => Family::Geometry,
-            Kind::Vector(_) => Family::Vector,
-        })
-    }
-
     fn has_sign(self) -> bool {
         matches!(
             self,
@@ -461,8 +513,10 @@ fn kind(code: u8, shape: &mut Reader<'_>) -> Option<Kind> {
                     .filter(|bits| *bits <= 64)?,
             )
         }
-        code::VARCHAR | code::VAR_STRING => Kind::Text(if shape.u16()? > 255 { 2 } else { 1 }),
-        code::TINY_BLOB..=code::BLOB => Kind::Text(length_bytes(shape)?),
+        code::VARCHAR | code::VAR_STRING | code::VARCHAR_COMPRESSED => {
+            Kind::Text(if shape.u16()? > 255 { 2 } else { 1 })
+        }
+        code::TINY_BLOB..=code::BLOB | code::BLOB_COMPRESSED => Kind::Text(length_bytes(shape)?),
         code::JSON => Kind::Json(length_bytes(shape)?),
         code::GEOMETRY => Kind::Geometry(length_bytes(shape)?),
         code::VECTOR => Kind::Vector(length_bytes(shape)?),
@@ -491,7 +545,10 @@ mod tests {
     fn parse(types: &[u8], shapes: &[u8], more: &[u8]) -> Result<Table, String> {
         let head = b"\x01\0\0\0\0\0\0\0\x01d\0\x01t\0";
         let (count, len) = ([types.len() as u8], [shapes.len() as u8]);
-        Table::parse(&[head, &count[..], types, &len, shapes, &[0], more].concat())
+        Table::parse(
+            &[head, &count[..], types, &len, shapes, &[0], more].concat(),
+            Flavor::MySql,
+        )
     }
 
     #[test]

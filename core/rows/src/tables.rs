@@ -1,14 +1,19 @@
-//! Caches a consumer's table maps, applies its filters, and completes the metadata from the schema
-//! history.
+//! Caches a stream's table maps, completed from the schema history and reduced to the tables and
+//! columns that it delivers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Range;
 
-use kingbus_base::budget::{Reservation, Share};
+use kingbus_base::budget::Reservation;
+use kingbus_binlog::Flavor;
 
-use super::filter::Filter;
-use super::table::{self, Column, Table};
-use crate::schema::{History, Statement};
+use super::compat::Decimals;
+use super::debezium_schema;
+use super::filter::Selection;
+use super::image::Cell;
+use super::stream::StreamOptions;
+use super::table::{self, Column, MetadataLevel, Table};
+use crate::schema::{Name, SchemaFollower};
 
 /// Maximum number of table maps cached between statements.
 const TABLES_MAX: usize = 1_024;
@@ -16,224 +21,267 @@ const TABLES_MAX: usize = 1_024;
 /// Memory for cached table maps that does not count against the budget.
 const CACHE_ALLOWANCE_BYTES: usize = 64 << 10;
 
-/// A consumer applies DDL to its own copy of a history with up to this many databases and tables.
-/// With more, it asks for the node's updated history instead, which all consumers share.
-const OWN_HISTORY_OBJECTS_MAX: usize = 64;
+/// What a stream delivers: the request's selection within the token's privileges.
+#[derive(Clone, Debug)]
+pub(super) struct Scope {
+    pub(super) folds_case: Option<bool>,
+    pub(super) filter: Selection,
+    pub(super) privileges: Selection,
+}
 
-/// A consumer's table metadata.
+impl Scope {
+    pub(super) fn new(options: &StreamOptions) -> Scope {
+        let folds_case = options.source.folds_case;
+        Scope {
+            filter: options.filter.clone().for_source(folds_case),
+            privileges: options.privileges.clone().for_source(folds_case),
+            folds_case,
+        }
+    }
+
+    /// A shadow table that the privileges cover only through its original must be asked for.
+    pub(super) fn wants(&self, (database, table): &Name) -> bool {
+        self.filter.wants(database, table)
+            && match self.filter.lists(database, table) {
+                true => self.privileges.permits(database, table),
+                false => self.privileges.wants(database, table),
+            }
+    }
+
+    pub(super) fn wants_some_of(&self, database: &str) -> bool {
+        self.filter.wants_some_of(database) && self.privileges.wants_some_of(database)
+    }
+
+    pub(super) fn wants_column(&self, (database, table): &Name, column: &str) -> bool {
+        !self.filter.excludes_column(database, table, column)
+            && !self.privileges.excludes_column(database, table, column)
+    }
+
+    pub(super) fn may_exclude_columns(&self, (database, table): &Name) -> bool {
+        self.filter.may_exclude_columns(database, table)
+            || self.privileges.may_exclude_columns(database, table)
+    }
+}
+
+/// A table whose rows are delivered.
+#[derive(Debug)]
+pub(super) struct SelectedTable {
+    /// The table as it is in the binlog.
+    pub(super) logged: Table,
+    /// The table without its excluded columns, and where the others are in `logged`.
+    reduced: Option<(Table, Vec<usize>)>,
+    /// The Kafka Connect schemas of the envelope and the key, if lines carry them.
+    pub(super) schema: Vec<u8>,
+    pub(super) key_schema: Vec<u8>,
+    /// Differs between all tables that a stream has parsed.
+    pub(super) serial: u64,
+}
+
+impl SelectedTable {
+    /// Returns the table as the consumer sees it.
+    pub(super) fn visible(&self) -> &Table {
+        self.reduced
+            .as_ref()
+            .map_or(&self.logged, |(table, _)| table)
+    }
+
+    /// Removes the excluded columns from a row image.
+    pub(super) fn reduce(&self, image: &mut Vec<Cell<'_>>) {
+        if let Some((_, kept)) = self.reduced.as_ref().filter(|_| !image.is_empty()) {
+            for (to, from) in kept.iter().enumerate() {
+                image[to] = image[*from];
+            }
+            image.truncate(kept.len());
+        }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let columns: usize = self.logged.columns.iter().map(Column::memory_bytes).sum();
+        size_of::<SelectedTable>()
+            + self.schema.len()
+            + columns * (1 + usize::from(self.reduced.is_some()))
+    }
+}
+
+/// What happens to the rows of a table.
+#[derive(Debug)]
+pub(super) enum Mapping {
+    Skipped,
+    Selected(Box<SelectedTable>),
+    /// They are selected, but cannot be delivered for this reason.
+    Unreadable(Name, String),
+}
+
+/// A stream's table maps.
 #[derive(Debug)]
 pub(super) struct Tables {
-    filter: Filter,
-    rights: Filter,
+    pub(super) scope: Scope,
+    /// The server name in schemas, if lines carry them.
+    schema_name: Option<String>,
+    decimals: Decimals,
+    parsed: u64,
     described: BTreeMap<u64, Described>,
     /// Estimated memory of the table maps that were added since the cache was last emptied.
     described_bytes: usize,
     memory: Reservation,
-    /// DDL that the history is missing, and its transaction.
-    deferred: Option<(u64, Statement<'static>)>,
-    /// The transaction after which the history is replaced, if it came from the archive.
-    replaced_after: Option<u64>,
-    /// The transaction just read, if the history has to be replaced now.
-    outdated_at: Option<u64>,
-    /// Shared with other consumers until DDL changes it (copy on write).
-    history: Option<Arc<History>>,
-    /// The last transaction applied to the history.
-    followed: u64,
-    /// Whether any table has matched the filter.
-    pub(super) has_matched: bool,
+    /// The revision of the schema from which the cached tables were completed.
+    revision: u64,
 }
 
 /// A raw table map and its parsed form.
 #[derive(Debug)]
 struct Described {
     body: Vec<u8>,
-    /// None if the table is filtered out.
-    table: Option<Box<Table>>,
-    /// The first transaction for which the history has a different definition.
-    expires: u64,
+    mapping: Mapping,
+    /// Transactions for which the history has the same definition.
+    valid: Range<u64>,
 }
 
 impl Tables {
-    pub(super) fn new(
-        filter: Filter,
-        rights: Filter,
-        history: Option<Arc<History>>,
-        share: &Share,
-    ) -> Tables {
-        let mut known = history.iter().flat_map(|history| history.tables());
-        let is_wanted = |(database, table): &(String, String)| {
-            filter.wants(database, table) && rights.wants(database, table)
-        };
-        let has_matched = filter.is_all() || known.any(|(name, _)| is_wanted(name));
-        drop(known);
+    pub(super) fn new(options: &StreamOptions) -> Tables {
         Tables {
-            has_matched,
-            followed: history.as_ref().map_or(0, |history| history.until),
-            filter,
-            rights,
+            scope: Scope::new(options),
+            schema_name: options
+                .with_schema
+                .then(|| options.server_name().to_owned()),
+            decimals: options.decimals,
+            parsed: 0,
             described: BTreeMap::new(),
             described_bytes: 0,
-            memory: share.reservation(CACHE_ALLOWANCE_BYTES),
-            deferred: None,
-            replaced_after: history.as_ref().and_then(|history| history.replaced_after),
-            outdated_at: None,
-            history,
+            memory: options.share.reservation(CACHE_ALLOWANCE_BYTES),
+            revision: 0,
         }
     }
 
-    pub(super) fn wants(&self, database: &str, table: &str) -> bool {
-        self.filter.wants(database, table) && self.rights.wants(database, table)
+    /// Also selects the tables that match these patterns. Call it between transactions.
+    pub(super) fn widen(&mut self, patterns: &str) {
+        let added: Selection = patterns.parse().unwrap_or_default();
+        self.scope
+            .filter
+            .widen(added.for_source(self.scope.folds_case));
+        self.described.clear();
     }
 
-    pub(super) fn wants_some_of(&self, database: &str) -> bool {
-        self.filter.wants_some_of(database) && self.rights.wants_some_of(database)
+    pub(super) fn get(&self, id: u64) -> Option<&Mapping> {
+        self.described.get(&id).map(|described| &described.mapping)
     }
 
-    pub(super) fn rights(&self) -> &Filter {
-        &self.rights
-    }
-
-    /// Looks up a table by ID. None: no table map was seen. Some(None): it is filtered out.
-    pub(super) fn get(&self, id: u64) -> Option<Option<&Table>> {
-        self.described
-            .get(&id)
-            .map(|described| described.table.as_deref())
-    }
-
-    /// Registers a table map of transaction `number`.
-    pub(super) fn describe(&mut self, body: &[u8], number: u64) -> Result<(), String> {
+    /// Registers a table map of transaction `number`. Returns the table's name if it is selected and
+    /// was not cached.
+    pub(super) fn describe(
+        &mut self,
+        body: &[u8],
+        flavor: Flavor,
+        number: u64,
+        schema: &mut SchemaFollower,
+    ) -> Result<Option<Name>, String> {
+        if std::mem::replace(&mut self.revision, schema.revision()) != schema.revision() {
+            // The statement's earlier table maps are still needed.
+            self.described
+                .values_mut()
+                .for_each(|known| known.valid = 0..0);
+        }
         let (id, database, name) = table::names(body).ok_or("malformed table map")?;
-        if self
-            .described
-            .get(&id)
-            .is_some_and(|known| known.body == body && number < known.expires)
-        {
-            return Ok(());
+        let known = self.described.get(&id);
+        if known.is_some_and(|known| known.body == body && known.valid.contains(&number)) {
+            return Ok(None);
         }
-        self.described.remove(&id);
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let name = (text(database), text(name));
+        let name = Some((text(database), text(name))).filter(|name| self.scope.wants(name));
         let mut described = Described {
             body: body.to_vec(),
-            table: None,
-            expires: u64::MAX,
+            mapping: Mapping::Skipped,
+            valid: 0..u64::MAX,
         };
-        if self.wants(&name.0, &name.1) {
-            self.has_matched = true;
-            let table = described.table.insert(Box::new(Table::parse(body)?));
-            if let Some(history) = &self.history {
-                let definition;
-                (definition, described.expires) = history.at(&name, number);
+        if let Some(name) = &name {
+            self.parsed += 1;
+            let (definition, expires) = schema.at(name, number);
+            let mut is_unnamed = false;
+            let table = Table::parse(body, flavor).and_then(|mut table| {
                 definition.inspect(|definition| table.complete(definition));
+                is_unnamed = table.known < MetadataLevel::History;
+                self.select(name, table)
+            });
+            if is_unnamed {
+                schema.request(number, name);
             }
+            self.described_bytes += table.as_ref().map_or(0, SelectedTable::memory_bytes);
+            described.valid = number..expires;
+            described.mapping = match table {
+                Ok(table) => Mapping::Selected(Box::new(table)),
+                Err(text) => Mapping::Unreadable(name.clone(), text),
+            };
         }
-        let columns = described.table.iter().flat_map(|table| &table.columns);
-        let column_bytes = |column: &Column| {
-            let values = column.values.iter();
-            let values: usize = values.map(|value| size_of::<String>() + value.len()).sum();
-            size_of::<Column>() + column.name.len() + column.label.len() + values
-        };
-        self.described_bytes += size_of::<(Described, Table)>() + body.len();
-        self.described_bytes += columns.map(column_bytes).sum::<usize>();
+        self.described_bytes += size_of::<Described>() + body.len();
         self.described.insert(id, described);
-        Ok(())
+        Ok(name)
     }
 
     /// Evicts the cache if it is too large. The next statement sends its table maps again.
     pub(super) fn statement_ended(&mut self) {
         if self.described.len() > TABLES_MAX || !self.memory.resize_optional(self.described_bytes) {
-            self.clear_cache();
+            self.described.clear();
+            self.described_bytes = 0;
+            self.memory.shrink_to(0);
         }
     }
 
-    fn clear_cache(&mut self) {
-        self.described.clear();
-        self.described_bytes = 0;
-        self.memory.shrink_to(0);
+    fn select(&self, name: &Name, logged: Table) -> Result<SelectedTable, String> {
+        let is_reduced =
+            self.scope.may_exclude_columns(name) || logged.width() < logged.columns.len();
+        let reduced = is_reduced.then(|| self.reduce(name, &logged)).transpose()?;
+        Ok(self.prepare(logged, reduced))
     }
 
-    /// Records that transaction `number` has been read.
-    pub(super) fn transaction_ended(&mut self, number: u64) {
-        self.followed = self.followed.max(number);
-        if self
-            .replaced_after
-            .take_if(|last| *last <= number)
-            .is_some()
-        {
-            self.outdated_at = Some(number);
+    /// Applies the stream's format options to a table.
+    pub(super) fn prepare(
+        &self,
+        mut logged: Table,
+        mut reduced: Option<(Table, Vec<usize>)>,
+    ) -> SelectedTable {
+        let visible = reduced.as_mut().map_or(&mut logged, |(table, _)| table);
+        visible
+            .columns
+            .iter_mut()
+            .for_each(|column| column.decimals = self.decimals);
+        let (mut schema, mut key_schema) = (Vec::new(), Vec::new());
+        if let Some(server) = &self.schema_name {
+            debezium_schema::put_envelope(&mut schema, server, visible);
+            debezium_schema::put_key(&mut key_schema, server, visible);
+        }
+        SelectedTable {
+            logged,
+            reduced,
+            schema,
+            key_schema,
+            serial: self.parsed,
         }
     }
 
-    /// Records that the stream skipped ahead to after transaction `number`, so DDL may have been
-    /// missed.
-    pub(super) fn skipped_to(&mut self, number: u64, keeps_past: bool) {
-        let first = self.followed + 1;
-        self.change(number, |history| match keeps_past {
-            true => history.forget_all(first),
-            false => *history = history.emptied(),
-        });
-        self.transaction_ended(number);
-    }
-
-    /// Applies DDL to the history, and keeps the earlier definitions.
-    pub(super) fn record(&mut self, number: u64, statement: &Statement<'_>) {
-        self.change(number, |history| history.follow(number, statement));
-    }
-
-    /// Takes note of DDL that a consumer has read. [`resolve`](Self::resolve) must be called before
-    /// the next event if the DDL [is deferred](Self::has_deferred).
-    pub(super) fn define(&mut self, number: u64, statement: &Statement<'_>) {
-        let Some(history) = self.history.as_ref().filter(|_| number > self.followed) else {
-            return;
-        };
-        match history.objects() > OWN_HISTORY_OBJECTS_MAX {
-            true => self.deferred = Some((number, statement.to_static())),
-            false => self.apply(number, statement),
+    fn reduce(&self, name: &Name, logged: &Table) -> Result<(Table, Vec<usize>), String> {
+        let (database, table) = name;
+        if logged.known < MetadataLevel::History {
+            return Err(format!(
+                "columns of {database}.{table} cannot be excluded, because their names are unknown; see \
+                 `kingbus status`"
+            ));
         }
-    }
-
-    pub(super) fn has_deferred(&self) -> bool {
-        self.deferred.is_some() || self.outdated_at.is_some()
-    }
-
-    /// Adopts the node's history if it covers everything read so far. Otherwise any deferred DDL is
-    /// applied to a private copy.
-    pub(super) fn resolve(&mut self, shared: Option<Arc<History>>) {
-        let deferred = self.deferred.take();
-        let ddl_at = deferred.as_ref().map(|(number, _)| *number);
-        let Some(number) = self.outdated_at.take().max(ddl_at) else {
-            return;
-        };
-        match (shared.filter(|shared| shared.until >= number), deferred) {
-            (Some(shared), _) => {
-                (self.followed, self.replaced_after) = (shared.until, shared.replaced_after);
-                self.history = Some(shared);
-                self.clear_cache();
-            }
-            (None, Some((number, statement))) => self.apply(number, &statement),
-            (None, None) => {}
+        let mut kept: Vec<usize> = (0..logged.width()).collect();
+        kept.retain(|at| self.scope.wants_column(name, &logged.columns[*at].name));
+        if kept.is_empty() {
+            return Err(format!(
+                "all columns of {database}.{table} are excluded; exclude the table instead"
+            ));
         }
-    }
-
-    fn apply(&mut self, number: u64, statement: &Statement<'_>) {
-        if let Some(history) = self.history.as_mut().map(Arc::make_mut) {
-            history.follow(number, statement);
-            history.forget_before(number);
-            self.clear_cache();
-        }
-    }
-
-    fn change(&mut self, number: u64, change: impl FnOnce(&mut History)) {
-        if let Some(history) = self.history.as_mut().filter(|_| number > self.followed) {
-            change(Arc::make_mut(history));
-            self.clear_cache();
-        }
-    }
-
-    /// Returns the updated history.
-    pub(super) fn into_history(self) -> Option<History> {
-        let mut history = Arc::unwrap_or_clone(self.history?);
-        history.until = self.followed;
-        Some(history)
+        // A part of a key identifies no row.
+        let key: Option<_> = logged
+            .key
+            .iter()
+            .map(|at| kept.binary_search(at).ok())
+            .collect();
+        let mut reduced = logged.clone();
+        reduced.columns = kept.iter().map(|at| logged.columns[*at].clone()).collect();
+        reduced.key = key.unwrap_or_default();
+        Ok((reduced, kept))
     }
 }

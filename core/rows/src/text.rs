@@ -3,7 +3,7 @@
 use std::fmt::{Display, LowerExp};
 use std::io::Write;
 
-const HEX: &[u8; 16] = b"0123456789abcdef";
+pub(super) const HEX: &[u8; 16] = b"0123456789abcdef";
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /// Appends a comma and a field name, which must not need escaping.
@@ -23,6 +23,12 @@ pub(super) fn put_string(out: &mut Vec<u8>, name: &str, text: &str) {
 pub(super) fn put_number(out: &mut Vec<u8>, name: &str, number: u64) {
     put_name(out, name);
     put_unsigned(out, number);
+}
+
+/// Ends an array or object whose items were each followed by a comma.
+pub(super) fn close(out: &mut Vec<u8>, bracket: u8) {
+    out.pop_if(|last| *last == b',');
+    out.push(bracket);
 }
 
 /// Appends a quoted string.
@@ -48,6 +54,8 @@ pub(super) fn put_escaped(out: &mut Vec<u8>, text: &str) {
             b'\n' => b'n',
             b'\r' => b'r',
             b'\t' => b't',
+            0x08 => b'b',
+            0x0c => b'f',
             0..=0x1f => 0,
             _ => continue,
         };

@@ -10,6 +10,7 @@
 //! | CHAR, VARCHAR, TEXT | string, converted to UTF-8 |
 //! | ENUM, SET | string with the names; a number if the names are unknown |
 //! | JSON | the document |
+//! | UUID, INET4, INET6 | string |
 //! | VECTOR | array of numbers |
 //! | BINARY, BLOB, GEOMETRY | string, base64 of the stored bytes |
 
@@ -18,17 +19,30 @@ use kingbus_base::reader::Reader;
 use super::charset::Charset;
 use super::decimal::put_decimal;
 use super::json::put_json;
+use super::mariadb::Encoding;
 use super::table::{Column, Kind};
 use super::text::{put_base64, put_escaped, put_real, put_signed, put_text, put_unsigned};
 use super::time;
 
-/// Appends the value, or returns None if it is malformed. The inner option is the character set of
-/// a value that was written as base64 because it cannot be converted to UTF-8.
-pub(super) fn put_value(
-    out: &mut Vec<u8>,
-    column: &Column,
-    bytes: &[u8],
-) -> Option<Option<&'static str>> {
+/// How a value was written, which determines the notes on its line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Written {
+    Exact,
+    /// As base64, like all values of its column.
+    Binary,
+    /// As base64, because this value cannot be converted.
+    Unconverted,
+    /// As the number of an ENUM or SET value, because a member is unknown.
+    Number,
+    /// With U+FFFD for invalid UTF-8 inside a JSON document.
+    Lossy,
+}
+
+/// Appends the value, or returns None if it is malformed.
+pub(super) fn put_value(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Option<Written> {
+    if column.is_textual {
+        return crate::selected::put_value(out, column, bytes);
+    }
     let mut r = Reader::new(bytes);
     let quoted = |out: &mut Vec<u8>, put: &dyn Fn(&mut Vec<u8>) -> Option<()>| {
         out.push(b'"');
@@ -67,25 +81,33 @@ pub(super) fn put_value(
                 .fold(0, |number, byte| number << 8 | u64::from(*byte));
             put_unsigned(out, number);
         }
-        Kind::Enum(_) => put_choice(out, column, little_endian(bytes))?,
-        Kind::Set(_) => put_choices(out, column, little_endian(bytes))?,
-        Kind::Char(len) if column.charset == Charset::Binary => {
-            let mut whole = bytes.to_vec();
-            whole.resize(usize::from(len).max(bytes.len()), 0);
-            put_base64(out, &whole);
-            return Some(Some(Charset::Binary.name()));
+        Kind::Enum(_) | Kind::Set(_) => {
+            let put = if matches!(column.kind, Kind::Enum(_)) {
+                put_enum
+            } else {
+                put_set
+            };
+            if column.values.is_empty() || put(out, column, bytes).is_none() {
+                put_unsigned(out, little_endian(bytes));
+                return Some(Written::Number);
+            }
         }
-        Kind::Text(_) | Kind::Char(_) => {
-            out.push(b'"');
-            let is_text = column.charset.put(out, bytes);
-            out.push(b'"');
-            return Some((!is_text).then(|| column.charset.name()));
+        Kind::Char(_) if column.encoding.is_shown_as_text() => {
+            put_text(out, &column.binary_as_text(bytes)?)
         }
+        Kind::Text(_) if column.encoding == Encoding::Compressed => {
+            return Some(put_string(out, column, &column.inflated(bytes)?));
+        }
+        Kind::Char(_) if column.charset == Charset::Binary => {
+            put_base64(out, &column.padded(bytes));
+            return Some(Written::Binary);
+        }
+        Kind::Text(_) | Kind::Char(_) => return Some(put_string(out, column, bytes)),
         Kind::Geometry(_) => {
             put_base64(out, bytes);
-            return Some(Some(Charset::Binary.name()));
+            return Some(Written::Binary);
         }
-        Kind::Json(_) => put_json(out, bytes)?,
+        Kind::Json(_) => return put_json(out, bytes),
         Kind::Vector(_) => {
             out.push(b'[');
             while !r.is_empty() {
@@ -97,51 +119,69 @@ pub(super) fn put_value(
             out.push(b']');
         }
     }
-    Some(None)
+    Some(Written::Exact)
 }
 
-fn little_endian(bytes: &[u8]) -> u64 {
+#[inline]
+fn put_string(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Written {
+    let Some(text) = column.charset.decode(bytes) else {
+        put_base64(out, bytes);
+        return if column.charset == Charset::Binary {
+            Written::Binary
+        } else {
+            Written::Unconverted
+        };
+    };
+    put_text(out, &text);
+    Written::Exact
+}
+
+pub(super) fn little_endian(bytes: &[u8]) -> u64 {
     bytes
         .iter()
         .rev()
         .fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// Appends an ENUM value. Index 0 stands for an invalid value, which MySQL shows as an empty
-/// string.
-fn put_choice(out: &mut Vec<u8>, column: &Column, number: u64) -> Option<()> {
-    match usize::try_from(number).ok()? {
-        _ if column.values.is_empty() => put_unsigned(out, number),
-        0 => out.extend_from_slice(b"\"\""),
-        number => put_text(out, column.values.get(number - 1)?),
+/// Appends an ENUM value, or nothing if its member is unknown. Index 0 stands for an invalid value,
+/// which MySQL shows as an empty string.
+fn put_enum(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Option<()> {
+    match usize::try_from(little_endian(bytes)).ok()? {
+        0 => put_text(out, ""),
+        number => put_text(out, column.values.get(number - 1)?.as_ref()?),
     }
     Some(())
 }
 
-/// Appends the members of a SET, given as a bitmap.
-fn put_choices(out: &mut Vec<u8>, column: &Column, bits: u64) -> Option<()> {
-    if column.values.is_empty() {
-        put_unsigned(out, bits);
-        return Some(());
-    }
-    if bits.checked_shr(column.values.len() as u32).unwrap_or(0) != 0 {
-        return None;
-    }
+/// Appends a SET value, or nothing if one of its members is unknown.
+fn put_set(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Option<()> {
+    let members = set_members(column, bytes)?;
     out.push(b'"');
-    let chosen = column
-        .values
-        .iter()
-        .enumerate()
-        .take(64)
-        .filter(|(at, _)| bits >> at & 1 != 0);
-    for (nth, (_, value)) in chosen.enumerate() {
-        if nth > 0 {
+    let start = out.len();
+    for member in members {
+        // MySQL writes no comma after a leading empty member.
+        if out.len() > start {
             out.push(b',');
         }
-        put_escaped(out, value);
+        put_escaped(out, member);
     }
     out.push(b'"');
     Some(())
+}
+
+/// Returns the members of a SET value, if all of them are known.
+pub(super) fn set_members<'a>(
+    column: &'a Column,
+    bytes: &[u8],
+) -> Option<impl Iterator<Item = &'a str>> {
+    let bits = little_endian(bytes);
+    let members = (0..u64::BITS - bits.leading_zeros())
+        .filter(move |at| bits >> at & 1 != 0)
+        .map(|at| column.values.get(at as usize)?.as_deref());
+    members
+        .clone()
+        .all(|member| member.is_some())
+        .then(|| members.flatten())
 }
 
 #[cfg(test)]

@@ -46,23 +46,26 @@ const DUMP_HEARTBEAT_V2: u16 = 0x0002;
 const FIRST_POSITION: u64 = 4;
 
 /// Command codes (`enum_server_command`).
-mod number {
-    pub(super) const QUIT: u8 = 0x01;
-    pub(super) const INIT_DB: u8 = 0x02;
-    pub(super) const QUERY: u8 = 0x03;
-    pub(super) const STATISTICS: u8 = 0x09;
-    pub(super) const PROCESS_KILL: u8 = 0x0c;
-    pub(super) const PING: u8 = 0x0e;
-    pub(super) const CHANGE_USER: u8 = 0x11;
-    pub(super) const BINLOG_DUMP: u8 = 0x12;
-    pub(super) const REGISTER_SLAVE: u8 = 0x15;
-    pub(super) const STMT_PREPARE: u8 = 0x16;
-    pub(super) const STMT_EXECUTE: u8 = 0x17;
-    pub(super) const STMT_CLOSE: u8 = 0x19;
-    pub(super) const STMT_RESET: u8 = 0x1a;
-    pub(super) const SET_OPTION: u8 = 0x1b;
-    pub(super) const BINLOG_DUMP_GTID: u8 = 0x1e;
-    pub(super) const RESET_CONNECTION: u8 = 0x1f;
+pub(super) mod number {
+    pub(crate) const QUIT: u8 = 0x01;
+    pub(crate) const INIT_DB: u8 = 0x02;
+    pub(crate) const QUERY: u8 = 0x03;
+    pub(crate) const FIELD_LIST: u8 = 0x04;
+    pub(crate) const STATISTICS: u8 = 0x09;
+    pub(crate) const PROCESS_KILL: u8 = 0x0c;
+    pub(crate) const PING: u8 = 0x0e;
+    pub(crate) const CHANGE_USER: u8 = 0x11;
+    pub(crate) const BINLOG_DUMP: u8 = 0x12;
+    pub(crate) const REGISTER_SLAVE: u8 = 0x15;
+    pub(crate) const STMT_PREPARE: u8 = 0x16;
+    pub(crate) const STMT_EXECUTE: u8 = 0x17;
+    pub(crate) const STMT_SEND_LONG_DATA: u8 = 0x18;
+    pub(crate) const STMT_CLOSE: u8 = 0x19;
+    pub(crate) const STMT_RESET: u8 = 0x1a;
+    pub(crate) const SET_OPTION: u8 = 0x1b;
+    pub(crate) const STMT_FETCH: u8 = 0x1c;
+    pub(crate) const BINLOG_DUMP_GTID: u8 = 0x1e;
+    pub(crate) const RESET_CONNECTION: u8 = 0x1f;
 }
 
 /// A command.

@@ -114,7 +114,10 @@ impl EventRows {
             return;
         }
         let row = self.listing.describe(event);
-        let is_made = head.next_position == 0 || matches!(head.kind, kind::HEARTBEAT);
+        let is_made = matches!(
+            (head.kind, head.next_position),
+            (kind::FORMAT_DESCRIPTION, 0) | (kind::HEARTBEAT, _)
+        );
         let Some(at) = self.at.as_mut().filter(|_| !is_made) else {
             return;
         };

@@ -1,7 +1,7 @@
 //! Frames events as MySQL packets (header, status byte, event), splitting those that exceed the
 //! maximum packet size.
 
-use kingbus_binlog::event::event_len;
+use kingbus_binlog::event::{Header, event_len, kind};
 
 use super::packets::Extent;
 use super::semi_sync::{self, AckRequests};
@@ -55,6 +55,10 @@ pub(super) struct Framer {
     packet_full: bool,
     /// Set for a semi-sync replica.
     asking: Option<AckRequests>,
+    /// Set for a MariaDB client that has not asked for ANNOTATE_ROWS.
+    pub(super) omits_annotations: bool,
+    /// Remaining bytes of an omitted event.
+    omitted_left: usize,
 }
 
 impl Framer {
@@ -77,6 +81,11 @@ impl Framer {
     /// Whether the client acknowledges transactions.
     pub(super) fn is_semi_sync(&self) -> bool {
         self.asking.is_some()
+    }
+
+    /// Whether the client gets each event in a packet that is the same for all clients.
+    pub(super) fn is_plain(&self) -> bool {
+        !self.is_semi_sync() && !self.omits_annotations
     }
 
     /// Whether the last event is complete, so that something else may be sent.
@@ -139,6 +148,9 @@ impl Framer {
         // Finish an event whose last fragment was sent directly.
         let mut filled = self.end(room);
         loop {
+            if self.omits_annotations && self.event_left == 0 {
+                events = self.skip_annotations(events);
+            }
             let whole = self.whole_events(events, &mut room[filled..]);
             filled += whole.bytes;
             events = &events[whole.event_bytes()..];
@@ -176,11 +188,24 @@ impl Framer {
         }
     }
 
+    fn skip_annotations<'a>(&mut self, mut events: &'a [u8]) -> &'a [u8] {
+        loop {
+            let len = self.omitted_left.min(events.len());
+            (events, self.omitted_left) = (&events[len..], self.omitted_left - len);
+            match Header::parse(events) {
+                Some(head) if head.kind == kind::ANNOTATE_ROWS => {
+                    self.omitted_left = head.len as usize
+                }
+                Some(_) | None => return events,
+            }
+        }
+    }
+
     /// Frames complete short events, one packet each. This is the common case, so it has its own
     /// loop.
     pub(super) fn whole_events(&mut self, mut events: &[u8], room: &mut [u8]) -> Extent {
         let mut filled = Extent::default();
-        let between = self.between_events() && !self.is_semi_sync();
+        let between = self.between_events() && self.is_plain();
         while between && !events.is_empty() {
             let len = event_len(events);
             let packet = room.get_mut(filled.bytes..filled.bytes + BEFORE_EVENT_LEN + len);

@@ -2,6 +2,7 @@
 
 use kingbus_api::facts::SourceVariables;
 use kingbus_base::reader::Reader;
+use kingbus_binlog::Flavor;
 use kingbus_protocol::auth::{Nonce, Plugin};
 use kingbus_protocol::compression::{Algorithm, Algorithms, Method, ZSTD_LEVELS};
 
@@ -55,7 +56,9 @@ pub(super) mod capability {
     pub(crate) const SSL: u32 = 1 << 11;
     pub(crate) const TRANSACTIONS: u32 = 1 << 13;
     pub(crate) const SECURE_CONNECTION: u32 = 1 << 15;
+    pub(crate) const MULTI_STATEMENTS: u32 = 1 << 16;
     pub(crate) const MULTI_RESULTS: u32 = 1 << 17;
+    pub(crate) const PS_MULTI_RESULTS: u32 = 1 << 18;
     pub(crate) const PLUGIN_AUTH: u32 = 1 << 19;
     pub(crate) const CONNECT_ATTRS: u32 = 1 << 20;
     pub(crate) const PLUGIN_AUTH_LENENC_CLIENT_DATA: u32 = 1 << 21;
@@ -71,12 +74,17 @@ const OFFERED: u32 = capability::LONG_PASSWORD
     | capability::PROTOCOL_41
     | capability::TRANSACTIONS
     | capability::SECURE_CONNECTION
-    | capability::MULTI_RESULTS
+    | MIRRORED
     | capability::PLUGIN_AUTH
     | capability::CONNECT_ATTRS
     | capability::PLUGIN_AUTH_LENENC_CLIENT_DATA
-    | capability::DEPRECATE_EOF
     | capability::QUERY_ATTRIBUTES;
+
+/// The capabilities that an upstream connection copies from the client.
+const MIRRORED: u32 = capability::MULTI_STATEMENTS
+    | capability::MULTI_RESULTS
+    | capability::PS_MULTI_RESULTS
+    | capability::DEPRECATE_EOF;
 
 /// Returns the offered capabilities, including those for the configured TLS and compression.
 fn offered(greeting: &Greeting) -> u32 {
@@ -97,6 +105,10 @@ fn offered(greeting: &Greeting) -> u32 {
 const PROTOCOL_VERSION: u8 = 10;
 /// Default collation of current MySQL versions, utf8mb4_0900_ai_ci.
 const COLLATION: u8 = 255;
+/// utf8mb4_general_ci.
+const MARIADB_COLLATION: u8 = 45;
+/// MariaDB 10 puts this before its version, which old clients would take for 1.
+const MARIADB_10_PREFIX: &[u8] = b"5.5.5-";
 /// The challenge is sent in two parts, the first of this length.
 const SCRAMBLE_PART_LEN: usize = 8;
 /// An SSL request is the start of a handshake response, up to the user name.
@@ -109,18 +121,25 @@ pub(super) fn greeting(greeting: &Greeting) -> Vec<u8> {
     let [cap0, cap1, cap2, cap3] = offered(greeting).to_le_bytes();
     let (scramble_first, scramble_rest) = greeting.scramble.split_at(SCRAMBLE_PART_LEN);
     let mut out = vec![PROTOCOL_VERSION];
+    let (collation, plugin) = match Flavor::of(&greeting.version) {
+        Flavor::MySql => (COLLATION, Plugin::CachingSha2),
+        Flavor::MariaDb => (MARIADB_COLLATION, Plugin::Native),
+    };
+    if plugin == Plugin::Native && greeting.version.starts_with("10.") {
+        out.extend_from_slice(MARIADB_10_PREFIX);
+    }
     // A NUL would end the string early and shift all that follows.
     out.extend(greeting.version.bytes().filter(|byte| *byte != 0));
     out.push(0);
     out.extend_from_slice(&greeting.connection_id.to_le_bytes());
     out.extend_from_slice(scramble_first);
-    out.extend_from_slice(&[0, cap0, cap1, COLLATION]);
+    out.extend_from_slice(&[0, cap0, cap1, collation]);
     out.extend_from_slice(&super::result::STATUS_AUTOCOMMIT.to_le_bytes());
     out.extend_from_slice(&[cap2, cap3, greeting.scramble.len() as u8 + 1]);
     out.extend_from_slice(&[0; 10]);
     out.extend_from_slice(scramble_rest);
     out.push(0);
-    out.extend_from_slice(Plugin::CachingSha2.name().as_bytes());
+    out.extend_from_slice(plugin.name().as_bytes());
     out.push(0);
     out
 }
@@ -130,6 +149,8 @@ pub(super) fn greeting(greeting: &Greeting) -> Vec<u8> {
 pub(super) struct Response<'a> {
     /// Capabilities that both sides have.
     pub(super) agreed: u32,
+    /// The requested capabilities among [`MIRRORED`].
+    pub(super) mirrored: u32,
     /// The initial collation.
     pub(super) collation: u8,
     pub(super) user: &'a [u8],
@@ -175,6 +196,7 @@ pub(super) fn parse_change_user(payload: &[u8], agreed: u32) -> Option<Response<
     let plugin = plugin.split(|byte| *byte == 0).next();
     Some(Response {
         agreed,
+        mirrored: 0,
         collation,
         user,
         answer,
@@ -194,7 +216,8 @@ pub(super) fn asks_for_tls(payload: &[u8], greeting: &Greeting) -> bool {
 /// Parses `Protocol::HandshakeResponse41` in reply to this greeting; None if malformed.
 pub(super) fn parse_response<'a>(payload: &'a [u8], greeting: &Greeting) -> Option<Response<'a>> {
     let mut reader = Reader::new(payload);
-    let agreed = reader.u32()? & offered(greeting);
+    let requested = reader.u32()?;
+    let agreed = requested & offered(greeting);
     let has = |capability: u32| agreed & capability != 0;
     if !has(capability::PROTOCOL_41) {
         return None;
@@ -226,6 +249,7 @@ pub(super) fn parse_response<'a>(payload: &'a [u8], greeting: &Greeting) -> Opti
     }
     Some(Response {
         agreed,
+        mirrored: requested & MIRRORED,
         collation,
         user,
         answer,

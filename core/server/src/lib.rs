@@ -20,6 +20,7 @@ mod handshake;
 mod login;
 mod node_request;
 mod packets;
+mod passthrough;
 mod prepared;
 mod result;
 mod semi_sync;
@@ -39,5 +40,6 @@ pub use node_request::{
     Client, ClientDump, Clients, EventRow, FileSize, NewSource, NodeReply, NodeRequest, Secret,
 };
 pub use packets::{Extent, Packets};
-pub use session::{IDLE_SECONDS_MAX, Identity, Input, Output, RESPONSES_BYTES_MAX, Session};
+pub use passthrough::{PositionOf, UpstreamLogin, UpstreamReply, UpstreamRequest};
+pub use session::{IDLE_SECONDS_MAX, Identity, Input, Output, RESPONSES_BYTES_MAX, Route, Session};
 pub use sql::Events;

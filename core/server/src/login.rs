@@ -14,7 +14,8 @@ use super::handshake::{Greeting, Response};
 /// The accounts that may log in: those in the configuration and those in the Raft log.
 #[derive(Clone, Debug)]
 pub struct Account {
-    user: String,
+    /// The replication account. `None` in a stream that it may not read.
+    user: Option<String>,
     verifier: Verifier,
     operator: Option<(String, Verifier)>,
     stored: Arc<StoredAccounts>,
@@ -24,7 +25,7 @@ impl Account {
     /// Creates the set with the replication account.
     pub fn new(user: impl Into<String>, password: &Password) -> Account {
         Account {
-            user: user.into(),
+            user: Some(user.into()),
             verifier: Verifier::new(password),
             operator: None,
             stored: Arc::default(),
@@ -37,6 +38,11 @@ impl Account {
             operator: Some((user.into(), Verifier::new(password))),
             ..self
         }
+    }
+
+    /// Removes the replication account.
+    pub fn without_replication(self) -> Account {
+        Account { user: None, ..self }
     }
 
     /// Adds the accounts in the Raft log.
@@ -52,7 +58,7 @@ impl Account {
     /// Returns the names of the accounts in the configuration.
     pub(super) fn configured(&self) -> Vec<String> {
         let operator = self.operator.iter().map(|(name, _)| name);
-        [&self.user].into_iter().chain(operator).cloned().collect()
+        self.user.iter().chain(operator).cloned().collect()
     }
 
     /// Splits a login name such as `repl+until=42`, unless an account has exactly that name.
@@ -64,13 +70,22 @@ impl Account {
         }
     }
 
+    /// Whether a login name is that of an account.
+    pub(super) fn has(&self, name: &[u8]) -> bool {
+        !matches!(self.find(self.split_until(name).0), Principal::Nobody)
+    }
+
     /// Looks up a user. Accounts in the configuration take precedence.
     fn find(&self, name: &[u8]) -> Principal {
         match &self.operator {
             Some((user, verifier)) if user.as_bytes() == name => {
-                Principal::Configured(verifier.clone(), Privileges::ALL)
+                Principal::Configured(verifier.clone(), Privileges::OF_ADMIN)
             }
-            _ if self.user.as_bytes() == name => {
+            _ if self
+                .user
+                .as_ref()
+                .is_some_and(|user| user.as_bytes() == name) =>
+            {
                 Principal::Configured(self.verifier.clone(), Privileges::OF_REPLICA)
             }
             _ => self

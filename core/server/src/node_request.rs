@@ -4,6 +4,7 @@
 use kingbus_api::input::position::Position;
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
+use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_protocol::accounts::{AccountChange, AllAccounts};
 use kingbus_protocol::encryption::Encryption;
@@ -27,6 +28,8 @@ pub enum NodeRequest {
     Find(SearchKey),
     /// Locate the transaction at a position that has no search key: [`NodeReply::Found`].
     Locate(Position),
+    /// Get the GTIDs before a binlog position: [`NodeReply::GtidsAt`]. An empty name means the first file.
+    GtidsAt(Coordinate),
     /// List events: [`NodeReply::Events`].
     Events(Events),
     /// Purge all files before this one: [`NodeReply::Done`].
@@ -87,6 +90,8 @@ pub enum NodeReply {
     Status(Box<Status>),
     /// The status, and the TLS settings of the source if there is one.
     Source(Box<Status>, Option<Encryption>),
+    /// The status, and the GTIDs if the position exists.
+    GtidsAt(Box<Status>, Option<GtidSet>),
     /// The node's clients.
     Clients(Clients),
     /// The binlog files, in order.

@@ -42,6 +42,14 @@ enum Kind {
 }
 
 impl Prepared {
+    /// Creates a set whose IDs differ from those of the query server, which counts from 1.
+    pub(super) fn beside_upstream() -> Prepared {
+        Prepared {
+            last: 1 << 30,
+            ..Prepared::default()
+        }
+    }
+
     /// Stores a statement and returns its ID and parameter count.
     pub(super) fn add(&mut self, sql: &str) -> Result<(u32, usize), SqlError> {
         sql::parse(sql)?;

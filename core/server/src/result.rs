@@ -7,6 +7,8 @@ use kingbus_protocol::packet::{ERROR_TEXT_BYTES_MAX, write_packet};
 pub(super) const STATUS_AUTOCOMMIT: u16 = 0x0002;
 /// `SERVER_STATUS_IN_TRANS`.
 pub(super) const STATUS_IN_TRANSACTION: u16 = 0x0001;
+/// `SERVER_STATUS_NO_BACKSLASH_ESCAPES`, which tells clients how to escape strings.
+pub(super) const STATUS_NO_BACKSLASH_ESCAPES: u16 = 0x0200;
 /// `SERVER_QUERY_NO_INDEX_USED`: MySQL sets it in the result of SHOW VARIABLES.
 const STATUS_NO_INDEX: u16 = 0x0020;
 

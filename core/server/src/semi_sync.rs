@@ -65,7 +65,12 @@ impl AckRequests {
             self.boundary = Boundary::new();
         }
         let next = behind.get(..HEADER_LEN).and_then(Header::parse);
-        let goes_on = next.is_some_and(|next| matches!(next.kind, kind::GTID | kind::GTID_TAGGED));
+        let goes_on = next.is_some_and(|next| {
+            matches!(
+                next.kind,
+                kind::GTID | kind::GTID_TAGGED | kind::MARIADB_GTID
+            )
+        });
         self.asked = ends && !goes_on;
         self.unpacked = self.asked && self.compresses;
         self.asked

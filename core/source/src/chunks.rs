@@ -53,6 +53,7 @@ pub(super) struct Chunks {
     buffers: Buffers,
     /// Bytes in `ready` and `in_flight`.
     uncommitted: usize,
+    uncommitted_max: usize,
 }
 
 /// The open transaction.
@@ -96,7 +97,12 @@ impl Chunks {
             in_flight: VecDeque::new(),
             buffers: Buffers::default(),
             uncommitted: 0,
+            uncommitted_max: UNCOMMITTED_BYTES_MAX,
         }
+    }
+
+    pub(super) fn share_memory(&mut self, buffers: &Buffers, uncommitted_max: usize) {
+        (self.buffers, self.uncommitted_max) = (buffers.clone(), uncommitted_max);
     }
 
     /// Sets the file of the following events. No transaction may be open.
@@ -197,7 +203,7 @@ impl Chunks {
 
     /// Whether more bytes are accepted. If not, more chunks must be committed first.
     pub(super) fn wants_input(&self) -> bool {
-        self.uncommitted <= UNCOMMITTED_BYTES_MAX
+        self.uncommitted <= self.uncommitted_max
     }
 
     /// Returns the sequence number of the chunk with the last event. No transaction may be open.

@@ -3,8 +3,10 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
+use kingbus_binlog::Flavor;
 use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::packet::{Inbound, write_packet};
+use mysql_common::constants::CapabilityFlags;
 
 use super::Settings;
 use super::login::{self, Login};
@@ -22,6 +24,7 @@ pub struct Client {
     settings: Settings,
     /// `None` once the login has succeeded.
     login: Option<Login>,
+    flavor: Flavor,
     reader: AnswerReader,
     inbound: Inbound,
     outputs: VecDeque<ClientOutput>,
@@ -61,10 +64,18 @@ impl Client {
                 ..settings
             },
             login: Some(Login::default()),
+            flavor: Flavor::MySql,
             reader: AnswerReader::default(),
             inbound: Inbound::new(PAYLOAD_BYTES_MAX),
             outputs: VecDeque::new(),
         }
+    }
+
+    /// Logs in with further capabilities and another collation, as a proxy for another client does.
+    pub fn mirror(&mut self, capabilities: u32, collation: u8) {
+        self.login = Some(Login::with(capabilities, collation));
+        self.reader.deprecate_eof =
+            capabilities & CapabilityFlags::CLIENT_DEPRECATE_EOF.bits() != 0;
     }
 
     /// Consumes the complete packets in `input`. An error ends the connection.
@@ -96,7 +107,7 @@ impl Client {
                     self.send(seq.wrapping_add(1), &answer);
                 }
                 login::Next::Done => {
-                    self.login = None;
+                    (self.flavor, self.login) = (login.flavor, None);
                     self.outputs.push_back(ClientOutput::LoggedIn);
                 }
             }
@@ -104,9 +115,19 @@ impl Client {
         Ok(())
     }
 
+    /// Returns the flavor of the server, after the login.
+    pub fn flavor(&self) -> Flavor {
+        self.flavor
+    }
+
     /// Sends a statement. Call it after the login or after the previous reply.
     pub fn query(&mut self, statement: &str) {
         self.send(0, &[&[COM_QUERY], statement.as_bytes()].concat());
+    }
+
+    /// Like [`query`](Self::query), for any command.
+    pub fn command(&mut self, payload: &[u8]) {
+        self.send(0, payload);
     }
 
     /// Ends the session, so that the server does not count it as aborted.

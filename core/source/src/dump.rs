@@ -10,11 +10,15 @@ use kingbus_protocol::packet::{HEADER_LEN, PACKET_BYTES_MAX, parse_header};
 
 use super::assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 use super::reply::{ServerError, is_eof};
+use super::setup::COM_QUERY;
 use super::{Failure, HistoryMismatch, Misconfiguration, Retry};
 
+const COM_BINLOG_DUMP: u8 = 0x12;
 const COM_BINLOG_DUMP_GTID: u8 = 0x1e;
 /// Requests HEARTBEAT_V2, which has 64-bit positions. Older sources ignore the flag.
 const HEARTBEAT_V2: u16 = 0x0002;
+/// Without this flag, MariaDB leaves holes where its files have ANNOTATE_ROWS.
+const ANNOTATE_ROWS: u16 = 0x0002;
 const FIRST_POSITION: u64 = 4;
 
 const OK: u8 = 0x00;
@@ -26,6 +30,8 @@ const ERROR_BYTES_MAX: usize = 64 * 1024;
 /// The source cannot send its binlog; the message has the reason.
 const FATAL_ERROR_READING_BINLOG: u16 = 1236;
 const NO_PRIVILEGE: u16 = 1227;
+/// MariaDB has ended the dump for a newer one with the same server ID.
+const SAME_SERVER_ID: u16 = 4052;
 
 const MALFORMED: &str = "the source sent a malformed binlog stream: inconsistent packet lengths";
 
@@ -39,6 +45,26 @@ pub(super) fn command(server_id: u32, executed: &GtidSet) -> Vec<u8> {
     out.extend_from_slice(&FIRST_POSITION.to_le_bytes());
     out.extend_from_slice(&(set.len() as u32).to_le_bytes());
     out.extend_from_slice(&set);
+    out
+}
+
+/// Builds the statement that tells MariaDB to skip these transactions.
+pub(super) fn mariadb_position(executed: &GtidSet) -> Vec<u8> {
+    let statement = format!(
+        "SET @mariadb_slave_capability = 4, @slave_gtid_strict_mode = 1, @slave_connect_state = '{}'",
+        executed.position()
+    );
+    [&[COM_QUERY], statement.as_bytes()].concat()
+}
+
+/// Builds the command that starts the dump at that position, or without one at the start of a file.
+/// With server ID 0, it displaces no replica and does not wait for new events.
+pub(super) fn mariadb_command(server_id: u32, file: &str) -> Vec<u8> {
+    let mut out = vec![COM_BINLOG_DUMP];
+    out.extend_from_slice(&(FIRST_POSITION as u32).to_le_bytes());
+    out.extend_from_slice(&ANNOTATE_ROWS.to_le_bytes());
+    out.extend_from_slice(&server_id.to_le_bytes());
+    out.extend_from_slice(file.as_bytes());
     out
 }
 
@@ -296,9 +322,13 @@ impl Dump {
 
 /// A heartbeat means that everything before its position was sent, or skipped because it is already
 /// stored. Heartbeats are acknowledged too: a transaction's acknowledgement may have been lost with
-/// a connection, and the source does not resend that transaction.
+/// a connection, and the source does not resend that transaction. MariaDB reports skipped
+/// transactions with GTID_LIST.
 fn is_heartbeat(head: &Header) -> bool {
-    matches!(head.kind, kind::HEARTBEAT | kind::HEARTBEAT_V2)
+    matches!(
+        head.kind,
+        kind::HEARTBEAT | kind::HEARTBEAT_V2 | kind::GTID_LIST
+    )
 }
 
 /// Handles the packet that ends the stream, at the start of `payload`. `asked_last`: the source was
@@ -329,7 +359,7 @@ fn ended(payload: &[u8], len: usize, asked_last: bool) -> Result<usize, Failure>
 fn refused(error: &ServerError, asked_last: bool) -> Failure {
     let has = |words| error.message.contains(words);
     let text = match error.code {
-        FATAL_ERROR_READING_BINLOG if has("same server_uuid") => {
+        FATAL_ERROR_READING_BINLOG | SAME_SERVER_ID if has("same server_") => {
             let text = format!(
                 "another replica with this cluster's server_uuid is connected to the source, and the two \
                  keep disconnecting each other: {error}. If it is an old copy of this cluster, stop it. \

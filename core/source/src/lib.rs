@@ -22,11 +22,14 @@ mod chunks;
 mod client;
 pub mod configured;
 mod dump;
+mod header_reader;
 pub mod lease;
 mod login;
+pub mod mariadb;
 mod previous_gtids;
 mod release;
 mod reply;
+mod row_reader;
 mod session;
 pub mod settings;
 mod setup;
@@ -35,8 +38,10 @@ mod stored_binlog;
 pub use assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 pub use chunks::{FEW_BYTES, FEW_CHUNKS, UNCOMMITTED_BYTES_MAX};
 pub use client::{Client, ClientOutput, Reply};
+pub use header_reader::HeaderReader;
 pub use previous_gtids::{History, HistoryMismatch};
 pub use release::Release;
+pub use row_reader::RowReader;
 pub use session::Session;
 pub use stored_binlog::{StoredFile, number, raised};
 
@@ -94,6 +99,8 @@ pub enum Input {
         /// The end of the stored binlog; None if there is none yet.
         stored: Option<StoredFile>,
     },
+    /// The first two events of the file that [`Session::missing_header`] names.
+    Header([Vec<u8>; 2]),
     /// All chunks up to and including this one are committed.
     Committed {
         /// Sequence number of the chunk.
@@ -104,9 +111,6 @@ pub enum Input {
     Remind,
     /// Close the connection cleanly without a dump.
     Quit,
-    /// Execute these statements in order instead of a dump. Accepted after [`Output::Established`],
-    /// and answered by [`Output::Ran`].
-    Run(Vec<String>),
     /// The connection failed or was lost, with the operating system's message.
     ConnectionLost(String),
 }
@@ -120,10 +124,6 @@ pub enum Output {
     Encrypt,
     /// Logged in and waiting for [`Input::Dump`].
     Established(SourceFacts),
-    /// The result of a statement of [`Input::Run`]. NULL is an empty string.
-    Rows(Vec<Vec<String>>),
-    /// All statements of [`Input::Run`] have been executed.
-    Ran,
     /// A chunk to be stored.
     Chunk {
         /// Its sequence number, consecutive from 0.

@@ -4,6 +4,7 @@
 //! server-supplied length and can overflow.
 
 use kingbus_base::reader::Reader;
+use kingbus_binlog::Flavor;
 use kingbus_protocol::auth::{self, NONCE_LEN, Nonce, Plugin};
 use kingbus_protocol::compression::{Algorithm, CompressionSettings, Method};
 use kingbus_protocol::encryption::{PublicKey, SslMode};
@@ -53,11 +54,16 @@ const WRONG_COMPRESSION_ALGORITHM: u16 = 3922;
 /// The login of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Login {
+    /// Known once the server has greeted.
+    pub(super) flavor: Flavor,
     challenge: Option<(Plugin, Nonce)>,
     switched: bool,
     key_asked: bool,
     encrypted: bool,
     compression: Option<Method>,
+    /// Further capabilities, and the collation if it is not the default.
+    capabilities: u32,
+    collation: Option<u8>,
 }
 
 /// The next action of a login.
@@ -74,6 +80,14 @@ pub(super) enum Next {
 }
 
 impl Login {
+    pub(super) fn with(capabilities: u32, collation: u8) -> Login {
+        Login {
+            capabilities,
+            collation: Some(collation),
+            ..Login::default()
+        }
+    }
+
     /// Whether the greeting has been received.
     pub(super) fn is_greeted(&self) -> bool {
         self.challenge.is_some()
@@ -105,7 +119,7 @@ impl Login {
     }
 
     fn greeted(&mut self, settings: &Settings, greeting: Greeting<'_>) -> Result<Next, String> {
-        let required = required();
+        let required = required() | CapabilityFlags::from_bits_retain(self.capabilities);
         if !greeting.capabilities.contains(required) {
             let version = String::from_utf8_lossy(greeting.version);
             return Err(format!(
@@ -117,6 +131,7 @@ impl Login {
         // response.
         let plugin = Plugin::from_name(greeting.plugin).unwrap_or(Plugin::CachingSha2);
         self.challenge = Some((plugin, greeting.nonce));
+        self.flavor = Flavor::of(&String::from_utf8_lossy(greeting.version));
         self.compression = compression(&settings.compression, greeting.capabilities)?;
         self.encrypted = encrypted(settings.ssl_mode, greeting.capabilities)?;
         let answer = response(settings, plugin, &greeting, self)?;
@@ -269,6 +284,7 @@ fn response(
         false => CapabilityFlags::empty(),
     };
     let wanted = required()
+        | CapabilityFlags::from_bits_retain(login.capabilities)
         | compressed
         | encrypted
         | CapabilityFlags::CLIENT_LONG_PASSWORD
@@ -280,7 +296,7 @@ fn response(
     let mut out = Vec::with_capacity(200);
     out.extend_from_slice(&capabilities.bits().to_le_bytes());
     out.extend_from_slice(&PACKET_BYTES_MAX.to_le_bytes());
-    out.push(COLLATION);
+    out.push(login.collation.unwrap_or(COLLATION));
     out.extend_from_slice(&[0; 23]);
     out.extend_from_slice(settings.user.as_bytes());
     out.push(0);
@@ -318,7 +334,7 @@ fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
 fn unknown_plugin(name: &[u8], settings: &Settings) -> Failure {
     let failure = Failure::from(format!(
         "the account '{}' does not exist, or uses the unsupported authentication plugin '{}'. Create it, \
-         or run ALTER USER ... IDENTIFIED WITH caching_sha2_password BY '...'",
+         or run ALTER USER ... IDENTIFIED WITH caching_sha2_password BY '...' (MariaDB: IDENTIFIED BY '...')",
         settings.user,
         String::from_utf8_lossy(name)
     ));

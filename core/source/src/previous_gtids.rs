@@ -13,6 +13,8 @@ use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_log::state::meta::LastTransaction;
 use serde::{Deserialize, Serialize};
 
+use crate::mariadb::Sequences;
+
 /// What a connection discovered about the source's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HistoryMismatch {
@@ -38,6 +40,7 @@ pub struct History {
     run: Option<(Tsid, u64, u64)>,
     /// Purged on the source and not stored: either missing, or never in its binlog.
     doubtful: GtidSet,
+    sequences: Sequences,
 }
 
 impl History {
@@ -50,6 +53,7 @@ impl History {
         last: Option<LastTransaction>,
     ) -> History {
         asked.subtract(&doubtful);
+        let sequences = Sequences::after(&asked);
         if let Some(last) = last {
             asked.add(last.gtid);
         }
@@ -58,6 +62,7 @@ impl History {
             has: asked,
             run: None,
             doubtful,
+            sequences,
         }
     }
 
@@ -77,16 +82,20 @@ impl History {
     }
 
     /// Records an incoming transaction.
-    pub(super) fn goes_on(&mut self, gtid: Gtid) {
+    pub(super) fn goes_on(&mut self, gtid: Gtid) -> Result<(), String> {
+        if let Some(domain) = gtid.tsid.domain() {
+            self.sequences.add(domain, gtid)?;
+        }
         if let Some((tsid, _, last)) = &mut self.run
             && *tsid == gtid.tsid
             && *last + 1 == gtid.gno
         {
             *last = gtid.gno;
-            return;
+            return Ok(());
         }
         self.settle();
         self.run = Some((gtid.tsid, gtid.gno, gtid.gno));
+        Ok(())
     }
 
     fn settle(&mut self) {
@@ -101,7 +110,7 @@ impl History {
     pub(super) fn lost(&mut self, names: &GtidSet) -> GtidSet {
         self.settle();
         match self.own {
-            Some(own) => self.has.of_uuid(own).minus(names),
+            Some(own) => self.has.of_uuid(own).minus(&self.has.executed_by(names)),
             None => GtidSet::new(),
         }
     }
@@ -111,7 +120,7 @@ impl History {
         self.settle();
         match injected(Bug::PurgedSourceAccepted) {
             true => GtidSet::new(),
-            false => names.minus(&self.has),
+            false => self.has.through(names).minus(&self.has),
         }
     }
 }
@@ -134,13 +143,13 @@ mod tests {
         assert_eq!(history.lost(&set("A:1-7")), set(""), "B's it can get again");
         for gno in [6, 7, 9] {
             let tsid = set("A:1").tsids().next().expect("one");
-            history.goes_on(Gtid { tsid, gno });
+            history.goes_on(Gtid { tsid, gno }).unwrap();
         }
         assert_eq!(history.missing(&set("A:1-7:9,B:1-9")), set(""));
         assert_eq!(history.missing(&set("A:1-9,B:1-9:50")), set("A:8,B:50"));
         assert_eq!(history.lost(&set("A:1-8")), set("A:9"));
         let tsid = set("A:1").tsids().next().expect("one");
-        history.goes_on(Gtid { tsid, gno: 10 });
+        history.goes_on(Gtid { tsid, gno: 10 }).unwrap();
         assert_eq!(history.lost(&set("A:1-9")), set("A:10"));
         // The last transaction is stored, even though it is requested again.
         let (gtid, committed_us) = (Gtid { tsid, gno: 5 }, 1);

@@ -1,5 +1,6 @@
 //! Describes the differences between MySQL releases that matter to a replica.
 
+use kingbus_binlog::Flavor;
 use serde::{Deserialize, Serialize};
 
 use super::Settings;
@@ -28,6 +29,15 @@ impl Release {
             part[..digits].parse().unwrap_or(0)
         });
         Release([(); 3].map(|()| numbers.next().unwrap_or(0)))
+    }
+
+    /// MySQL skipped the major versions between 9 and 26.
+    pub fn flavor(self) -> Flavor {
+        if (10..26).contains(&self.0[0]) {
+            Flavor::MariaDb
+        } else {
+            Flavor::MySql
+        }
     }
 
     /// Returns the heartbeat interval to request, in milliseconds.

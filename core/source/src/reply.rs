@@ -93,6 +93,8 @@ pub(super) struct AnswerReader {
     names: Vec<String>,
     rows: Vec<Vec<Value>>,
     rows_bytes: usize,
+    /// Whether no EOF follows the column definitions.
+    pub(super) deprecate_eof: bool,
 }
 
 impl AnswerReader {
@@ -104,6 +106,7 @@ impl AnswerReader {
             Ok(Some(answer)) => {
                 *self = AnswerReader {
                     names: self.take_names(),
+                    deprecate_eof: self.deprecate_eof,
                     ..AnswerReader::default()
                 };
                 Some(Ok(answer))
@@ -127,7 +130,7 @@ impl AnswerReader {
         };
         if self.definitions_left > 0 {
             self.definitions_left -= 1;
-            let last = self.definitions_left == 0;
+            let last = self.definitions_left == 0 && !self.deprecate_eof;
             self.names
                 .extend((!last).then(|| column_name(payload).unwrap_or_default()));
             return if last == is_eof(payload) {
@@ -156,7 +159,7 @@ impl AnswerReader {
                 }
                 self.names.clear();
                 self.columns = Some(columns);
-                self.definitions_left = columns + 1;
+                self.definitions_left = columns + u64::from(!self.deprecate_eof);
                 Ok(None)
             }
         }

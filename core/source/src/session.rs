@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::buf::Limit;
 use bytes::{Buf, BytesMut};
+use kingbus_base::buffers::Buffers;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Epoch;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
@@ -14,14 +15,11 @@ use super::assembler::Assembler;
 use super::dump::{self, Dump};
 use super::login::{self, Login};
 use super::release::Release;
-use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
-use super::setup::{self, Setup, UNKNOWN_SYSTEM_VARIABLE};
+use super::reply::ServerError;
+use super::setup::{self, Setup};
 use super::{Failure, History, Input, Output, Retry, Settings, StoredFile};
 
 const COM_QUIT: u8 = 0x01;
-const COM_QUERY: u8 = 0x03;
-/// Statement timeout. Making a server read-only waits for commits in progress.
-const STATEMENT_MS_MAX: u64 = 30_000;
 /// Longest response payload; the largest contain GTID sets.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// Timeout for the greeting. The source first does a reverse DNS lookup of the client address.
@@ -67,15 +65,8 @@ struct CompressedStream {
     input: BytesMut,
 }
 
-/// Statements that are being executed in order.
-#[derive(Debug, Default)]
-struct Running {
-    now: String,
-    left: VecDeque<String>,
-    reader: AnswerReader,
-}
-
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "there is one per connection")]
 enum Phase {
     Login(Login),
     Setup(Setup),
@@ -85,9 +76,9 @@ enum Phase {
         server_uuid: Uuid,
         release: Release,
     },
+    /// Waiting for MariaDB to accept the GTID position.
+    Positioning(dump::DumpOptions),
     Dump(Dump),
-    /// Executing statements.
-    Running(Running),
     Over,
 }
 
@@ -145,10 +136,20 @@ impl Session {
         !matches!(self.phase, Phase::Login(_) | Phase::Over)
     }
 
-    /// Whether the socket should be read. Changes only in `step`.
+    /// Takes buffers from a shared pool, and stops reading at this many uncommitted bytes.
+    pub fn share_memory(&mut self, buffers: &Buffers, uncommitted_max: usize) {
+        self.assembler.share_memory(buffers, uncommitted_max);
+    }
+
+    /// Returns the file for which the session awaits [`Input::Header`].
+    pub fn missing_header(&self) -> Option<&str> {
+        self.assembler.missing_header()
+    }
+
+    /// Whether the socket should be read.
     pub fn wants_input(&self) -> bool {
         match &self.phase {
-            Phase::Login(_) | Phase::Setup(_) | Phase::Ready { .. } | Phase::Running(_) => true,
+            Phase::Login(_) | Phase::Setup(_) | Phase::Ready { .. } | Phase::Positioning(_) => true,
             Phase::Dump(_) => self.assembler.wants_input(),
             Phase::Over => false,
         }
@@ -171,15 +172,11 @@ impl Session {
                 doubtful,
                 stored,
             } => self.dump(executed, doubtful, stored),
+            Input::Header(events) => self
+                .assembler
+                .supply_header(&events)
+                .and_then(|()| self.read()),
             Input::Committed { seq } => self.committed(seq),
-            Input::Run(statements) => {
-                self.phase = Phase::Running(Running {
-                    left: statements.into(),
-                    ..Running::default()
-                });
-                self.run_next();
-                Ok(())
-            }
             Input::Remind => {
                 if let Phase::Dump(dump) = &self.phase
                     && let Some(ack) = dump.sent_ack().map(<[u8]>::to_vec)
@@ -236,10 +233,11 @@ impl Session {
             Phase::Login(login) if !login.is_greeted() => GREETING_MS_MAX,
             Phase::Login(_) => LOGIN_MS_MAX,
             Phase::Dump(dump) if !dump.is_begun() => FIRST_EVENT_MS_MAX,
-            Phase::Running(_) => STATEMENT_MS_MAX,
-            Phase::Setup(_) | Phase::Ready { .. } | Phase::Dump(_) | Phase::Over => {
-                self.settings.timeout_ms
-            }
+            Phase::Setup(_)
+            | Phase::Ready { .. }
+            | Phase::Positioning(_)
+            | Phase::Dump(_)
+            | Phase::Over => self.settings.timeout_ms,
         };
         if silent_ms <= silence_ms_max {
             return Ok(());
@@ -287,16 +285,25 @@ impl Session {
             return Ok(());
         };
         self.heard_ms = self.now_ms;
-        self.send(0, &dump::command(self.settings.server_id, &executed));
+
         let last = stored.as_ref().and_then(|stored| stored.last);
         let asked = dump::DumpOptions {
             semi_sync,
             acks_unasked: release.reads_any_acknowledgement(),
             last: last.is_some(),
         };
+        let command;
+        (command, self.phase) = match server_uuid.as_mariadb() {
+            Some(_) => (dump::mariadb_position(&executed), Phase::Positioning(asked)),
+            None => (
+                dump::command(self.settings.server_id, &executed),
+                Phase::Dump(Dump::new(asked)),
+            ),
+        };
+        self.send(0, &command);
         let history = History::new(server_uuid, executed, doubtful, last);
         self.assembler = Assembler::new(self.epoch, stored, history);
-        self.phase = Phase::Dump(Dump::new(asked));
+
         self.read()
     }
 
@@ -401,7 +408,7 @@ impl Session {
                         method,
                         input: self.input.split(),
                     });
-                    let (setup, command) = Setup::new(&self.settings, self.registers);
+                    let (setup, command) = Setup::new(&self.settings, login.flavor, self.registers);
                     self.phase = Phase::Setup(setup);
                     self.send(0, &command);
                 }
@@ -422,6 +429,13 @@ impl Session {
                     self.outputs.push_back(Output::Established(facts));
                 }
             },
+            &mut Phase::Positioning(asked) => {
+                if let Some(error) = ServerError::parse(bytes) {
+                    return Err(format!("the source refused the GTID position: {error}").into());
+                }
+                self.phase = Phase::Dump(Dump::new(asked));
+                self.send(0, &dump::mariadb_command(self.settings.server_id, ""));
+            }
             Phase::Ready { .. } => {
                 let text = match ServerError::parse(bytes) {
                     Some(error) => format!("the source closed the connection: {error}"),
@@ -429,51 +443,9 @@ impl Session {
                 };
                 return Err(text.into());
             }
-            Phase::Running(Running { now, reader, .. }) => match reader.feed(bytes) {
-                None => {}
-                Some(Ok(Answer::Done)) => self.run_next(),
-                Some(Ok(Answer::Rows(rows))) => {
-                    let text = |value: &Value| {
-                        String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned()
-                    };
-                    let rows = rows.iter().map(|row| row.iter().map(text).collect());
-                    self.outputs.push_back(Output::Rows(rows.collect()));
-                    self.run_next();
-                }
-                // An older server does not need this variable.
-                Some(Ok(Answer::Refused(error))) if error.code == UNKNOWN_SYSTEM_VARIABLE => {
-                    self.run_next();
-                }
-                Some(Ok(Answer::Refused(error))) => {
-                    // Quoted text may be a password.
-                    let what = now.split('\'').next().unwrap_or_default();
-                    return Err(format!("`{what}` failed: {error}").into());
-                }
-                Some(Err(Malformed)) => return Err("malformed response to a statement".into()),
-            },
             Phase::Dump(_) | Phase::Over => unreachable!("payloads are read before the dump only"),
         }
         Ok(())
-    }
-
-    /// Sends the next statement.
-    fn run_next(&mut self) {
-        let Phase::Running(running) = &mut self.phase else {
-            return;
-        };
-        match running.left.pop_front() {
-            Some(statement) => {
-                let command = [&[COM_QUERY], statement.as_bytes()].concat();
-                running.now = statement;
-                self.heard_ms = self.now_ms;
-                self.send(0, &command);
-            }
-            None => {
-                self.send(0, &[COM_QUIT]);
-                self.phase = Phase::Over;
-                self.outputs.push_back(Output::Ran);
-            }
-        }
     }
 
     fn send(&mut self, mut seq: u8, payload: &[u8]) {
@@ -490,12 +462,11 @@ impl Session {
         match &self.phase {
             Phase::Login(_) => "during login".to_owned(),
             Phase::Setup(setup) => format!("during {}", setup.what()),
-            Phase::Ready { .. } => "before the binlog dump".to_owned(),
+            Phase::Ready { .. } | Phase::Positioning(_) => "before the binlog dump".to_owned(),
             Phase::Dump(_) => {
                 let (file, position) = self.assembler.place();
                 format!("at {file}:{position}")
             }
-            Phase::Running(_) => "while executing a statement".to_owned(),
             Phase::Over => "after the session ended".to_owned(),
         }
     }

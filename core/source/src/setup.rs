@@ -1,19 +1,21 @@
 //! Runs the commands between login and dump, which query the source's identity and settings and
 //! register the replica.
 
+use std::str::FromStr;
 use std::sync::Arc;
 
-use kingbus_api::facts::{MIRRORED_VARIABLES, SourceFacts, SourceVariables};
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_api::facts::{MIRRORED_VARIABLES, NATIVE_FOREIGN_KEYS, SourceFacts};
+use kingbus_binlog::Flavor;
 
 use super::release::Release;
 use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
-use super::{Failure, Misconfiguration, Settings};
+use super::{Failure, Misconfiguration, Settings, mariadb};
 
-const COM_QUERY: u8 = 0x03;
+const NO_BINARY_LOGGING: u16 = 1381;
+pub(super) const COM_QUERY: u8 = 0x03;
 const COM_REGISTER_SLAVE: u8 = 0x15;
 
-pub(super) const UNKNOWN_SYSTEM_VARIABLE: u16 = 1193;
+const UNKNOWN_SYSTEM_VARIABLE: u16 = 1193;
 
 /// `gtid_owned` is read first, so a GTID that commits in between appears in both sets.
 const FACTS: &str = "SELECT VERSION(), @@GLOBAL.SERVER_ID, @@GLOBAL.SERVER_UUID, @@GLOBAL.GTID_MODE, \
@@ -59,6 +61,7 @@ enum Step {
 /// The set-up of one connection.
 #[derive(Debug)]
 pub(super) struct Setup {
+    flavor: Flavor,
     step: Step,
     /// False ends the setup once the facts are known.
     registers: bool,
@@ -78,8 +81,9 @@ pub(super) enum Next {
 
 impl Setup {
     /// Returns the setup and its first command.
-    pub(super) fn new(settings: &Settings, registers: bool) -> (Setup, Vec<u8>) {
+    pub(super) fn new(settings: &Settings, flavor: Flavor, registers: bool) -> (Setup, Vec<u8>) {
         let setup = Setup {
+            flavor,
             step: Step::Facts,
             registers,
             reader: AnswerReader::default(),
@@ -126,9 +130,10 @@ impl Setup {
 
     fn command(&self, settings: &Settings) -> Vec<u8> {
         let text = match self.step {
+            Step::Facts if self.flavor.is_mariadb() => mariadb::FACTS.to_owned(),
             Step::Facts => FACTS.to_owned(),
             Step::Variables => {
-                let names = source_variables()
+                let names = source_variables(self.flavor)
                     .chain([READ_ONLY, VERSION_COMMENT])
                     .chain(SEMI_SYNC_ENABLED);
                 let names = names.collect::<Vec<_>>().join("', '");
@@ -163,7 +168,11 @@ impl Setup {
         }
         let error = match (self.step, answer) {
             (Step::Facts, Answer::Rows(rows)) if !rows.is_empty() => {
-                self.facts = Some(facts(settings, &rows[0])?);
+                let facts = match self.flavor {
+                    Flavor::MySql => facts(&rows[0])?,
+                    Flavor::MariaDb => mariadb::facts(&rows[0])?,
+                };
+                self.facts = Some(checked(settings, facts)?);
                 return Ok(Some(Step::Variables));
             }
             // These variables are optional, so a failure is ignored.
@@ -172,7 +181,16 @@ impl Setup {
                     let facts = self.facts.as_mut().expect("the first step brings them");
                     facts.read_only = rows.iter().any(|row| is_on(row, READ_ONLY));
                     facts.semi_sync_enabled = semi_sync_enabled(&rows);
-                    facts.variables = Arc::new(rows.into_iter().filter_map(variable).collect());
+                    facts.variables = Arc::new(
+                        rows.into_iter()
+                            .filter_map(|row| variable(self.flavor, row))
+                            .collect(),
+                    );
+                    if self.flavor.is_mariadb()
+                        && let Some(text) = mariadb::unsupported(&facts.variables)
+                    {
+                        return Err(text.into());
+                    }
                 }
                 return Ok(self.registers.then_some(Step::Heartbeat));
             }
@@ -237,7 +255,7 @@ fn semi_sync_enabled(rows: &[Vec<Value>]) -> Option<bool> {
 }
 
 /// Parses a row of SHOW VARIABLES; None if the variable is not kept.
-fn variable(row: Vec<Value>) -> Option<(String, String)> {
+fn variable(flavor: Flavor, row: Vec<Value>) -> Option<(String, String)> {
     let [Some(name), Some(value)] = <[Value; 2]>::try_from(row).ok()? else {
         return None;
     };
@@ -246,7 +264,7 @@ fn variable(row: Vec<Value>) -> Option<(String, String)> {
         String::from_utf8(value).ok()?,
     );
     let is_wanted =
-        source_variables().any(|wanted| wanted == name) && value.len() <= VARIABLE_BYTES_MAX;
+        source_variables(flavor).any(|wanted| wanted == name) && value.len() <= VARIABLE_BYTES_MAX;
     is_wanted.then_some((name, value))
 }
 
@@ -263,7 +281,7 @@ fn register(settings: &Settings) -> Vec<u8> {
     out
 }
 
-fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, Failure> {
+fn facts(row: &[Value]) -> Result<SourceFacts, Failure> {
     let [
         version,
         server_id,
@@ -277,55 +295,48 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, Failure> {
     else {
         return Err("malformed response from the source to the version query".into());
     };
-    let text = |name: &str, value: &Value| match value {
-        Some(bytes) => String::from_utf8(bytes.clone()).map_err(|_| unexpected_value(name, bytes)),
-        None => Err(unexpected_value(name, b"NULL")),
-    };
-    let set = |name: &str, value: &Value| {
-        let text = text(name, value)?;
-        text.parse::<GtidSet>()
-            .map_err(|_| unexpected_value(name, text.as_bytes()))
-    };
-    let owned = text("gtid_owned", owned)?;
-    let gtid_mode = text("gtid_mode", gtid_mode)?;
+    let (version, owned): (String, String) =
+        (parsed("version", version)?, parsed("gtid_owned", owned)?);
+    let gtid_mode: String = parsed("gtid_mode", gtid_mode)?;
     if gtid_mode != "ON" {
-        let release = Release::of(&text("version", version)?);
+        let release = Release::of(&version);
         let text = format!(
             "the source has gtid_mode={gtid_mode}, but kingbus requires GTIDs. Set gtid_mode=ON and \
              enforce_gtid_consistency=ON on the source"
         );
         return Err(Failure::from(text).caused_by(Misconfiguration::GtidsOff { release }));
     }
-    let server_id = text("server_id", server_id)?;
-    let uuid = text("server_uuid", uuid)?;
-    let checksum = text("binlog_checksum", checksum)?;
-    let version = text("version", version)?;
-    if version.len() > VERSION_BYTES_MAX {
-        return Err(unexpected_value("version", version.as_bytes()).into());
-    }
-    let facts = SourceFacts {
-        semi_sync_enabled: None,
+    Ok(SourceFacts {
         version,
-        encrypted: false,
-        server_id: server_id
-            .parse()
-            .map_err(|_| unexpected_value("server_id", server_id.as_bytes()))?,
-        server_uuid: uuid
-            .parse()
-            .map_err(|_| unexpected_value("server_uuid", uuid.as_bytes()))?,
+        server_id: parsed("server_id", server_id)?,
+        server_uuid: parsed("server_uuid", uuid)?,
         owned: without_owners(&owned)
             .parse()
             .map_err(|_| unexpected_value("gtid_owned", owned.as_bytes()))?,
-        executed: set("gtid_executed", executed)?,
-        purged: set("gtid_purged", purged)?,
-        binlog_checksum: match checksum.as_str() {
-            "CRC32" | "NONE" => checksum,
-            _ => return Err(unexpected_value("binlog_checksum", checksum.as_bytes()).into()),
-        },
-        semi_sync: false,
-        variables: SourceVariables::default(),
-        read_only: false,
-    };
+        executed: parsed("gtid_executed", executed)?,
+        purged: parsed("gtid_purged", purged)?,
+        binlog_checksum: parsed("binlog_checksum", checksum)?,
+        ..SourceFacts::default()
+    })
+}
+
+pub(super) fn parsed<T: FromStr>(name: &str, value: &Value) -> Result<T, String> {
+    let bytes = value
+        .as_deref()
+        .ok_or_else(|| unexpected_value(name, b"NULL"))?;
+    str::from_utf8(bytes)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .ok_or_else(|| unexpected_value(name, bytes))
+}
+
+fn checked(settings: &Settings, facts: SourceFacts) -> Result<SourceFacts, Failure> {
+    if facts.version.len() > VERSION_BYTES_MAX {
+        return Err(unexpected_value("version", facts.version.as_bytes()).into());
+    }
+    if !matches!(&*facts.binlog_checksum, "CRC32" | "NONE") {
+        return Err(unexpected_value("binlog_checksum", facts.binlog_checksum.as_bytes()).into());
+    }
     if facts.server_id == settings.server_id {
         return Err(format!(
             "the source has the same server_id as this cluster ({}). Set a different one in [identity]",
@@ -376,9 +387,7 @@ fn unsupported_source(lacks: &ServerError, kind: &Answer) -> String {
              replicate directly from its MySQL server"
         );
     }
-    format!(
-        "the source ('{kind}') is not MySQL 5.6 or later ({lacks}). MariaDB is not supported as a source"
-    )
+    format!("the source ('{kind}') is neither MySQL 5.6 or later nor MariaDB ({lacks})")
 }
 
 fn refused(step: Step, what: &str, error: &ServerError) -> Failure {
@@ -390,16 +399,24 @@ fn refused(step: Step, what: &str, error: &ServerError) -> Failure {
             let account = error.denied_account().map(str::to_owned);
             Failure::from(text).caused_by(Misconfiguration::RegistrationRefused { account })
         }
+        _ if error.code == NO_BINARY_LOGGING => {
+            Failure::from("the source has log_bin off").caused_by(Misconfiguration::BinlogOff)
+        }
         _ => format!("the source refused {what}: {error}").into(),
     }
 }
 
-/// Returns the names of the variables that are read from a source: the mirrored ones and its identity.
-fn source_variables() -> impl Iterator<Item = &'static str> {
+/// Returns the names of the variables that are read from a source and stored.
+fn source_variables(flavor: Flavor) -> impl Iterator<Item = &'static str> {
     MIRRORED_VARIABLES
         .iter()
         .copied()
-        .chain(["server_id", "server_uuid"])
+        .chain(["server_id", "server_uuid", NATIVE_FOREIGN_KEYS])
+        .chain(
+            mariadb::VARIABLES
+                .into_iter()
+                .filter(move |_| flavor.is_mariadb()),
+        )
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@
 //! when it repeats.
 
 use kingbus_binlog::event::boundary::Step;
-use kingbus_binlog::event::{FileFingerprint, Header, kind};
+use kingbus_binlog::event::{Checksum, FileFingerprint, HEADER_LEN, Header, kind};
 use kingbus_log::state::meta::LastTransaction;
 use serde::{Deserialize, Serialize};
 
@@ -41,8 +41,14 @@ pub struct StoredFile {
 impl StoredFile {
     /// Whether the event at position `start` of this file is already stored. Fails if something
     /// else is stored at that position.
-    pub(super) fn has(&self, head: &Header, step: Step, start: u64) -> Result<bool, String> {
-        if head.kind == kind::PREVIOUS_GTIDS {
+    pub(super) fn has(
+        &self,
+        head: &Header,
+        step: Step,
+        start: u64,
+        checksum: Checksum,
+    ) -> Result<bool, String> {
+        if kind::is_previous_gtids(head.kind) {
             return Ok(true);
         }
         if start >= self.position {
@@ -50,8 +56,10 @@ impl StoredFile {
         }
         let end = start + u64::from(head.len);
         let has = match (step, head.kind) {
-            // These events end a file.
-            (Step::Control, kind::ROTATE | kind::STOP) => end == self.position,
+            // These events end a file. A source that lost only that event may have written the other.
+            (Step::Control, kind::ROTATE | kind::STOP) => {
+                end == self.position || self.may_end_at(start, checksum)
+            }
             (Step::Control, _) => end <= self.position,
             // The source only sends transactions that are not stored.
             (Step::Begin { .. } | Step::Inside | Step::End, _) => false,
@@ -63,6 +71,13 @@ impl StoredFile {
                 head.kind, self.position
             )),
         }
+    }
+
+    /// Whether what is stored from `start` on has exactly the length of a STOP or ROTATE event.
+    pub(super) fn may_end_at(&self, start: u64, checksum: Checksum) -> bool {
+        let stop_len = HEADER_LEN + checksum.trailer_len();
+        let rotate_len = stop_len + size_of::<u64>() + self.name.len();
+        [stop_len as u64, rotate_len as u64].contains(&self.position.saturating_sub(start))
     }
 }
 
@@ -110,6 +125,38 @@ pub(super) fn raise_after(last: &str, file: &str, raise: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_may_end_with_the_other_event_but_not_earlier() {
+        let has = |kind, len, stored_len: u64| {
+            let stored = StoredFile {
+                name: "binlog.000001".to_owned(),
+                ordinal: 1,
+                raise: 0,
+                of_source: true,
+                mark: FileFingerprint::default(),
+                position: 500 + stored_len,
+                last: None,
+                has_unverified_last: false,
+                newest_existing: None,
+            };
+            let head = Header {
+                timestamp: 0,
+                kind,
+                server_id: 1,
+                len,
+                next_position: 500 + len,
+                flags: 0,
+            };
+            stored.has(&head, Step::Control, 500, Checksum::Crc32)
+        };
+        for (kind, len) in [(kind::STOP, 23), (kind::ROTATE, 44)] {
+            let accepted: Vec<u64> = (1..300)
+                .filter(|stored_len| has(kind, len, *stored_len) == Ok(true))
+                .collect();
+            assert_eq!(accepted, [23, 44]);
+        }
+    }
 
     #[test]
     fn a_raised_name_keeps_its_base_and_its_width() {

@@ -73,6 +73,7 @@ impl Asked {
             by_gtid,
             server_id: 9,
             over_holes: false,
+            is_background: false,
             ..any
         }
     }

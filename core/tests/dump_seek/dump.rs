@@ -48,6 +48,7 @@ impl Dump {
                 checksum: true,
                 clock: false,
                 over_holes: false,
+                is_background: false,
                 only: None,
                 name: None,
             },

@@ -69,6 +69,9 @@ impl Log {
         let applied = Applied {
             catalog: Catalog {
                 stood_down: None,
+                cdc: Default::default(),
+                registry: Default::default(),
+                placement: Default::default(),
                 source: None,
                 identity: Some(Identity {
                     version: "9.7.4".to_owned(),

@@ -10,7 +10,7 @@ use kingbus_core::protocol::compression::Algorithms;
 use kingbus_core::protocol::packet::{HEADER_LEN, parse_header};
 use kingbus_core::server::{
     Account, Greeting, Identity, Input, NodeReply, NodeRequest, Output, ServerKey, Session,
-    StoredAccounts, Tls,
+    StoredAccounts, Tls, UpstreamReply,
 };
 
 use super::node;
@@ -169,10 +169,15 @@ impl Client {
             match output {
                 Output::Send(bytes) => self.sent.extend_from_slice(&bytes),
                 Output::Encrypt(begun) => self.encrypted = Some(begun),
+                Output::Upstream(_) => self.session.step(Input::Upstream {
+                    reply: UpstreamReply::NoServer,
+                    unix_time: self.now,
+                }),
                 Output::LogIn => self.session.step(Input::Admitted {
                     has_slot: self.has_slot,
                     unix_time: self.now,
                 }),
+                Output::Route(stream) => unreachable!("the port has no stream {stream}"),
                 Output::Denied(text) => self.denied = Some(text),
                 Output::Dump(request) => self.dump = Some(request),
                 Output::Ask(question) => {

@@ -110,7 +110,7 @@ fn greeting_offers_what_is_allowed() {
         ("zstd", ZSTD),
     ] {
         let mut client = Client::connect(Ok(only(allowed)), None);
-        let caps = format!("caps={:#010x}", 0x093a_a20d | capabilities);
+        let caps = format!("caps={:#010x}", 0x093f_a20d | capabilities);
         assert!(said(&mut client)[0].contains(&caps), "{allowed}");
     }
 }

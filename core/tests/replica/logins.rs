@@ -42,7 +42,7 @@ fn greeting_offers_what_is_there_and_nothing_more() {
     assert_eq!(
         said(&mut client),
         [
-            "HandshakeV10 version='9.7.4-2' thread=14 caps=0x0d3aa22d collation=255 \
+            "HandshakeV10 version='9.7.4-2' thread=14 caps=0x0d3fa22d collation=255 \
          status=AUTOCOMMIT auth_data_len=21 reserved=zero plugin='caching_sha2_password'"
         ]
     );

@@ -13,6 +13,7 @@ const UUID: &str = "8bc176b8-e510-11f1-b9c4-02fc00000001";
 
 pub(crate) fn tells(question: &NodeRequest) -> NodeReply {
     match question {
+        NodeRequest::GtidsAt(_) => panic!("this node has a MySQL source"),
         NodeRequest::Status | NodeRequest::Wait(..) => NodeReply::Status(Box::new(status())),
         NodeRequest::Source => NodeReply::Source(Box::new(status()), None),
         NodeRequest::Follow(_) | NodeRequest::SetSource(_) => {
@@ -109,6 +110,9 @@ pub(crate) fn status() -> Status {
         cluster_version: 2,
         retention: Default::default(),
         retention_agreed: false,
+        schema: None,
+        query_server: None,
+        sinks: Vec::new(),
         alerts: Vec::new(),
         nodes: Vec::new(),
         supported_version: 2,

@@ -96,8 +96,6 @@ pub(crate) struct Wire {
     pub(crate) established: Option<SourceFacts>,
     pub(crate) chunks: Vec<(u64, Bytes)>,
     pub(crate) begun: bool,
-    /// Whether all statements were executed.
-    pub(crate) ran: bool,
     /// Each change in whether the source waits for acknowledgments.
     pub(crate) waits: Vec<bool>,
     pub(crate) failed: Option<String>,
@@ -126,7 +124,6 @@ impl Wire {
             established: None,
             chunks: Vec::new(),
             begun: false,
-            ran: false,
             waits: Vec::new(),
             failed: None,
             why: None,
@@ -257,8 +254,6 @@ impl Wire {
                 Output::Established(facts) => self.established = Some(facts),
                 Output::Chunk { seq, body } => self.chunks.push((seq, body)),
                 Output::Begun => self.begun = true,
-                Output::Ran => self.ran = true,
-                Output::Rows(_) => {}
                 Output::Waits(waits) => self.waits.push(waits),
                 Output::Failed(failure) => {
                     self.failed = Some(failure.text.clone());

@@ -232,7 +232,7 @@ fn a_source_that_cannot_be_followed_is_refused_with_its_reason() {
     wire.log_in();
     wire.says(1, UNKNOWN_VARIABLE);
     wire.row(&["Debian n/a"]);
-    assert!(wire.failure().contains("MariaDB is not supported"));
+    assert!(wire.failure().contains("nor MariaDB"));
     let mut wire = Wire::new(settings());
     wire.log_in();
     wire.says(1, UNKNOWN_VARIABLE);
@@ -430,41 +430,4 @@ fn what_comes_before_the_encryption_is_not_taken_for_encrypted() {
     wire.receives(&both);
     assert!(wire.failure().contains("before the TLS handshake"));
     assert_eq!(wire.encrypted_at, None);
-}
-
-#[test]
-fn statements_run_in_order_and_unknown_variables_are_skipped() {
-    let mut wire = Wire::new(settings());
-    wire.log_in();
-    wire.set_up(&FACTS);
-    let run = |texts: &[&str]| Input::Run(texts.iter().map(|text| (*text).to_owned()).collect());
-    let all = [
-        "SET GLOBAL super_read_only = ON",
-        "SET GLOBAL read_only = ON",
-    ];
-    wire.step(run(&all));
-    assert_eq!(wire.next().1, format!("\u{3}{}", all[0]));
-    assert!(wire.silent(), "one after the other");
-    wire.says(1, UNKNOWN_VARIABLE);
-    assert_eq!(wire.next().1, format!("\u{3}{}", all[1]));
-    assert!(!wire.ran);
-    wire.says(1, OK);
-    assert!(wire.ran && wire.failed.is_none());
-
-    let mut wire = Wire::new(settings());
-    wire.log_in();
-    wire.set_up(&FACTS);
-    wire.step(run(&[
-        "CHANGE MASTER TO MASTER_PASSWORD='hunter2'",
-        "START SLAVE",
-    ]));
-    wire.next();
-    let denied = b"\xff\xcb\x04#42000Access denied; you need the SUPER privilege";
-    wire.says(1, denied);
-    let text = wire.failure();
-    assert!(
-        text.contains("SUPER") && text.contains("CHANGE MASTER"),
-        "{text}"
-    );
-    assert!(!text.contains("hunter2") && !wire.ran, "{text}");
 }

@@ -268,6 +268,9 @@ impl Plan {
             faults: Vec::new(),
             faults_ms: FIRST_FAULT_MS,
         };
+        if seed % 10 == 7 {
+            plan.add_cascade(rng);
+        }
         for left in (0..rng.range(1, 3)).rev() {
             plan.add_episode(rng, left == 0);
         }
@@ -282,6 +285,45 @@ impl Plan {
         }
         plan.faults.sort_by_key(|fault| fault.at_ms);
         plan
+    }
+
+    /// Adds a long impairment, during which the source and some nodes fail together, as in one zone.
+    fn add_cascade(&mut self, rng: &mut Rng) {
+        let (server, start_ms) = (Which::Primary, self.faults_ms);
+        let impairments = [
+            What::FillSlots(server, Slots::None),
+            What::ChangePassword(server),
+            prelude(rng, self.servers.len() as u64),
+        ];
+        let loses_host = rng.chance(500_000);
+        let of_source = [Kill { server, loses_host }, Partition(Nodes::All, server)];
+        let of_nodes = [
+            What::Crash(Nodes::Leader),
+            What::Pause(Nodes::Leader),
+            What::IsolateLeader,
+            What::Crash(Nodes::Followers),
+        ];
+        let (at_ms, for_ms) = (
+            start_ms + rng.range(2_000, 12_000),
+            rng.range(6_000, 18_000),
+        );
+        let faults = [
+            (start_ms, *rng.pick(&impairments), at_ms - start_ms + 500),
+            (at_ms, *rng.pick(&of_source), for_ms),
+            (
+                at_ms - 500 + rng.below(1_500),
+                *rng.pick(&of_nodes),
+                rng.range(1_000, for_ms),
+            ),
+        ];
+        self.faults
+            .extend(faults.map(|(at_ms, what, for_ms)| Fault {
+                at_ms,
+                trigger: None,
+                what,
+                for_ms,
+            }));
+        self.faults_ms = at_ms + for_ms + 2_000;
     }
 
     /// Adds a reason to replace the source, and faults that interfere.

@@ -356,6 +356,9 @@ impl Client {
                         subject: None,
                     });
                 }
+                Output::Route(_) | Output::Upstream(_) => {
+                    unreachable!("the account has no query privilege")
+                }
                 Output::LogIn => self.session.step(Input::Admitted {
                     has_slot: true,
                     unix_time: UNIX_TIME,

@@ -56,6 +56,15 @@ impl ServedFiles {
         self.all.iter()
     }
 
+    /// Returns the entries that start a file of a different server than the previous file's.
+    pub(super) fn source_changes(&self) -> impl Iterator<Item = Index> {
+        let changes = self
+            .all
+            .windows(2)
+            .filter(|pair| pair[0].source != pair[1].source);
+        changes.map(|pair| pair[1].first)
+    }
+
     /// Returns the name of the newest file after skipping `but` files.
     pub fn newest(&self, but: u64) -> Option<String> {
         let at = (self.all.len() as u64).checked_sub(1 + but)?;

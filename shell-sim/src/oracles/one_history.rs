@@ -13,7 +13,7 @@ use bytes::Bytes;
 use kingbus_core::base::checksum::crc32c;
 use kingbus_core::base::types::Index;
 use kingbus_core::base::version::Version;
-use kingbus_core::binlog::event::{Checksum, GtidEvent, Header, event_len};
+use kingbus_core::binlog::event::{Checksum, GtidEvent, Header, MAGIC, event_len};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::log::chunk::{Chunk, Part};
 use kingbus_core::log::state::catalog::Command;
@@ -199,6 +199,9 @@ impl OneHistory {
             | Command::StandDown(_)
             | Command::UpdateSource { .. }
             | Command::Consume { .. }
+            | Command::Cdc { .. }
+            | Command::Registry { .. }
+            | Command::Place(_)
             | Command::Schemas { .. }
             | Command::SetRetention { .. } => {}
             Command::SetClusterVersion(version) => self.versions.push((entry, version.0)),
@@ -395,6 +398,20 @@ impl OneHistory {
             return Some(None);
         }
         Some(Some(self.transactions[*self.places.get(gtid)?].index))
+    }
+
+    /// Returns the transactions of the file with this ordinal.
+    pub(super) fn in_file(&self, ordinal: u64) -> &[Stored] {
+        let start_of = |file| self.transactions.partition_point(|one| one.file < file);
+        &self.transactions[start_of(ordinal)..start_of(ordinal + 1)]
+    }
+
+    /// Returns the file with this ordinal as a plain binlog file, without its final ROTATE or STOP.
+    pub fn file_bytes(&self, ordinal: u64) -> Vec<u8> {
+        let file = self.files.by_ordinal(ordinal).expect("it was stored");
+        let mut pieces = vec![&MAGIC[..], &file.format[..], &file.previous[..]];
+        pieces.extend(self.in_file(ordinal).iter().map(|one| &one.bytes[..]));
+        pieces.concat()
     }
 
     /// Returns the stored transactions in order.

@@ -37,6 +37,10 @@ impl Requests {
             | AdminInput::Configured { .. }
             | AdminInput::Archive { .. }
             | AdminInput::ArchiveCorruption(_)
+            | AdminInput::SchemaReport(_)
+            | AdminInput::CdcReport(_)
+            | AdminInput::Place(..)
+            | AdminInput::OfferLeadership(_)
             | AdminInput::ArchiveVerified { .. }
             | AdminInput::Timeline { .. }
             | AdminInput::RepairCopies { .. } => return,
@@ -54,6 +58,8 @@ impl Requests {
             | AdminInput::StepDown { token }
             | AdminInput::ChangeFailover { token, .. }
             | AdminInput::Consume { token, .. }
+            | AdminInput::ChangeCdc { token, .. }
+            | AdminInput::ChangeRegistry { token, .. }
             | AdminInput::ForgetReplica { token, .. }
             | AdminInput::Failover { token, .. }
             | AdminInput::SetLimits { token, .. }
@@ -130,6 +136,7 @@ impl Open {
                     })
             }
             AdminInput::SetSource { .. }
+            | AdminInput::UpdateSource { .. }
             | AdminInput::Follow { .. }
             | AdminInput::ChangeAccount { .. }
             | AdminInput::ChangeFailover { .. }
@@ -144,8 +151,12 @@ impl Open {
     /// Whether the request's command is in the log, and whether its outcome there matches `could`.
     fn is_logged(&self, could: bool, oracles: &Oracles) -> bool {
         let mut since = oracles.commands.since(self.applied).iter();
-        since.any(|(entry, command, _)| match (&self.request, command) {
+        since.any(|(entry, command, set)| match (&self.request, command) {
             (AdminInput::SetSource { .. }, Command::SetSource { .. }) => true,
+            (AdminInput::UpdateSource { update, .. }, Command::UpdateSource { update: is, .. }) => {
+                let host = update.definition.as_ref().map(|new| &new.host);
+                update == is && host.is_none_or(|host| set.source.as_ref() == Some(host))
+            }
             (AdminInput::Follow { follow, .. }, Command::Follow { follow: is, .. }) => follow == is,
             (AdminInput::SetLimits { limits, .. }, Command::SetRetention { limits: is, .. }) => {
                 limits == is

@@ -24,7 +24,8 @@ pub struct Commands {
 /// The settings that operators have made.
 #[derive(Clone, Debug, Default)]
 pub struct OperatorSettings {
-    source: Option<String>,
+    /// The source's host.
+    pub(super) source: Option<String>,
     /// Whether replication from the source is paused.
     pub paused: bool,
     /// Whether the cluster has left the source to a rival.

@@ -24,6 +24,7 @@ fn limits(name: &str) -> (u64, u64) {
         | "checkpoint_bytes"
         | "long_body_bytes"
         | "transaction_bytes_max"
+        | "event_bytes_max"
         | "link_bytes_max" => (1, GIB),
         _ if name.ends_with("_ppm") => (0, 1_000_000),
         _ if name.contains("_us") => (0, HOUR_MS * 1_000),

@@ -161,6 +161,10 @@ settings! {
     after_commit = 0,
     /// The maximum size of an ordinary transaction.
     transaction_bytes_max = 2_000,
+    /// 1: all ordinary transactions have that size, so that positions repeat from file to file.
+    uniform = 0,
+    /// The maximum size of a row event's body in the transaction of a `transaction` fault.
+    event_bytes_max = 300_000,
     /// The share of transactions that are larger than a chunk.
     huge_ppm = 0,
     /// The share of transactions without BEGIN (DDL).

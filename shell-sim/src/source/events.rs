@@ -77,7 +77,13 @@ pub(super) fn put(
     }
 }
 
-fn event(context: EventContext, kind: u8, start: u64, head_flags: u16, body: &[u8]) -> Vec<u8> {
+pub(crate) fn event(
+    context: EventContext,
+    kind: u8,
+    start: u64,
+    head_flags: u16,
+    body: &[u8],
+) -> Vec<u8> {
     let mut out = Vec::new();
     put(&mut out, context, kind, start, head_flags, body);
     out
@@ -86,8 +92,12 @@ fn event(context: EventContext, kind: u8, start: u64, head_flags: u16, body: &[u
 /// Builds the FORMAT_DESCRIPTION at the start of a file. `created` is the server's start time, or
 /// 0.
 pub fn format_description(context: EventContext, created: u32) -> Vec<u8> {
+    format_description_of(&context.version(), context, created)
+}
+
+pub(crate) fn format_description_of(version: &str, context: EventContext, created: u32) -> Vec<u8> {
     let mut body = vec![4, 0];
-    body.extend_from_slice(context.version().as_bytes());
+    body.extend_from_slice(version.as_bytes());
     body.resize(2 + 50, 0);
     body.extend_from_slice(&created.to_le_bytes());
     body.push(HEADER_LEN as u8);

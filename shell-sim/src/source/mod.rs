@@ -332,7 +332,11 @@ impl Source {
         let rare = self.shapes.chance(world.rare_ppm);
         let rarest = *self.shapes.pick(&TransactionKind::RARE);
         let (len, event_len, shape) = match len {
-            Some(len) => (len, 300_000, TransactionKind::Rows),
+            Some(len) => (len, world.event_bytes_max as usize, TransactionKind::Rows),
+            None if world.uniform > 0 => {
+                let len = world.transaction_bytes_max as usize;
+                (len, len, TransactionKind::Rows)
+            }
             None if huge => {
                 let event_len = *rng.pick(&[150_000, 400_000, 1_500_000]);
                 let shape = if rare {

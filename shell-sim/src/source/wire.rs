@@ -16,6 +16,7 @@ use super::{Piece, Source, Stream};
 use crate::mysql::packets::Packets;
 use crate::mysql::server::{Answer, PASSWORD, Server, Setup, USER, error};
 use crate::mysql::{compression, read_len};
+use crate::oracles::OwedAcks;
 use crate::rng::Rng;
 use crate::schedule::CLUSTER;
 
@@ -38,6 +39,7 @@ pub struct Wire {
     pub outputs: VecDeque<Output>,
     /// The session has acknowledged all transactions before this one.
     pub acknowledged: Option<usize>,
+    pub owed: OwedAcks,
     rng: Rng,
 }
 
@@ -69,6 +71,7 @@ impl Wire {
             sent_ms: 0,
             outputs: VecDeque::new(),
             acknowledged: None,
+            owed: OwedAcks::default(),
             rng,
         };
         wire.send(&[greeting]);
@@ -123,10 +126,14 @@ impl Wire {
                 None if is_silent && bytes == 0 => (stream.alive(source), false),
                 None => break,
                 Some(Piece::Event(event)) => (event, false),
-                Some(Piece::End(event, ordinal)) => (
-                    event,
-                    source.semi_sync.asks(ordinal, source.transactions.len()),
-                ),
+                Some(Piece::End(event, ordinal)) => {
+                    let asks = source.semi_sync.asks(ordinal, source.transactions.len());
+                    if asks && source.semi_sync.is_there() {
+                        self.owed
+                            .requested(source.transactions[ordinal].gtid(), ordinal);
+                    }
+                    (event, asks)
+                }
                 Some(Piece::Skipped(ordinal)) => {
                     pumped.known_before = Some(ordinal + 1);
                     continue;
@@ -155,7 +162,10 @@ impl Wire {
                 Some(text) => self.send(&[error(1236, text)]),
                 None => self.stream = Some(Stream::new(source, executed)),
             },
-            Answer::Acknowledged(before) => self.acknowledged = Some(before),
+            Answer::Acknowledged(before) => {
+                self.owed.acknowledged(before);
+                self.acknowledged = Some(before);
+            }
         }
         self.packets.method = self.server.compression();
         Ok(())

@@ -161,7 +161,11 @@ impl World {
                 search_key: SearchKey::Time(stored.committed_us() + rng.below(3) - 1),
             },
             (22, _) => {
-                let definition = definition(settings, &self.sources, &mut self.oracles.history);
+                // Some updates are meant for a server that is not the source.
+                let definition = match token.is_multiple_of(3) {
+                    true => server(NOBODY.to_string(), settings),
+                    false => definition(settings, &self.sources, &mut self.oracles.history),
+                };
                 let update = Box::new(SourceUpdate {
                     definition: Some(definition),
                     ..SourceUpdate::default()

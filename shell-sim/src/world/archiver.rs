@@ -48,6 +48,8 @@ pub struct NodeArchiver {
     /// The node's request for a verification, and the one being answered.
     requested: Option<Index>,
     verifying: Index,
+    /// The node's applied index when it last received the result of a verification.
+    pub(super) verified_at: Index,
     pub(super) tasks: [Progress; 2],
 }
 
@@ -285,7 +287,7 @@ impl World {
                 file.object_bytes = Some(OBJECT_BYTES);
                 steps.extend(self.upload(step.file, file, 0, transfer));
             }
-            steps.push(Step::SetPosition(scn, step.pin));
+            steps.extend(step.pin.map(|entry| Step::SetPosition(scn, entry)));
         }
         if let Some(step) = round.open_step(contents, files).map_err(text)? {
             let number = step.number_before + step.file.gtids.count();

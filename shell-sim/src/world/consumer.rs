@@ -14,7 +14,7 @@ use kingbus_core::rows::{Changes, StreamOptions};
 
 use super::{Event, World};
 use crate::operator::FIND_TOKENS;
-use crate::oracles::{ConsumerProgress, Violation};
+use crate::oracles::{ConsumerProgress, Violation, check_diverged_lookup};
 use crate::rng::Rng;
 
 /// The share of stream pieces after which the consumer is killed.
@@ -114,9 +114,10 @@ impl World {
             return Ok(());
         }
         let has = &self.consumer.has;
-        found
-            .iter()
-            .try_for_each(|found| has.found(found, &self.oracles.history))?;
+        if let Some(found) = &found {
+            has.found(found, &self.oracles.history)?;
+            check_diverged_lookup(found, &self.oracles.history)?;
+        }
         match found.and_then(|found| resume::executed_through_found(has.scn, found).ok()) {
             Some(executed) => {
                 self.probes.hit("consumer_resumed");
@@ -172,18 +173,7 @@ impl World {
         let consumer = &mut self.consumer;
         let request = consumer.request.as_mut().expect("it reads");
         request.heard_us = self.now_us;
-        let mut lines = Vec::new();
-        for mut events in pieces.iter().map(|piece| &piece[..]) {
-            while !events.is_empty() || request.changes.has_more() {
-                let mut out = Vec::new();
-                events = &events[request
-                    .changes
-                    .take(events, &mut out)
-                    .expect("it is tolerant")..];
-                lines.append(&mut out);
-            }
-        }
-        request.changes.put_heartbeat(&mut lines);
+        let mut lines = decode(&mut request.changes, &[&pieces[0], &pieces[1]]);
         let dies = !self.timeline.is_healed() && consumer.rng.chance(KILLED_PPM);
         if dies {
             lines.truncate(consumer.rng.below(lines.len() as u64 + 1) as usize);
@@ -227,4 +217,18 @@ impl World {
         let lacks = self.schedule.settings.consumer > 0 && has < all;
         lacks.then(|| format!("the consumer has {has} of {all} transactions"))
     }
+}
+
+/// Returns the lines of a change stream for these events, followed by a heartbeat.
+pub(super) fn decode(changes: &mut Changes, pieces: &[&[u8]]) -> Vec<u8> {
+    let mut lines = Vec::new();
+    for mut events in pieces.iter().copied() {
+        while !events.is_empty() || changes.has_more() {
+            let mut out = Vec::new();
+            events = &events[changes.take(events, &mut out).expect("it is tolerant")..];
+            lines.append(&mut out);
+        }
+    }
+    changes.put_heartbeat(&mut lines);
+    lines
 }

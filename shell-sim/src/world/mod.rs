@@ -3,6 +3,7 @@
 
 mod admin;
 mod archive;
+mod archive_readers;
 mod archive_requests;
 mod archiver;
 mod armed_cuts;
@@ -429,6 +430,9 @@ impl World {
             Input::Source(input) => self.keep_for_later(node, input),
             Input::Admin(AdminInput::Archive { error }) => {
                 host.process.is_unarchived = error.is_some();
+            }
+            Input::Admin(AdminInput::ArchiveVerified { .. }) => {
+                host.process.archiver.verified_at = Index(self.oracles.state.next(node).0 - 1);
             }
             Input::Admin(request) => {
                 let applied = Index(self.oracles.state.next(node).0 - 1);

@@ -12,8 +12,8 @@ use super::{Event, Progress, WATCH_US, World};
 use crate::convergence::{NodeReport, lacks};
 use crate::operator::{RequestKind, STATUS_TOKEN};
 use crate::oracles::{
-    Observed, Violation, a_silent_node_is_found, check_serves_while_fresh, has_settled,
-    the_status_is_true,
+    Observed, Violation, a_silent_node_is_found, check_serves_while_fresh, check_wrong_positions,
+    has_settled, the_status_is_true,
 };
 use crate::trace::Note;
 
@@ -195,6 +195,10 @@ impl World {
         self.is_true(node, status)?;
         self.admin_on_status(node, life, status);
         self.archiver_on_status(node, status);
+        if status.serving {
+            self.read_archive(status)?;
+            check_wrong_positions(status, &self.oracles.history)?;
+        }
         self.source_setup.look(status, &self.sources);
         self.check_source_error(node, status)?;
         self.check_stand_down(node, status)?;

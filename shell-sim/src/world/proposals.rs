@@ -96,7 +96,11 @@ impl World {
         base: &Base,
     ) -> Result<(), Violation> {
         let in_force = self.settings_since(leader, since_us);
-        let mut pins = self.registered_pins(&in_force, self.oracles.purges.first(leader));
+        let first = self.oracles.purges.first(leader);
+        let mut pins = self.registered_pins(&in_force, first);
+        // A purge waits for the verification, so the leader knows of a pin that the verification has set.
+        let verified_at = self.hosts[leader].process.archiver.verified_at;
+        pins.extend(self.registered_pins(&self.settings_from(verified_at), first));
         for node in (0..self.hosts.len()).filter(|node| self.is_in_contact(leader, *node, since_us))
         {
             pins.extend(self.pins_at(node, since_us));
@@ -117,7 +121,12 @@ impl World {
             .filter(|(us, _)| *us <= since_us)
             .map(|(_, applied)| *applied)
             .next();
-        let (applied, commands) = (earlier.unwrap_or_default(), &self.oracles.commands);
+        self.settings_from(earlier.unwrap_or_default())
+    }
+
+    /// Returns the settings after the entry `applied`, and all later ones.
+    fn settings_from(&self, applied: Index) -> Vec<&OperatorSettings> {
+        let commands = &self.oracles.commands;
         let later = commands.since(applied).iter().map(|(.., set)| set);
         later.chain([commands.behind(applied)]).collect()
     }

@@ -19,8 +19,16 @@ impl World {
         let Some(wire) = &mut link.wire else {
             return Ok(());
         };
+        let committed = match input {
+            source::Input::Committed { seq } => Some(seq),
+            _ => None,
+        };
         wire.tell(input, self.sources.history(link.history))
             .map_err(the_source_is_understood)?;
+        let has_failed = matches!(wire.outputs.back(), Some(Output::Failed(_)));
+        if let Some(seq) = committed.filter(|_| !has_failed) {
+            wire.owed.committed(seq)?;
+        }
         let acknowledged = wire.acknowledged.take();
         self.acknowledge(node, acknowledged)
     }

@@ -375,6 +375,9 @@ impl World {
             .expect("it brought the chunk");
         let chunk =
             Chunk::parse(&body).map_err(|error| the_source_is_understood(error.to_string()))?;
+        if let Some(wire) = &mut link.wire {
+            wire.owed.proposed(seq, &chunk);
+        }
         link.in_parts = matches!(chunk.part, Part::First | Part::Middle);
         self.probes
             .hit_if(chunk.end_position >> 32 > 0, "file_beyond_4_gib");

@@ -78,6 +78,23 @@ impl Archive {
         Ok(Scn(earlier + 1))
     }
 
+    /// Returns the transaction of the set that was committed first.
+    pub async fn first_of(
+        &self,
+        requests: &NodeHandle,
+        gtids: &GtidSet,
+    ) -> Result<FoundTransaction, Refusal> {
+        let (mut earlier, mut first) = (gtids.clone(), None);
+        // Each round leaves fewer GTIDs, and usually none.
+        while let Some((tsid, gno, _)) = { earlier.ranges().next() } {
+            let found = self
+                .find(requests, SearchKey::Gtid(Gtid { tsid, gno }))
+                .await?;
+            earlier = earlier.intersection(&first.insert(found).before);
+        }
+        first.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "the GTID set is empty"))
+    }
+
     /// Returns the stored transaction of the set that was committed last.
     pub async fn last_of(
         &self,

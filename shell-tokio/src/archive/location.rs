@@ -49,7 +49,7 @@ pub(super) fn open(
     let url = archive_url::parse(&settings.url)?;
     let failed = |why: String| format!("Cannot open the archive {}: {why}", settings.url);
     let Some(provider) = provider(&url) else {
-        let store = LocalFileSystem::new_with_prefix(directory(&url)?);
+        let store = LocalFileSystem::new_with_prefix(directory(&url, settings)?);
         let store = store.map_err(|error| failed(reason(&error)))?;
         return Ok((Arc::new(store.with_fsync(true)), Path::default()));
     };
@@ -166,20 +166,26 @@ fn build(
 /// Fails if the archive is a directory that no longer exists.
 pub(super) fn check_mounted(settings: &Archive) -> Result<(), String> {
     let url = archive_url::parse(&settings.url)?;
-    provider(&url).map_or_else(|| directory(&url).map(drop), |_| Ok(()))
+    provider(&url).map_or_else(|| directory(&url, settings).map(drop), |_| Ok(()))
 }
 
-/// Returns the archive directory. It is never created: if its disk is not mounted, the archive
-/// would fill the underlying file system.
-fn directory(url: &Url) -> Result<PathBuf, String> {
+/// Returns the archive directory. The configured one is never created: if its disk is not mounted,
+/// the archive would fill the underlying file system.
+fn directory(url: &Url, settings: &Archive) -> Result<PathBuf, String> {
     let directory = url
         .to_file_path()
         .map_err(|()| format!("{url} is not a valid path"))?;
-    if !directory.is_dir() {
-        let directory = directory.display();
+    let configured = directory
+        .ancestors()
+        .nth(if settings.is_of_stream { 2 } else { 0 });
+    if let Some(missing) = configured.filter(|configured| !configured.is_dir()) {
+        let directory = missing.display();
         return Err(format!(
             "The archive directory {directory} does not exist: mount it or create it"
         ));
+    }
+    if settings.is_of_stream {
+        crate::disk::copies::create(&directory)?;
     }
     Ok(directory)
 }

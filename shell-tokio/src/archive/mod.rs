@@ -35,6 +35,7 @@ pub use self::manifests::Manifests;
 use self::read_failures::ReadFailures;
 pub use self::repair_copies::serve_repair_copies;
 use crate::config::{self, Config};
+use crate::metrics::counters::ArchiveGauges;
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use crate::node::subscriptions::Subscription;
 
@@ -69,6 +70,7 @@ pub struct Archive {
     /// Tasks to wake after each listing.
     listeners: Mutex<Vec<Subscription>>,
     failures: Arc<ReadFailures>,
+    gauges: Mutex<ArchiveGauges>,
 }
 
 /// The result of listing the archive.
@@ -101,6 +103,10 @@ impl Archive {
     /// Returns the archive configuration, or `None` if there is no archive.
     pub fn settings(&self) -> Option<config::Archive> {
         self.config.as_ref()?.borrow().archive.clone()
+    }
+
+    pub fn gauges(&self) -> MutexGuard<'_, ArchiveGauges> {
+        locked(&self.gauges)
     }
 
     /// Returns the latest listing without blocking.

@@ -9,14 +9,17 @@ mod throttle;
 mod upload;
 mod verification;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use kingbus_core::base::types::Index;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_core::node::io::Event;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 use self::archive_file::FileArchiver;
 use self::rounds::Rounds;
@@ -24,9 +27,29 @@ use self::throttle::Throttle;
 use crate::archive::{Archive, Bucket};
 use crate::node::handle::NodeHandle;
 use crate::node::subscriptions::Subscription;
-use crate::os;
+use crate::os::{self, Pool};
 use crate::replicas::local_dump::LocalDumps;
 use crate::source::schema_tracker::SchemaTracker;
+
+/// Maximum number of streams that upload at once, and of those that verify.
+const TURNS_MAX: usize = 4;
+
+/// What the archivers of all streams share.
+pub struct Uploads {
+    thread: OnceLock<Pool>,
+    uploading: Semaphore,
+    verifying: Semaphore,
+}
+
+impl Default for Uploads {
+    fn default() -> Uploads {
+        Uploads {
+            thread: OnceLock::new(),
+            uploading: Semaphore::new(TURNS_MAX),
+            verifying: Semaphore::new(TURNS_MAX),
+        }
+    }
+}
 
 /// Runs the archive tasks from the moment an archive is configured.
 pub async fn run(
@@ -34,6 +57,7 @@ pub async fn run(
     schemas: Arc<SchemaTracker>,
     node: Arc<NodeHandle>,
     cluster: Uuid,
+    uploads: Arc<Uploads>,
 ) {
     let reloads = node.events.subscribe(|_| false);
     while dumps.archive().settings().is_none() {
@@ -50,6 +74,7 @@ pub async fn run(
         started: Instant::now(),
         error: Mutex::default(),
         throttle: Throttle::default(),
+        uploads,
     });
     for task in [&shared.rounds, &shared.reporter, &shared.verification] {
         shared.archive().wake_on_listing(task.clone());
@@ -58,27 +83,34 @@ pub async fn run(
         .archive()
         .wake_on_stale_listing(shared.lister.clone());
     let (own, rounds) = (shared.clone(), Rounds::new(shared.clone(), cluster));
-    let thread = os::spawn("archive", async move {
-        os::set_background_priority();
+    // The uploads end when this task is aborted.
+    let (_running, stop) = oneshot::channel::<()>();
+    let thread = shared
+        .uploads
+        .thread
+        .get_or_init(|| Pool::new("archive", 1, os::set_background_priority));
+    let thread = thread.spawn(async move {
         tokio::select! {
             biased;
+            _ = stop => {}
             () = rounds.run() => {}
             () = verification::run(&own) => {}
         }
     });
-    let (lister, reporter) = (shared.clone(), shared.clone());
-    let mut lister = tokio::spawn(async move { monitor::refresh_listing(&lister).await });
-    let mut reporter = tokio::spawn(async move { monitor::report(&reporter).await });
-    // A task ends only if it panics, or with the node.
-    tokio::select! {
-        biased;
-        () = thread.ended() => {}
-        _ = &mut lister => {}
-        _ = &mut reporter => {}
-    }
-    reporter.abort();
+    let (lister, reporter, mut tasks) = (shared.clone(), shared.clone(), JoinSet::new());
+    tasks.spawn(thread.ended());
+    tasks.spawn(async move { monitor::refresh_listing(&lister).await }.in_current_span());
+    tasks.spawn(async move { monitor::report(&reporter).await }.in_current_span());
+    supervise(&shared.node, tasks).await;
+}
+
+/// Raises an alert when one of the tasks ends, which it does only if it panics, or with the node.
+async fn supervise(node: &NodeHandle, mut tasks: JoinSet<()>) {
+    tasks.join_next().await;
+    // The reporter would clear the alert.
+    drop(tasks);
     let text = "The archiver has stopped. See the server log for the cause, and restart this node.";
-    shared.node.report_archive_error(Some(text.into())).await;
+    node.report_archive_error(Some(text.into())).await;
 }
 
 fn affects_archiving(event: &Event) -> bool {
@@ -109,6 +141,7 @@ struct Shared {
     /// Why the last round failed.
     error: Mutex<Option<String>>,
     throttle: Throttle,
+    uploads: Arc<Uploads>,
 }
 
 impl Shared {
@@ -156,5 +189,30 @@ impl Shared {
     fn set_error(&self, error: Option<String>) {
         *self.error.lock().unwrap_or_else(PoisonError::into_inner) = error;
         self.reporter.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_core::node::io::{AdminInput, Input};
+
+    use super::*;
+    use crate::node::inbox;
+
+    #[tokio::test]
+    async fn panic_in_any_task_is_reported_to_the_node() {
+        for failing in 0..3 {
+            let task = |nth| async move {
+                assert_ne!(nth, failing, "the panic under test");
+                std::future::pending().await
+            };
+            let (inbox, _disk, mut inputs) = inbox::queues();
+            supervise(&NodeHandle::new(inbox), (0..3).map(task).collect()).await;
+            let input = inputs.next().await;
+            assert!(matches!(
+                input,
+                Some(Input::Admin(AdminInput::Archive { error: Some(_) }))
+            ));
+        }
     }
 }

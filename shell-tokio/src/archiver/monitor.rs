@@ -1,6 +1,5 @@
 //! Keeps a node's archive listing current, and reports the archive's lag, errors and corruption.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kingbus_core::api::states::DiskState;
@@ -10,10 +9,7 @@ use tracing::{debug, info, warn};
 
 use super::Shared;
 use crate::archive::Listing;
-use crate::metrics::counters::{
-    ARCHIVE_CORRUPT_FILES, ARCHIVE_FIRST_COMMIT_S, ARCHIVE_GAPS, ARCHIVE_LAG_S,
-    ARCHIVE_LAST_COMMIT_S, ARCHIVE_WAITING, ARCHIVE_WAITING_S,
-};
+use crate::metrics::counters::ArchiveGauges;
 use crate::os::{self, timestamp};
 
 /// Minimum interval between listings, and between reports.
@@ -30,8 +26,7 @@ const LAG_INTERVAL: Duration = Duration::from_secs(5);
 /// Lists the storage whenever its contents may have changed.
 pub(super) async fn refresh_listing(shared: &Shared) {
     let archive = shared.archive();
-    let age_max = || match archive.seen().is_some() && ARCHIVE_WAITING.load(Ordering::Relaxed) == 0
-    {
+    let age_max = || match archive.seen().is_some() && archive.gauges().waiting == 0 {
         true => Duration::from_millis(shared.interval_ms()).clamp(LISTING_AGE_MIN, LISTING_AGE_MAX),
         false => LISTING_AGE_MIN,
     };
@@ -85,13 +80,15 @@ pub(super) async fn report(shared: &Shared) {
         let since_commit_s = backlog
             .since_us
             .map(|us| os::unix_time().saturating_sub(us / 1_000_000));
-        ARCHIVE_WAITING_S.store(since_commit_s.unwrap_or(age_s), Ordering::Relaxed);
-        ARCHIVE_LAG_S.store(lag_ms / 1_000, Ordering::Relaxed);
-        if ARCHIVE_WAITING.swap(backlog.files, Ordering::Relaxed) < backlog.files {
+        let gauges = ArchiveGauges {
+            waiting: backlog.files,
+            waiting_s: since_commit_s.unwrap_or(age_s),
+            lag_s: lag_ms / 1_000,
+            ..gauges_of(seen.as_ref())
+        };
+        if std::mem::replace(&mut *archive.gauges(), gauges).waiting < backlog.files {
             shared.lister.wake();
         }
-        export(seen.as_ref());
-
         let found = seen
             .as_ref()
             .and_then(|seen| describe_corruption(seen, &log));
@@ -119,16 +116,19 @@ pub(super) async fn report(shared: &Shared) {
     }
 }
 
-fn export(seen: Option<&Listing>) {
+fn gauges_of(seen: Option<&Listing>) -> ArchiveGauges {
     let contents = seen.map(|seen| &*seen.contents);
     let commits_us = contents.and_then(|contents| contents.recoverable()?.commits_us);
     let (first_us, last_us) = commits_us.unwrap_or_default();
-    ARCHIVE_FIRST_COMMIT_S.store(first_us / 1_000_000, Ordering::Relaxed);
-    ARCHIVE_LAST_COMMIT_S.store(last_us / 1_000_000, Ordering::Relaxed);
     let counts = contents.map(|one| (one.corruption().count(), one.all().gaps(None).len()));
     let (corrupt, gaps) = counts.unwrap_or_default();
-    ARCHIVE_CORRUPT_FILES.store(corrupt, Ordering::Relaxed);
-    ARCHIVE_GAPS.store(gaps, Ordering::Relaxed);
+    ArchiveGauges {
+        first_commit_s: first_us / 1_000_000,
+        last_commit_s: last_us / 1_000_000,
+        corrupt_files: corrupt,
+        gaps,
+        ..ArchiveGauges::default()
+    }
 }
 
 fn describe_corruption(seen: &Listing, log: &LogState) -> Option<String> {

@@ -9,6 +9,7 @@ use kingbus_core::archive::{
     Archiver, Cleanup, Conflict, FORMAT, LastScn, LogState, Manifest, OpenStep, Round, Step,
     Transfer, check_chain, check_owner,
 };
+use kingbus_core::base::version::Version;
 use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::node::io::ListedFile;
@@ -123,12 +124,15 @@ impl Rounds {
         {
             self.shared.set_position(scn, entry).await?;
         }
+        let uploads = self.shared.uploads.clone();
         for step in round.steps(contents, &files) {
+            let _turn = uploads.uploading.acquire().await;
             let Some(log) = self.state_during(round, listing).await? else {
                 return Ok(false);
             };
             self.execute(step.map_err(conflict)?, listing, &log).await?;
         }
+        let _turn = uploads.uploading.acquire().await;
         let Some(log) = self.state_during(round, listing).await? else {
             return Ok(false);
         };
@@ -181,7 +185,10 @@ impl Rounds {
             };
             self.commit(&files, file, mode).await?;
         }
-        shared.set_position(scn, step.pin).await
+        match step.pin {
+            Some(entry) => shared.set_position(scn, entry).await,
+            None => Ok(()),
+        }
     }
 
     async fn upload_open_file(
@@ -240,8 +247,10 @@ impl Rounds {
         file: Manifest,
         mode: PutMode,
     ) -> Result<(), String> {
+        let status = self.shared.node.status().await.ok_or(NODE_UNRESPONSIVE)?;
+        let version = Version(status.cluster_version);
         let history = match self.shared.schemas.current(&self.shared.node).await {
-            Ok(history) => history.and_then(|history| history.encode()),
+            Ok(history) => history.and_then(|history| history.encode(version)),
             Err(text) if self.archiver.requires_schemas() => return Err(files.failed(&file, text)),
             Err(text) => {
                 warn!("Archiving {} without the schema history: {text}", file.name);

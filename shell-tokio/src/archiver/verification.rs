@@ -61,6 +61,7 @@ async fn verify(
     };
     let (files, mut has_failed) = (shared.node.files().await?, false);
     for file in verifier.due(&contents, &files, before, shared.now_ms()) {
+        let _turn = shared.uploads.verifying.acquire().await;
         match read(&bucket, &file).await {
             Ok(()) => verifier.passed(&contents, &file, shared.now_ms()),
             Err(ArchiveError::Unavailable(text)) => return Err(text),

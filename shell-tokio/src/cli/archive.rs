@@ -14,8 +14,10 @@ use super::output::{is_json, json_only, pretty, say, verified};
 use super::output_file::{NewFile, sha256};
 use super::progress::Progress;
 use super::status_text::table;
+use super::stopped_node::StreamArg;
 use crate::archive::{Bucket, Download, Manifests};
 use crate::config::{self, user_input};
+use crate::disk::copies;
 
 /// An empty archive means that the URL is wrong or the archive was lost.
 pub(crate) const EMPTY: &str = "The archive is empty. Check its URL.";
@@ -58,11 +60,18 @@ pub(super) struct LocationArgs {
     /// Configuration file [default: kingbus.toml in the current directory or in /etc/kingbus]
     #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    stream: StreamArg,
 }
 
 impl LocationArgs {
     fn open(&self) -> Result<Bucket, String> {
         let given = match &self.url {
+            Some(_) if self.stream.other().is_some() => {
+                return Err(
+                    "With --url, omit --stream and end the URL with /streams/NAME-ID.".to_owned(),
+                );
+            }
             Some(url) => config::Archive::at(url).map_err(|text| format!("--url: {text}"))?,
             None => self.configured()?,
         };
@@ -75,7 +84,17 @@ impl LocationArgs {
         let text = user_input::read(&file)
             .map_err(|error| wrong(format!("{error}. Pass --url or --config")))?;
         let found = config::Archive::parse(&text).map_err(wrong)?;
-        found.ok_or_else(|| wrong("no [archive] section. Pass --url".to_owned()))
+        let archive = found.ok_or_else(|| wrong("no [archive] section. Pass --url".to_owned()))?;
+        let Some(name) = self.stream.other() else {
+            return Ok(archive);
+        };
+        let data = config::Config::load(&file)
+            .map_err(|error| error.to_string())?
+            .data;
+        let id = copies::load(&data)?.registry.named(name).map(|(id, _)| id);
+        let unknown =
+            format!("There is no stream '{name}'. For a deleted one, pass its archive with --url.");
+        Ok(archive.of_stream(name, id.ok_or(unknown)?))
     }
 }
 

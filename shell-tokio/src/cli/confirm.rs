@@ -12,7 +12,7 @@ pub struct ConfirmArgs {
     /// Show the effect without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask for confirmation. Without a terminal, kingbus never asks
+    /// Do not ask for confirmation. Without a terminal, this is implied except for `stream delete`
     #[arg(long, short)]
     yes: bool,
 }
@@ -20,6 +20,16 @@ pub struct ConfirmArgs {
 impl ConfirmArgs {
     pub(super) fn is_dry_run(&self) -> bool {
         self.dry_run
+    }
+
+    /// Like [`proceed`](Self::proceed), but without a terminal it needs `--yes`.
+    pub(super) fn insist(&self, question: &str, effect: &str) -> Result<bool, String> {
+        if !self.yes && !self.dry_run && Terminal::open().is_none() {
+            return Err(format!(
+                "{effect}Nothing was changed. There is no terminal to ask on, so add --yes."
+            ));
+        }
+        self.proceed(question, || Ok(effect.to_owned()))
     }
 
     /// Shows the effect and returns whether to go ahead. Fails if the user declines.

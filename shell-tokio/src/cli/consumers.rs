@@ -11,7 +11,6 @@ use super::node_args::NodeArgs;
 use super::output::{done, message, response};
 use super::status_text::table;
 use crate::config::units::span;
-use crate::http::consumers::NewPlace;
 use crate::os::timestamp;
 
 const PATH: &str = "/v1/consumers";
@@ -29,6 +28,25 @@ pub enum ConsumersCommand {
         /// SCN or GTID of the last transaction that it has processed
         #[arg(value_name = "POSITION")]
         scn: String,
+    },
+    /// Add tables to the stream of a consumer or sink, or send their rows again, while it continues
+    Snapshot {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Name of the consumer or sink
+        name: String,
+        /// Tables, such as 'shop.orders,crm.*'
+        #[arg(long, value_name = "PATTERNS", required_unless_present = "cancel")]
+        tables: Option<String>,
+        /// The first primary key to read, or its first columns
+        #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+        from: Option<String>,
+        /// The last primary key to read, or its first columns
+        #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+        to: Option<String>,
+        /// Abandon the consumer's running and pending snapshots
+        #[arg(long, conflicts_with_all = ["tables", "from", "to"])]
+        cancel: bool,
     },
     /// Remove a consumer, and stop retaining binlog for it
     Remove {
@@ -55,10 +73,11 @@ impl ConsumersCommand {
                             one.scn.to_string(),
                             one.behind.to_string(),
                             updated,
+                            one.snapshot.unwrap_or_default(),
                         ]
                     });
                     table(
-                        ["CONSUMER", "SCN", "LAG", "UPDATED"],
+                        ["CONSUMER", "SCN", "LAG", "UPDATED", "SNAPSHOT"],
                         &rows.collect::<Vec<_>>(),
                     )
                 },
@@ -75,11 +94,33 @@ impl ConsumersCommand {
                         locate(&client, &next)?.scn.0.saturating_sub(1)
                     }
                 };
-                client.ask(Method::Put(json!(NewPlace { scn })), &path)?;
+                client.ask(Method::Put(json!({ "scn": scn })), &path)?;
                 done(
                     &format!("Consumer '{name}' is at SCN {scn}."),
                     json!({ "consumer": name, "scn": scn }),
                 )
+            }
+            ConsumersCommand::Snapshot {
+                node,
+                name,
+                tables,
+                from,
+                to,
+                cancel,
+            } => {
+                let (method, text) = match cancel {
+                    true => (
+                        Method::Delete,
+                        "Cancelled the snapshots. Their tables may be incomplete.",
+                    ),
+                    false => (
+                        Method::Post(json!({ "tables": tables, "from": from, "to": to })),
+                        "Requested the snapshot. `kingbus consumers` shows its progress.",
+                    ),
+                };
+                node.client()?
+                    .ask(method, &format!("{PATH}/{}/snapshot", encoded(&name)))?;
+                message(text)
             }
             ConsumersCommand::Remove { node, name } => {
                 let path = format!("{PATH}/{}", encoded(&name));

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use kingbus_core::api::gtid_position::resolve;
 use kingbus_core::api::input::position::Position;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::archive::{Bound, Excerpt};
@@ -70,9 +71,8 @@ impl DumpArgs {
                 .clone()
                 .filter(|from| from.divides(&file.name, &file.gtids).0);
             let until = until.clone().filter(|_| nth == files.len());
-            let there =
-                std::fs::metadata(self.output_dir.join(&file.name)).map(|there| there.len());
-            if from.is_none() && until.is_none() && there.is_ok_and(|len| len == file.bytes) {
+
+            if from.is_none() && until.is_none() && file.is_in(&self.output_dir, &client) {
                 progress.skip(file.bytes);
                 progress.say(&format!("{}: already downloaded", file.name))?;
                 continue;
@@ -109,7 +109,13 @@ fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)
     let at = |file, position| Bound::Place(Coordinate { file, position });
     let bound = match (position, side) {
         (Position::Earliest, Side::From) | (Position::Latest, Side::Until) => return Ok(None),
-        (Position::Gtids(gtids), _) => Bound::Gtids(gtids),
+        (Position::Gtids(gtids), _) => Bound::Gtids(resolve(
+            &gtids,
+            &fetch_status(client)
+                .map_err(Refusal::unavailable)?
+                .status
+                .executed,
+        )?),
         (Position::Gtid(gtid), Side::Until) => Bound::Gtids(GtidSet::of(gtid)),
         (Position::File { name, offset }, Side::From) => at(name, offset.unwrap_or(0)),
         (Position::File { name, offset }, Side::Until) => at(name, offset.unwrap_or(u64::MAX)),

@@ -225,6 +225,7 @@ pub(super) fn locate(client: &Client, position: &Position) -> Result<Place, Refu
 pub(super) fn position_text(position: &Position) -> String {
     match position {
         Position::Scn(scn) => format!("scn:{scn}"),
+        Position::Gtid(gtid) if gtid.tsid.domain().is_some() => format!("gtid:{gtid}"),
         Position::Gtid(gtid) => gtid.to_string(),
         Position::Time(us) => timestamp::text(*us),
         Position::Earliest => "earliest".to_owned(),

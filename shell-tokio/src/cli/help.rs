@@ -8,19 +8,23 @@ use clap_complete::Shell;
 use super::Cli;
 
 /// The headings of `kingbus --help`, each with its commands.
-pub const GROUPS: [(&str, &str); 6] = [
+pub const GROUPS: [(&str, &str); 7] = [
     ("Setup", "init convert check-config serve completions"),
     ("Monitoring", "status health doctor events replicas"),
     (
         "Source and failover",
         "source candidates failover switchover",
     ),
-    ("Cluster", "members leader users upgrade recover"),
+    ("Cluster", "stream members leader users upgrade recover"),
     (
         "Binlog",
         "binlogs find dump restore restore-point purge retention archive import verify",
     ),
-    ("Change data capture", "changes consumers schema"),
+    (
+        "Change data capture",
+        "changes consumers schema query-server sink",
+    ),
+    ("Undo and history", "top history undo row-index"),
 ];
 
 /// The examples of `kingbus --help`.
@@ -63,6 +67,11 @@ kingbus members
 kingbus members add 4 10.0.0.4:7307 --voter
 kingbus members replace 3 4 10.0.0.4:7307
 kingbus members remove 3 --dry-run
+kingbus members drain 3
+kingbus stream
+kingbus stream create shard7 --host db7 --user repl --password-file repl.password
+kingbus stream move shard7 --nodes 2,4,5
+kingbus stream delete shard7 --dry-run
 kingbus leader
 kingbus leader transfer 2
 kingbus users
@@ -88,10 +97,20 @@ kingbus archive verify --url s3://my-bucket/shop
 kingbus import --config kingbus.toml /var/lib/mysql/binlog.0*
 kingbus verify --rate 200MB
 kingbus changes --tables 'shop.*' --after '10 minutes ago'
-kingbus changes --consumer cache --format debezium
+kingbus changes --consumer cache --snapshot --format debezium
 kingbus consumers
 kingbus consumers set cache latest
-kingbus schema snapshot";
+kingbus consumers snapshot cache --tables shop.orders --from 1000 --to 1999
+kingbus schema snapshot
+kingbus query-server set --host db2 --user reader --password-file reader.password
+kingbus sink add orders --kafka kafka1:9092 --tables 'shop.*' --snapshot --create-topics
+kingbus sink add search --url https://search.example.com/changes --tables shop.products
+kingbus sink set orders --dead-letter-topic orders.rejected
+kingbus top --since '10 minutes ago'
+kingbus history shop.orders 7 --as-of '1 hour ago'
+kingbus undo 3e11fa47-71ca-11e1-9e33-c80aa9429562:23
+kingbus undo --since '5 minutes ago' --tables shop.orders --apply --host db1 --user dba
+kingbus row-index set 'shop.*'";
 
 /// Returns the command line as users see it.
 pub fn command() -> Command {

@@ -9,13 +9,12 @@ use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::state::index::{BinlogFile, IndexOp, Row};
 
 use crate::cli::progress::Progress;
+use crate::cli::stopped_node::StreamArg;
 use crate::config::Config;
-use crate::disk::data_dir::Directory;
 use crate::disk::files::{Files, read_at};
 use crate::disk::index::{Index, IndexError};
 use crate::disk::open::read_log;
 use crate::disk::{index_directory, log_directory};
-use crate::node::identity::Identity;
 
 /// Rows read from the index at once.
 const ROWS_MAX: usize = 4096;
@@ -23,13 +22,15 @@ const ROWS_MAX: usize = 4096;
 /// Returns the problems found and, if the log is readable, where the binlog starts.
 pub(crate) fn inspect(
     config: &Config,
+    stream: &StreamArg,
     bytes_s_max: Option<u64>,
 ) -> Result<(Vec<String>, Option<RetainedStart>), String> {
-    let (log, index) = (log_directory(&config.data), index_directory(&config.data));
+    let data = stream.directory(&config.data)?;
+    let (log, index) = (log_directory(&data), index_directory(&data));
     let failed = |error: std::io::Error| format!("{}: {error}", log.display());
     log.metadata().map_err(failed)?;
-    let directory = Directory::open(&config.data)?;
-    let cluster = Identity::find(config, &directory)?.server_uuid;
+    let node = stream.open(config)?;
+    let cluster = node.identity.server_uuid;
     let files = Files::open(&log).map_err(failed)?;
     let segments = files.list().map_err(failed)?;
     let mut progress = Progress::new(segments.values().sum(), bytes_s_max);
@@ -109,9 +110,8 @@ fn gap(files: &Files, file: &BinlogFile, had: &GtidSet) -> Option<String> {
     } else {
         Checksum::None
     };
-    let missing = parse_previous_gtids(file.header_in(&body).1, checksum)
-        .ok()?
-        .minus(had);
+    let previous = parse_previous_gtids(file.header_in(&body).1, checksum).ok()?;
+    let missing = had.through(&previous).minus(had);
     (!missing.is_empty()).then(|| {
         format!(
             "{}: these transactions are missing before it: {missing}",

@@ -13,10 +13,10 @@ use serde_json::json;
 use super::client::{Client, Method, note};
 use super::confirm::ConfirmArgs;
 use super::members_preview::removal;
-use super::node_args::NodeArgs;
+use super::node_args::{ClusterArgs, NodeArgs};
 use super::output::{done, is_json, message, parse, pretty, show};
 use super::status::fetch_status;
-use super::status_text;
+use super::{status_text, stream};
 use crate::http::members::Change;
 
 /// Polling interval while a node catches up.
@@ -94,6 +94,20 @@ pub enum MembersCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
+    /// Move all streams off a node, and keep new ones away from it
+    Drain {
+        #[command(flatten)]
+        cluster: ClusterArgs,
+        /// Node ID
+        id: u64,
+    },
+    /// Let a drained node take streams again
+    Undrain {
+        #[command(flatten)]
+        cluster: ClusterArgs,
+        /// Node ID
+        id: u64,
+    },
     /// Rejoin this node under a new node ID after its disk was replaced
     Rejoin {
         #[command(flatten)]
@@ -119,6 +133,16 @@ impl MembersCommand {
                 address,
                 confirm,
             } => return replace(&node.client()?, old, new, address, &confirm),
+            MembersCommand::Drain { cluster, id } => {
+                stream::drain(&cluster.client()?, id)?;
+                return message(&format!("Node {id} is drained."));
+            }
+            MembersCommand::Undrain { cluster, id } => {
+                cluster
+                    .client()?
+                    .ask(Method::Delete, &format!("/v1/nodes/{id}/drain"))?;
+                return message(&format!("Node {id} can take streams again."));
+            }
             MembersCommand::Rejoin { node } => return rejoin(&node.client()?),
             MembersCommand::Add {
                 node,
@@ -242,6 +266,12 @@ fn replace(
         return Ok(());
     }
     add_missing(client, &before, new, add(new, address, false))?;
+    if fetch_status(client)?
+        .overview
+        .is_some_and(|all| stream::count_on(&all, old) > 0)
+    {
+        stream::drain(client, old)?;
+    }
     when_caught_up(client, new, |members| {
         let votes = find(members, new).is_some_and(|member| member.role == MemberRole::Voter);
         let promoted = (is_to_vote(leaves) && !votes).then_some(Change::Promote(new));

@@ -15,6 +15,7 @@ mod failover_text;
 mod file_order;
 mod find;
 pub mod help;
+mod history;
 mod import;
 mod init;
 mod inspect_log;
@@ -29,6 +30,7 @@ mod output;
 mod output_file;
 mod progress;
 mod purge;
+mod query_server;
 mod recover;
 mod remote_files;
 mod replica_sql;
@@ -36,9 +38,16 @@ mod replicas;
 mod restore;
 mod retention;
 mod schema;
+mod sink;
 mod source;
 mod status;
 mod status_text;
+mod stopped_node;
+mod stream;
+mod stream_text;
+mod tls_args;
+mod top;
+mod undo;
 mod upgrade;
 mod users;
 mod verify;
@@ -55,19 +64,23 @@ use self::changes::ChangesArgs;
 use self::dump::DumpArgs;
 use self::failover::{FailoverCommand, SwitchoverArgs};
 use self::find::FindArgs;
+use self::history::{HistoryArgs, RowIndexCommand};
 use self::import::ImportArgs;
 use self::init::{ConvertArgs, InitArgs};
 use self::leader::LeaderCommand;
 use self::listings::BinlogsCommand;
 use self::members::MembersCommand;
-use self::node_args::NodeArgs;
+use self::node_args::{ClusterArgs, NodeArgs};
 use self::output::done;
 use self::purge::PurgeArgs;
+use self::query_server::QueryServerCommand;
 use self::recover::RecoverArgs;
 use self::replicas::ReplicasCommand;
 use self::restore::{RestoreArgs, RestorePointArgs};
+use self::sink::SinkCommand;
 use self::source::SourceCommand;
 use self::status::StatusArgs;
+use self::stream::StreamCommand;
 use self::upgrade::UpgradeCommand;
 use self::users::UsersCommand;
 use self::verify::VerifyArgs;
@@ -146,6 +159,9 @@ enum Command {
     Failover(Resource<FailoverCommand>),
     /// Make a candidate the source
     Switchover(SwitchoverArgs),
+    /// Manage streams, for several sources in one cluster
+    #[command(alias = "streams")]
+    Stream(Resource<StreamCommand, ClusterArgs>),
     /// Manage the cluster's membership
     Members(Resource<MembersCommand>),
     /// Show the leader, or transfer leadership
@@ -181,11 +197,25 @@ enum Command {
     /// Check a node's binlog and the archive for corruption and gaps
     Verify(VerifyArgs),
     /// Stream row changes, one JSON object per line
-    Changes(ChangesArgs),
+    Changes(Box<ChangesArgs>),
     /// Manage the stored positions of change consumers
     Consumers(Resource<ConsumersCommand>),
     /// Manage the schema history, which supplies column names
     Schema(Resource<SchemaCommand>),
+    /// Manage the server that snapshots and SQL pass-through read from
+    QueryServer(Resource<QueryServerCommand>),
+    /// Manage the delivery of row changes to Kafka and webhooks
+    #[command(alias = "sinks")]
+    Sink(Resource<SinkCommand>),
+
+    /// List the largest transactions and the busiest tables
+    Top(top::TopArgs),
+    /// Show every change of one row
+    History(HistoryArgs),
+    /// Print or apply SQL that reverses row changes
+    Undo(Box<undo::UndoArgs>),
+    /// Manage the index that speeds up `kingbus history`
+    RowIndex(Resource<RowIndexCommand>),
     #[command(hide = true)]
     HandOver(NodeArgs),
 }
@@ -209,7 +239,15 @@ impl<Verb: Subcommand, Options: Args> Resource<Verb, Options> {
 impl Cli {
     /// Parses the process's arguments. Exits after printing help or a usage error.
     pub fn from_command_line() -> Cli {
-        Cli::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|error| error.exit())
+        let matches = help::command().get_matches();
+        let levels = std::iter::successors(Some(&matches), |outer| Some(outer.subcommand()?.1));
+        if let Some(Ok(Some(name))) = levels
+            .last()
+            .map(|inner| inner.try_get_one::<String>("stream"))
+        {
+            output::STREAM.get_or_init(|| name.clone());
+        }
+        Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 
     /// Runs the command and returns the exit code, or an error message for the user.
@@ -248,6 +286,7 @@ impl Cli {
             Command::Candidates(candidates) => candidates.or(CandidatesCommand::List).run(),
             Command::Failover(failover) => failover.or(FailoverCommand::Show).run(),
             Command::Switchover(switchover) => switchover.run(),
+            Command::Stream(stream) => stream.or(StreamCommand::List).run(),
             Command::Members(members) => members.or(MembersCommand::List).run(),
             Command::Leader(leader) => leader.or(LeaderCommand::Show).run(),
             Command::HandOver(node) => LeaderCommand::Transfer { node, id: None }.run(),
@@ -268,9 +307,16 @@ impl Cli {
             Command::Verify(verify) => verify.run(),
             Command::Changes(changes) => changes.run(),
             Command::Consumers(consumers) => consumers.or(ConsumersCommand::List).run(),
+            Command::QueryServer(server) => server.or(QueryServerCommand::Show).run(),
+            Command::Sink(sink) => sink.or(SinkCommand::List).run(),
+            Command::Top(top) => top.run(),
+            Command::History(history) => history.run(),
+            Command::Undo(undo) => undo.run(),
+            Command::RowIndex(index) => index.or(RowIndexCommand::Show).run(),
             Command::Schema(schema) => schema.or(SchemaCommand::Show).run(),
         };
         done.map(|()| 0)
+            .map_err(|text| output::in_own_stream(&text))
     }
 }
 

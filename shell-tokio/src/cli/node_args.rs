@@ -7,14 +7,39 @@ use clap::Args;
 use super::client::{Client, Encryption, note};
 use super::local_node;
 use super::option_files::{secret, text_of};
+use super::stopped_node::StreamArg;
 use crate::config::{ADMIN_DEFAULT, Config, user_input};
 use crate::http::cross_site;
 
 const HEADING: &str = "Connection options";
 
-/// The options that select a node and authenticate to it.
+/// The options that select a node and one of its streams.
 #[derive(Debug, Args)]
 pub struct NodeArgs {
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
+    #[command(flatten)]
+    pub(super) stream: StreamArg,
+}
+
+impl NodeArgs {
+    pub fn client(&self) -> Result<Client, String> {
+        Ok(self.cluster.client()?.in_stream(self.stream.stream.clone()))
+    }
+
+    pub(super) fn clients(&self) -> Result<Vec<Client>, String> {
+        Ok(self
+            .cluster
+            .clients()?
+            .into_iter()
+            .map(|client| client.in_stream(self.stream.stream.clone()))
+            .collect())
+    }
+}
+
+/// The options that select a node and authenticate to it.
+#[derive(Debug, Args)]
+pub struct ClusterArgs {
     /// The node's admin address, as HOST (port 9306), HOST:PORT or a URL; https:// requires TLS [default:
     /// admin.listen from the configuration file, or 127.0.0.1:9306]
     #[arg(long, value_name = "ADDRESS", env = "KINGBUS_ADMIN", help_heading = HEADING)]
@@ -32,7 +57,7 @@ pub struct NodeArgs {
     config: Option<PathBuf>,
 }
 
-impl NodeArgs {
+impl ClusterArgs {
     /// Returns the path of the local node's configuration.
     pub(super) fn config(&self) -> PathBuf {
         self.config.clone().unwrap_or_else(local_node::place)
@@ -47,9 +72,35 @@ impl NodeArgs {
 
     /// Builds a client for the node. Fails if the arguments are invalid.
     pub fn client(&self) -> Result<Client, String> {
-        let (scheme, named) = match self.admin.as_deref().map(|named| named.split_once("://")) {
+        if self.admin.as_ref().is_some_and(|list| list.contains(',')) {
+            return Err(
+                "--admin: only `kingbus changes` takes several nodes. Give one address".to_owned(),
+            );
+        }
+        self.client_of(self.admin.as_deref())
+    }
+
+    /// Builds a client for each node in a comma-separated list. There is at least one.
+    pub(super) fn clients(&self) -> Result<Vec<Client>, String> {
+        let listed = self.admin.iter().flat_map(|list| list.split(','));
+        let mut addresses: Vec<_> = listed
+            .map(str::trim)
+            .filter(|address| !address.is_empty())
+            .map(Some)
+            .collect();
+        if addresses.is_empty() {
+            addresses.push(None);
+        }
+        addresses
+            .into_iter()
+            .map(|address| self.client_of(address))
+            .collect()
+    }
+
+    fn client_of(&self, admin: Option<&str>) -> Result<Client, String> {
+        let (scheme, named) = match admin.map(|named| named.split_once("://")) {
             Some(Some((scheme, named))) => (Some(scheme), Some(named)),
-            Some(None) => (None, self.admin.as_deref()),
+            Some(None) => (None, admin),
             None => (None, None),
         };
         let named = named.map(|named| match scheme {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::init::terminal::{Terminal, handle_interrupt};
 use crate::config::user_input;
 use crate::secret::Secret;
 
@@ -24,4 +25,20 @@ pub(super) fn text_of(file: &Path, option: &str) -> Result<String, String> {
     let file = user_input::path(file, std::env::var("HOME").ok());
     let file = file.map_err(|text| format!("{option} {text}"))?;
     user_input::read(&file).map_err(|error| format!("{option} {}: {error}", file.display()))
+}
+
+pub(super) fn optional_text(
+    file: &Option<PathBuf>,
+    option: &str,
+) -> Result<Option<String>, String> {
+    file.as_ref().map(|file| text_of(file, option)).transpose()
+}
+
+/// Asks for a password. Returns `None` without a terminal.
+pub(super) fn prompt(question: &str) -> Result<Option<Secret>, String> {
+    let Some(terminal) = Terminal::open() else {
+        return Ok(None);
+    };
+    handle_interrupt(Some(&terminal));
+    terminal.ask_hidden(question).map(Some)
 }

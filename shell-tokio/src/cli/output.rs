@@ -1,13 +1,25 @@
 //! Writes command output, as text or, with `--json`, as one JSON document.
 
 use std::io::{ErrorKind, Write};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kingbus_core::api::streams::with_stream_option;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// Whether `--json` was given.
 static JSON: AtomicBool = AtomicBool::new(false);
+
+/// The stream that the command acts on, if it names one.
+pub(super) static STREAM: OnceLock<String> = OnceLock::new();
+
+/// Adds that stream to the commands that a text suggests.
+pub(super) fn in_own_stream(text: &str) -> String {
+    STREAM
+        .get()
+        .map_or_else(|| text.to_owned(), |name| with_stream_option(text, name))
+}
 
 pub(super) fn set_json(json: bool) {
     JSON.store(json, Ordering::Relaxed);
@@ -24,7 +36,7 @@ pub(super) fn pretty(value: &Value) -> String {
 /// Prints the result of a command: `text`, or with `--json` the object `fields` with `text` as its
 /// `message`.
 pub(super) fn done(text: &str, mut fields: Value) -> Result<(), String> {
-    let text = text.trim_end();
+    let text = in_own_stream(text.trim_end());
     if !is_json() {
         return show(&format!("{text}\n"));
     }
@@ -64,7 +76,7 @@ pub(super) fn response<T: DeserializeOwned>(
 ) -> Result<(), String> {
     match is_json() {
         true => show(&pretty(&value)),
-        false => show(&text(parse(value)?)),
+        false => show(&in_own_stream(&text(parse(value)?))),
     }
 }
 

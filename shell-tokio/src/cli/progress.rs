@@ -79,3 +79,12 @@ pub(super) fn show(line: &str) {
         let _ = write!(stderr(), "\r\x1b[K{line}");
     }
 }
+
+/// Like [`show`], but without a terminal it prints an ordinary line.
+pub(super) fn report(line: &str) {
+    if stderr().is_terminal() {
+        show(line)
+    } else {
+        super::client::note(line)
+    }
+}

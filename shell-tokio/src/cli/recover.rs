@@ -18,11 +18,11 @@ use tokio::time::timeout;
 use crate::cli::confirm::ConfirmArgs;
 use crate::cli::output::{detail, done};
 use crate::cli::status_text::table;
+use crate::cli::stopped_node::StreamArg;
 use crate::config::Config;
 use crate::disk::data_dir::Directory;
 use crate::disk::open::{self, OpenError, Opened};
-use crate::disk::{Cache, Disk, Reader, log_directory};
-use crate::node::identity::Identity;
+use crate::disk::{Cache, Disk, Reader, copies, log_directory};
 use crate::os::{self, timestamp};
 use crate::serve::{self, logging};
 
@@ -43,6 +43,8 @@ pub struct RecoverArgs {
     force_new_cluster: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    stream: StreamArg,
 }
 
 /// A summary of the log in a data directory.
@@ -62,8 +64,8 @@ impl RecoverArgs {
     pub fn run(&self) -> Result<(), String> {
         let config = Config::load(&self.config).map_err(|error| error.to_string())?;
         logging::start(&config.log);
-        let directory = Directory::open(&config.data)?;
-        let identity = Identity::find(&config, &directory)?;
+        let node = self.stream.open(&config)?;
+        let (config, identity) = (&node.config, &node.identity);
         let uuid = identity.server_uuid;
         let open = |path: &Path| match open::open(path, uuid) {
             Ok(opened) => Ok(opened),
@@ -80,7 +82,7 @@ impl RecoverArgs {
                 ));
             }
             let _locked = Directory::open(other)?;
-            all.push(found(other, &open(other)?));
+            all.push(found(other, &open(&self.stream.directory(other)?)?));
         }
         detail(&shown(&all))?;
         let best = all.iter().max_by_key(|found| found.last);
@@ -121,7 +123,7 @@ impl RecoverArgs {
                 break founder;
             }
         };
-        let node_config = serve::node_config(&config, &identity);
+        let node_config = serve::node_config(config, identity);
         let runtime = tokio::runtime::Runtime::new();
         let runtime =
             runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
@@ -129,7 +131,17 @@ impl RecoverArgs {
         runtime.block_on(write(opened, effects))?;
         let text = "Recovered. Start this node, and then add others with `kingbus members add`, each with a \
                     new node ID and an empty data directory.";
-        done(text, fields)
+        let streams =
+            "\nOther streams that have lost their quorum need `kingbus recover --stream NAME`.";
+        let text = match self.stream.other() {
+            Some(_) => {
+                "Recovered. Start this node, and run `kingbus stream rebuild` for every other copy."
+                    .to_owned()
+            }
+            None if copies::list(&config.data)?.is_empty() => text.to_owned(),
+            None => format!("{text}{streams}"),
+        };
+        done(&text, fields)
     }
 }
 

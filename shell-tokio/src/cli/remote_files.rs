@@ -1,5 +1,9 @@
 //! Lists and downloads binlog files through a node: first the archive's, then the node's own.
 
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::source::number;
@@ -97,6 +101,33 @@ impl RemoteFile {
         };
         let read = client.download(&format!("{directory}/{}", encoded(&self.name)), each);
         read.map_err(|text| self.with_name(&text))
+    }
+
+    /// Whether a directory has this file. Another source's file may have the same name and size, but does not
+    /// start with the same bytes.
+    pub(super) fn is_in(&self, directory: &Path, client: &Client) -> bool {
+        const COMPARED_BYTES: usize = 4_096;
+        let local = File::open(directory.join(&self.name)).ok();
+        let Some(local) =
+            local.filter(|file| file.metadata().is_ok_and(|it| it.len() == self.bytes))
+        else {
+            return false;
+        };
+        let (mut there, mut start) = (Vec::new(), Vec::new());
+        // An error ends the download.
+        let _ = self.read(client, |bytes| {
+            start.extend_from_slice(bytes);
+            if start.len() < COMPARED_BYTES {
+                Ok(())
+            } else {
+                Err(String::new())
+            }
+        });
+        local
+            .take(COMPARED_BYTES as u64)
+            .read_to_end(&mut there)
+            .is_ok()
+            && start.starts_with(&there)
     }
 
     pub(super) fn with_name(&self, text: &str) -> String {

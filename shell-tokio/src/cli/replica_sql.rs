@@ -6,7 +6,7 @@ use kingbus_core::source::Release;
 /// Selects the version for which statements are printed.
 #[derive(Debug, Default, Args)]
 pub struct DialectArgs {
-    /// Print the statements for a replica of this MySQL version, such as 5.7 or 8.4 [default: the source's]
+    /// Print the statements for a replica of this version, such as 5.7, 8.4 or 11.8 [default: the source's]
     #[arg(long, value_name = "VERSION", value_parser = release)]
     replica_version: Option<Release>,
 }
@@ -38,7 +38,7 @@ impl Dialect {
 
     /// Whether the release has `CHANGE REPLICATION SOURCE TO` and asynchronous connection failover.
     pub fn is_current(self) -> bool {
-        self.0 >= Release([8, 0, 23])
+        self.0 >= Release([8, 0, 23]) && !self.0.flavor().is_mariadb()
     }
 
     /// Returns `REPLICA` or `SLAVE`.
@@ -67,6 +67,13 @@ impl Dialect {
         password: &str,
         more: &[&[&str]],
     ) -> String {
+        if self.0.flavor().is_mariadb() {
+            return format!(
+                "CHANGE MASTER TO MASTER_HOST={host}, MASTER_PORT={port}, MASTER_USER={user},\n  \
+                 MASTER_PASSWORD={password}, MASTER_USE_GTID=slave_pos,\n  \
+                 MASTER_SSL=1, MASTER_SSL_VERIFY_SERVER_CERT=0, MASTER_CONNECT_RETRY=1;\n"
+            );
+        }
         // Earlier builds from Oracle use yaSSL, which has no TLS 1.2.
         let has_tls = self.0 >= Release([5, 7, 28]);
         let (mut text, prefix) = (

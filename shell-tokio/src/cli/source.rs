@@ -272,6 +272,22 @@ impl SourceArgs {
         self.host.is_some() && self.user.is_some()
     }
 
+    /// Builds the source of a new stream, if any of its options is given.
+    pub(super) fn optional_body(&self) -> Result<Option<Value>, String> {
+        let body = self.body()?;
+        let is_given = self.password_file.is_some()
+            || body
+                .as_object()
+                .is_some_and(|named| named.keys().any(|key| key != "password"));
+        match is_given && !self.is_complete() {
+            true => Err(
+                "A source needs --host and --user. The stream's own port is --listen-port."
+                    .to_owned(),
+            ),
+            false => Ok(is_given.then_some(body)),
+        }
+    }
+
     /// Builds a request with the given options only.
     pub(super) fn body(&self) -> Result<Value, String> {
         if let Some(start) = &self.start {

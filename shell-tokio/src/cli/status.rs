@@ -13,7 +13,7 @@ use super::archive_status;
 use super::client::{Client, Method, note};
 use super::node_args::NodeArgs;
 use super::output::{is_json, json_only, parse, pretty, response, say};
-use super::status_text;
+use super::{status_text, stream_text};
 use crate::http::source::source_after;
 use crate::http::status::NodeStatus;
 
@@ -52,8 +52,10 @@ impl StatusArgs {
         }
         let client = self.node.client()?;
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-        let describe =
-            |status: &_| status_text::status(status, colours) + &archive_status::line(&client);
+        let describe = |status: &NodeStatus| match &status.overview {
+            Some(all) => stream_text::overview(all, colours),
+            None => status_text::status(status, colours) + &archive_status::line(&client),
+        };
         if !self.watch {
             let status = client.ask(Method::Get, "/status")?;
             return response(status, |status| describe(&status)).map(|()| 0);
@@ -86,7 +88,10 @@ impl StatusArgs {
                 return NO_ANSWER;
             }
         };
-        let mut alerts = status.status.alerts;
+        let mut alerts = status
+            .overview
+            .as_ref()
+            .map_or(status.status.alerts, stream_text::alerts);
         alerts.retain(|alert| alert.severity != Severity::Notice);
         // If the output is closed, only the exit code matters.
         let _ = say(&match is_json() {
@@ -137,8 +142,10 @@ pub(super) fn wait_until_streaming(client: &Client) -> String {
 
 /// Checks that the node serves replicas. The error gives the reason if it does not.
 pub(super) fn health(client: &Client) -> Result<(), String> {
-    let status = fetch_status(client)?.status;
-    if status.serving {
+    let NodeStatus {
+        status, overview, ..
+    } = fetch_status(client)?;
+    if status.serving || overview.is_some() && client.download("/readyz", |_| Ok(())).is_ok() {
         return json_only(&json!({ "serving": true }));
     }
     let because = status.not_serving_because;

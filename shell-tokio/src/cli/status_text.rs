@@ -17,11 +17,9 @@ const UNREACHABLE_MS_SHOWN: u64 = 2_500;
 /// Lag below this is normal and is not shown.
 const LAG_MS_SHOWN: u64 = 2_000;
 
-/// Formats the status summary, alerts first.
-pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
-    let NodeStatus { status, admin_open } = answer;
+pub(super) fn alerts(all: &[AlertStatus], colours: bool) -> String {
     let mut out = String::new();
-    for alert in &status.alerts {
+    for alert in all {
         let AlertStatus {
             text,
             for_s,
@@ -33,6 +31,15 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
         let (text, indent) = (text.trim_end_matches('.'), " ".repeat(10));
         out += &format!("{severity} {text} (for {span})\n{indent}{means}\n{indent}{todo}\n");
     }
+    out
+}
+
+/// Formats the status summary, alerts first.
+pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
+    let NodeStatus {
+        status, admin_open, ..
+    } = answer;
+    let mut out = alerts(&status.alerts, colours);
     let mut line = |name: &str, text: String| {
         writeln!(out, "{name:<9} {text}").expect("text can be written to a string");
     };
@@ -69,8 +76,8 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
             file => format!("{file}:{}", status.binlog.position),
         },
     );
-    line("executed", or_none(&status.executed.to_string()));
-    let purged = or_none(&status.purged.to_string());
+    line("executed", or_none(&status.executed.position().to_string()));
+    let purged = or_none(&status.purged.position().to_string());
     line(
         "purged",
         match &status.first_file {
@@ -99,6 +106,15 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     if status.cluster_version > 0 {
         line("retention", retention(status));
         line("version", version(status));
+    }
+    for text in status.schema.iter().flat_map(super::schema::status_lines) {
+        line("schema", printable(&text).into_owned());
+    }
+    if let Some(server) = &status.query_server {
+        line("queries", super::query_server::describe(server));
+    }
+    for sink in &status.sinks {
+        line("sink", super::sink::describe(sink));
     }
     if let Some(text) = admin_open {
         line("admin", text.clone());

@@ -30,7 +30,7 @@ pub enum UsersCommand {
         /// File containing the password; or set KINGBUS_USER_PASSWORD
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
-        /// Comma-separated list of replicate, monitor and admin
+        /// Comma-separated list of replicate, monitor, query and admin
         #[arg(
             long,
             alias = "rights",

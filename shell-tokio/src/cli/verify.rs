@@ -57,8 +57,10 @@ impl VerifyArgs {
     }
 
     fn offline(&self, rate: Option<u64>) -> Result<Vec<String>, String> {
-        let config = Config::load(&self.node.config()).map_err(|error| error.to_string())?;
-        let (mut wrong, oldest) = inspect_log::inspect(&config, rate)?;
+        let config =
+            Config::load(&self.node.cluster.config()).map_err(|error| error.to_string())?;
+        let (mut wrong, oldest) = inspect_log::inspect(&config, &self.node.stream, rate)?;
+        let config = self.node.stream.config(&config)?;
         if let Some(given) = config.archive.filter(|_| !self.no_archive) {
             let found = block_on(async {
                 archive::verify(&Bucket::open(&given)?, oldest.as_ref(), rate).await

@@ -23,6 +23,8 @@ const UPLOAD_INTERVAL_S_MAX: u64 = 86_400;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Archive {
     pub url: String,
+    /// Whether `url` is a stream's part of the configured one.
+    pub is_of_stream: bool,
     /// A custom endpoint to use instead of the provider's.
     pub endpoint: Option<String>,
     /// The provider's region.
@@ -85,6 +87,7 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
             .transpose()
             .map_err(|text| ("archive.keep_for", text))?,
         url: section.url,
+        is_of_stream: false,
         endpoint: section.endpoint,
         region: section.region,
         instance_role: section.instance_role,

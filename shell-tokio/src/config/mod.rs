@@ -10,6 +10,7 @@ mod hooks;
 mod log;
 pub(crate) mod new_source;
 pub(crate) mod sections;
+pub(crate) mod stream;
 pub(crate) mod token;
 pub(crate) mod units;
 pub(crate) mod user_input;
@@ -80,6 +81,8 @@ pub struct Config {
     pub certificates: Vec<tls::Validity>,
     /// Input recording, enabled on the command line.
     pub record: Option<Record>,
+    /// The stream that this configuration was derived for, unless it is the default one.
+    pub stream: Option<stream::StreamCopy>,
 }
 
 /// Settings for recording the node's inputs.
@@ -104,6 +107,8 @@ pub struct Replicas {
     pub user: String,
     /// The replication account's password.
     pub password: Secret,
+    /// Whether that account can log in to every stream.
+    pub all_streams: bool,
     /// Maximum number of concurrent client connections.
     pub connections_max: usize,
     /// User name and password of the administrative account.
@@ -147,10 +152,12 @@ pub struct Admin {
 pub struct ChangeReader {
     /// The consumer whose position it may set.
     pub name: String,
+    /// The stream that it may read.
+    pub stream: String,
     /// The token that it sends instead of `admin.token`.
     pub token: Secret,
-    /// The tables that it may read.
-    pub tables: kingbus_core::rows::Filter,
+    /// The tables and columns that it may read.
+    pub tables: kingbus_core::rows::Selection,
 }
 
 /// The configured part of the identity that the cluster presents to replicas and the source. The
@@ -198,6 +205,8 @@ pub struct Cluster {
     pub nodes: BTreeMap<u64, String>,
     /// Whether this node joins an existing cluster, to which it must be added.
     pub join: bool,
+    /// This node's failure domain.
+    pub zone: Option<String>,
     /// Shared by all nodes.
     pub secret: Secret,
     /// The secret as version 0.1 read it, including any byte order mark or newline. Data
@@ -257,9 +266,10 @@ impl Config {
         file::parse(file, text, env)
     }
 
-    /// Returns this node's ID.
+    /// Returns this node's ID in the stream's Raft group.
     pub fn node(&self) -> u64 {
-        self.cluster.as_ref().map_or(1, |cluster| cluster.id)
+        let own = self.cluster.as_ref().map_or(1, |cluster| cluster.id);
+        self.stream.as_ref().map_or(own, |copy| copy.id.member.0)
     }
 }
 

@@ -204,6 +204,9 @@ pub(super) struct ReplicasSection {
     /// Default: `false`
     #[serde(default)]
     pub(super) require_x509: bool,
+    /// Whether `user` can log in to every [stream](../guides/streams.md), and not only to `default`.
+    /// Default: `true`
+    pub(super) all_streams: Option<bool>,
     pub(super) operator: Option<OperatorSection>,
 }
 
@@ -255,7 +258,8 @@ pub(super) struct AdminSection {
     /// a loopback address.
     pub(super) listen_08: Option<String>,
     /// Tokens that can only read the changes of certain tables and store a consumer position under
-    /// their name: `[{ name = "cache", token_file = "PATH", tables = "shop.*" }, ...]`.
+    /// their name: `[{ name = "cache", token_file = "PATH", tables = "shop.*" }, ...]`. An entry can
+    /// also have `exclude_columns = "shop.users.email"`, and `stream = "NAME"` if that is not `default`.
     #[serde(default)]
     pub(super) readers: Vec<ReaderEntry>,
 }
@@ -269,6 +273,9 @@ pub(super) struct ReaderEntry {
     #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) token_file: Option<PathBuf>,
     pub(super) tables: String,
+    #[serde(default)]
+    pub(super) exclude_columns: String,
+    pub(super) stream: Option<String>,
 }
 
 /// The identity that the cluster presents to replicas and the source. If set, the values must be
@@ -386,6 +393,10 @@ pub(super) struct ClusterSection {
     /// The initial members of a new cluster, including this node: `[{ id = 1, address =
     /// "10.0.0.1:7307" }, ...]`.
     pub(super) nodes: Vec<NodeEntry>,
+    /// This node's failure domain, such as an availability zone. [Streams](../guides/streams.md) are
+    /// spread over zones. Also `KINGBUS_CLUSTER_ZONE`.
+    /// Default: none
+    pub(super) zone: Option<String>,
     /// Join an existing cluster. `nodes` then needs only this node's own entry.
     /// Default: `false`
     #[serde(default)]

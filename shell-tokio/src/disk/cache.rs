@@ -23,12 +23,12 @@ type Place = (SegmentId, u64);
 /// written ones.
 #[derive(Debug)]
 pub struct Cache {
-    bytes_max: usize,
     held: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
+    bytes_max: usize,
     bodies: BTreeMap<Place, Stored>,
     /// Positions in write order. The first `written` of them are in the file.
     order: VecDeque<Place>,
@@ -41,9 +41,16 @@ impl Cache {
     /// Creates a cache that keeps up to `bytes_max` bytes of written bodies.
     pub fn new(bytes_max: usize) -> Cache {
         Cache {
-            bytes_max,
-            held: Mutex::default(),
+            held: Mutex::new(State {
+                bytes_max,
+                ..State::default()
+            }),
         }
+    }
+
+    pub fn set_limit(&self, bytes_max: usize) {
+        self.held().bytes_max = bytes_max;
+        self.written(&[]);
     }
 
     /// Inserts the bodies of the records in `parts`, which are about to be written at `offset`.
@@ -65,11 +72,12 @@ impl Cache {
     /// any excess.
     pub fn written(&self, parts: &[Bytes]) {
         let mut held = self.held();
+        let before = held.written_bytes as u64;
         each_body(0, parts, |_, _, body| {
             held.written += 1;
             held.written_bytes += body.len() + ENTRY_BYTES;
         });
-        while held.written_bytes > self.bytes_max {
+        while held.written_bytes > held.bytes_max {
             let place = held.order.pop_front().expect("what is written is in order");
             let body = held
                 .bodies
@@ -78,7 +86,10 @@ impl Cache {
             held.written -= 1;
             held.written_bytes -= body.bytes.len() + ENTRY_BYTES;
         }
-        CACHE_BYTES.store(held.written_bytes as u64, Ordering::Relaxed);
+        CACHE_BYTES.fetch_add(
+            (held.written_bytes as u64).wrapping_sub(before),
+            Ordering::Relaxed,
+        );
     }
 
     /// Returns the body at `span` if it is cached.
@@ -90,6 +101,12 @@ impl Cache {
 
     fn held(&self) -> MutexGuard<'_, State> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Cache {
+    fn drop(&mut self) {
+        self.set_limit(0);
     }
 }
 

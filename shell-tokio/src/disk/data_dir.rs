@@ -19,7 +19,7 @@ pub struct Directory {
 }
 
 /// Durably creates a directory and any missing parents.
-fn make(path: &Path) -> io::Result<()> {
+pub(super) fn make(path: &Path) -> io::Result<()> {
     let is_missing = |directory: &&Path| os::read_dir(directory).is_err();
     let named = path
         .ancestors()

@@ -16,6 +16,7 @@
 //! Direct and buffered writes never share a block. A direct write invalidates the cached pages of
 //! its blocks (open(2), NOTES), so later reads see it.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
@@ -36,13 +37,17 @@ const BLOCK_BYTES: usize = kingbus_core::base::buffers::BLOCK_BYTES as usize;
 /// Maximum bytes copied for one write.
 const BUFFER_BYTES: usize = 1 << 20;
 
+thread_local! {
+    /// Space for [`BUFFER_BYTES`] starting at a block boundary, for all logs that this thread writes.
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
 /// Writes to the log's last segment, using direct I/O for long writes.
 #[derive(Debug, Default)]
 pub(super) struct Direct {
     /// The segment opened for direct I/O, after the first direct write.
     open: Option<(SegmentId, File)>,
-    /// Space for [`BUFFER_BYTES`] starting at a block boundary.
-    buffer: Vec<u8>,
+
     /// Whether the file system has rejected direct I/O.
     refused: bool,
 }
@@ -106,15 +111,17 @@ impl Direct {
             Some((open, file)) if open == segment => file,
             Some(_) | None => retry_on_emfile(|| os::open_direct(&files.path(segment)))?,
         };
-        self.buffer.resize(BUFFER_BYTES + BLOCK_BYTES, 0);
-        let boundary = self.buffer.as_ptr().align_offset(BLOCK_BYTES);
+        let mut buffer = BUFFER.take();
+        buffer.resize(BUFFER_BYTES + BLOCK_BYTES, 0);
+        let boundary = buffer.as_ptr().align_offset(BLOCK_BYTES);
         let mut parts: VecDeque<&[u8]> = blocks.iter().map(|part| &part[..]).collect();
         while !parts.is_empty() {
-            let mut slices = gather(&mut parts, &mut self.buffer[boundary..][..BUFFER_BYTES]);
+            let mut slices = gather(&mut parts, &mut buffer[boundary..][..BUFFER_BYTES]);
             let len: usize = slices.iter().map(|slice| slice.len()).sum();
             files::write_slices(&file, offset, &mut slices)?;
             offset += len as u64;
         }
+        BUFFER.set(buffer);
         self.open = Some((segment, file));
         Ok(())
     }

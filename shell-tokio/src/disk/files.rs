@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ const NEXT: &str = "next";
 
 /// Maximum number of files kept open.
 const OPEN_MAX: usize = 32;
+const OPEN_MAX_SHARED: usize = 4;
 
 /// Size of one read. The thread yields between reads, because a commit may be waiting for the CPU.
 const PIECE_BYTES: usize = 128 << 10;
@@ -32,6 +33,7 @@ pub struct Files {
     open: Mutex<BTreeMap<SegmentId, Arc<File>>>,
     /// Segments before this one are purged.
     first: AtomicU64,
+    open_max: AtomicUsize,
     /// The size of the `next` file, while it is ready.
     next: Mutex<Option<u64>>,
 }
@@ -47,6 +49,7 @@ impl Files {
             directory: directory.to_owned(),
             open: Mutex::default(),
             first: AtomicU64::new(0),
+            open_max: AtomicUsize::new(OPEN_MAX),
             next: Mutex::default(),
         })
     }
@@ -181,6 +184,12 @@ impl Files {
         })
     }
 
+    /// Keeps fewer files open, as one of many logs.
+    pub(super) fn limit_open_files(&self) {
+        self.open_max.store(OPEN_MAX_SHARED, Ordering::Relaxed);
+        self.held().clear();
+    }
+
     /// Drops the cached handle of a segment.
     pub(super) fn close(&self, segment: SegmentId) {
         self.held().remove(&segment);
@@ -189,7 +198,7 @@ impl Files {
     fn hold(&self, segment: SegmentId, file: Arc<File>) {
         let mut open = self.held();
         open.insert(segment, file);
-        if open.len() > OPEN_MAX {
+        while open.len() > self.open_max.load(Ordering::Relaxed) {
             // Writes go to the newest segment, and most reads are near it.
             open.pop_first();
         }

@@ -9,7 +9,7 @@ use kingbus_core::log::state::index::IndexOp;
 use kingbus_core::log::{Bookmarks, Done};
 use kingbus_core::node::io::{DiskEffect, DiskInput};
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::index::IndexError;
@@ -20,6 +20,8 @@ use super::{DiskResponses, bytes_of};
 
 /// Retry delay when the disk is full.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
+
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state of the index thread.
 pub(super) struct IndexThread {
@@ -36,13 +38,19 @@ pub(super) struct IndexThread {
 impl IndexThread {
     /// Runs until the job channel is closed.
     pub(super) async fn run(mut self, mut jobs: UnboundedReceiver<DiskEffect>) {
+        let mut measured: Option<Instant> = None;
         while let Some(job) = jobs.recv().await {
+            super::take_turns(&jobs).await;
             let answer = match job {
                 DiskEffect::Index(ops) => {
                     let put = self.put(&ops).await;
                     self.unindexed.fetch_sub(bytes_of(&ops), Ordering::Relaxed);
                     if let Some(bookmark) = self.bookmarks.next(&ops) {
                         self.storage.keep(BOOKMARK, &bookmark);
+                    }
+                    if measured.is_none_or(|at| at.elapsed() >= MEASURE_INTERVAL) {
+                        measured = Some(Instant::now());
+                        self.measure();
                     }
                     put.map(|()| None)
                 }
@@ -63,6 +71,16 @@ impl IndexThread {
             // The send fails only if the node has stopped.
             let _ = self.answers.send(answer);
         }
+    }
+
+    fn measure(&self) {
+        let volumes = std::fs::read_dir(self.storage.index.directory())
+            .into_iter()
+            .flatten();
+        let bytes = volumes.filter_map(|volume| Some(volume.ok()?.metadata().ok()?.len()));
+        self.reader
+            .index_bytes()
+            .store(bytes.sum(), Ordering::Relaxed);
     }
 
     /// Applies `ops`, waiting for free space if necessary, unless kingbus is stopped first.

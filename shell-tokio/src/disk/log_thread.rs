@@ -117,6 +117,7 @@ impl LogThread {
                     break;
                 }
             }
+            super::take_turns(&jobs).await;
         }
         // The node may keep sending jobs, but nothing more is written.
         while jobs.recv().await.is_some() {}

@@ -6,6 +6,7 @@
 //! stays in the hot cache until it is in the file.
 
 mod cache;
+pub(crate) mod copies;
 pub mod data_dir;
 mod direct;
 pub(crate) mod files;
@@ -32,17 +33,18 @@ use kingbus_core::base::types::Slice;
 use kingbus_core::log::Bookmarks;
 use kingbus_core::log::state::index::IndexOp;
 use kingbus_core::node::io::{DiskEffect, DiskInput};
-use tokio::sync::mpsc::{self, UnboundedSender};
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::task::JoinSet;
 
 pub use self::cache::{CACHE_BYTES_MAX, Cache};
 pub use self::files::Files;
 use self::index_thread::IndexThread;
 use self::log_thread::LogJob;
 use self::log_thread::LogThread;
-pub use self::reader::{Reader, Unreadable};
+pub use self::reader::{Reader, Unreadable, WindowPool};
 use self::space::Space;
 pub use self::storage::Storage;
-use crate::os;
+use crate::os::{self, Pool};
 
 /// Returns the segment directory inside the data directory.
 pub fn log_directory(data: &Path) -> PathBuf {
@@ -88,7 +90,50 @@ const PUTS_TICKS: u32 = 10;
 /// The channel for the disk's responses to the node.
 pub type DiskResponses = UnboundedSender<DiskInput>;
 
-/// The disk threads and their shared state.
+/// This many logs can be written at once, and this many indexes.
+const SHARED_LOG_THREADS: usize = 16;
+const SHARED_INDEX_THREADS: usize = 4;
+
+/// The threads of one log, or of many that take turns.
+pub struct DiskThreads {
+    log: Pool,
+    index: Pool,
+    purge: Pool,
+    next: Pool,
+    is_shared: bool,
+}
+
+impl DiskThreads {
+    pub fn shared() -> DiskThreads {
+        DiskThreads::new(true)
+    }
+
+    fn new(is_shared: bool) -> DiskThreads {
+        let (logs, indexes) = if is_shared {
+            (SHARED_LOG_THREADS, SHARED_INDEX_THREADS)
+        } else {
+            (1, 1)
+        };
+        DiskThreads {
+            // Do not preempt the node's thread: after waking this one, a leader still has to
+            // send to its followers.
+            log: Pool::new("log", logs, os::set_batch_time_slice),
+            index: Pool::new("index", indexes, || {}),
+            purge: Pool::new("purge", 1, || {}),
+            next: Pool::new("next", 1, || {}),
+            is_shared,
+        }
+    }
+}
+
+/// Lets other logs use the thread if this one has more to do.
+async fn take_turns<T>(jobs: &UnboundedReceiver<T>) {
+    if !jobs.is_empty() {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// The disk's tasks and their shared state.
 pub struct Disk {
     files: Arc<Files>,
     cache: Arc<Cache>,
@@ -110,6 +155,21 @@ pub struct Disk {
 impl Disk {
     /// Starts the threads on an open log and index. `reader` serves what this disk writes.
     pub fn start(storage: Storage, reader: &Reader, answers: DiskResponses) -> Disk {
+        Disk::start_on(&DiskThreads::new(false), storage, reader, answers)
+    }
+
+    /// Like [`start`](Self::start), on existing threads.
+    pub fn start_on(
+        threads: &DiskThreads,
+        mut storage: Storage,
+        reader: &Reader,
+        answers: DiskResponses,
+    ) -> Disk {
+        if threads.is_shared {
+            storage.files.limit_open_files();
+            storage.index.shorten_volumes();
+        }
+
         let files = storage.files.clone();
         let stop = Arc::new(AtomicBool::new(false));
         let cache = reader.cache().clone();
@@ -137,19 +197,23 @@ impl Disk {
             stop: stop.clone(),
             unindexed: unindexed.clone(),
         };
+        let is_shared = threads.is_shared;
         let threads = [
-            os::spawn("log", async {
-                // Do not preempt the node's thread: after waking this one, a leader still has to
-                // send to its followers.
-                os::set_batch_time_slice();
-                thread.run(log_jobs).await;
-            }),
-            os::spawn("index", async {
-                tokio::spawn(looks);
+            threads.log.spawn(thread.run(log_jobs)),
+            threads.index.spawn(async move {
+                let mut watcher = JoinSet::new();
+                // The host tells each of many streams its share of the space.
+                if !is_shared {
+                    watcher.spawn(looks);
+                }
                 of_index.run(index_jobs).await;
             }),
-            os::spawn("purge", purge_thread::run(files.clone(), purged)),
-            os::spawn("next", preallocate_thread::run(files.clone(), lengths)),
+            threads
+                .purge
+                .spawn(purge_thread::run(files.clone(), purged)),
+            threads
+                .next
+                .spawn(preallocate_thread::run(files.clone(), lengths)),
         ];
         Disk {
             files,

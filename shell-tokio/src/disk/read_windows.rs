@@ -36,23 +36,28 @@ const LAG_BYTES_MAX: u64 = (WINDOWS_MAX * WINDOW_BYTES) as u64;
 /// Nor is a client that has not read for this long.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// A log and one of its segments.
+type Key = (u64, SegmentId);
+
 /// A range of a segment, as it was when read from the file.
 #[derive(Debug)]
 struct Window {
-    segment: SegmentId,
+    segment: Key,
     start: u64,
     bytes: Bytes,
     /// The verified bodies in the window and their checksums, sorted by offset.
     bodies: Vec<(Span, u32)>,
 }
 
-/// The pool of windows.
-#[derive(Debug)]
+/// One log's handle to the pool of windows.
+#[derive(Clone, Debug)]
 pub(super) struct Windows {
-    held: Mutex<State>,
+    /// Tells apart the logs that share the pool.
+    pub(super) log: u64,
+    held: Arc<Mutex<State>>,
     places: Arc<Semaphore>,
     /// Number of readers waiting for a slot.
-    waiting: AtomicUsize,
+    waiting: Arc<AtomicUsize>,
     spare: Arc<Mutex<Vec<Vec<u8>>>>,
 }
 
@@ -61,15 +66,16 @@ struct State {
     /// Most recently used first.
     windows: VecDeque<Window>,
     /// Reads in progress. The receiver is notified when the read ends.
-    reading: Vec<(SegmentId, Range<u64>, watch::Receiver<()>)>,
-    /// Positions of sequential readers, by client ID.
-    clients: BTreeMap<u64, Position>,
+    reading: Vec<(Key, Range<u64>, watch::Receiver<()>)>,
+    /// Positions of sequential readers, by log and client ID.
+    clients: BTreeMap<(u64, u64), Position>,
+    last_log: u64,
 }
 
 /// A client's read position.
 #[derive(Debug)]
 struct Position {
-    segment: SegmentId,
+    segment: Key,
     at: u64,
     since: Instant,
 }
@@ -87,7 +93,7 @@ pub(super) enum Found {
 /// A guard for a window read in progress.
 pub(super) struct ReadGuard {
     windows: Arc<Windows>,
-    segment: SegmentId,
+    segment: Key,
     range: Range<u64>,
     _over: watch::Sender<()>,
 }
@@ -132,22 +138,33 @@ impl Windows {
     /// Creates a pool of `places` windows.
     pub(super) fn new(places: usize) -> Windows {
         Windows {
-            held: Mutex::default(),
+            log: 0,
+            held: Arc::default(),
             places: Arc::new(Semaphore::new(places)),
-            waiting: AtomicUsize::new(0),
+            waiting: Arc::default(),
             spare: Arc::default(),
+        }
+    }
+
+    /// Returns a handle for another log.
+    pub(super) fn for_next_log(&self) -> Windows {
+        let mut held = self.held();
+        held.last_log += 1;
+        Windows {
+            log: held.last_log,
+            ..self.clone()
         }
     }
 
     /// Returns the body at `span` if a window contains it.
     pub(super) fn get(&self, span: Span) -> Option<Stored> {
-        self.held().get(span)
+        self.held().get(self.log, span)
     }
 
     /// Like [`get`](Self::get), but on a miss also decides who loads the window. Records `span` as
     /// the position of `client`.
     pub(super) fn find(self: &Arc<Self>, span: Span, client: Option<u64>) -> Found {
-        let (segment, start) = (span.segment, start_of(span));
+        let (segment, start) = ((self.log, span.segment), start_of(span));
         let mut len = WINDOW_BYTES.max(record_bytes(span));
         let mut held = self.held();
         if let Some(client) = client {
@@ -156,14 +173,14 @@ impl Windows {
                 at: start,
                 since: Instant::now(),
             };
-            if held.clients.insert(client, position).is_none() {
+            if held.clients.insert((self.log, client), position).is_none() {
                 len = record_bytes(span);
             }
             if self.waiting.load(Ordering::Relaxed) > 0 {
                 held.evict_passed();
             }
         }
-        if let Some(body) = held.get(span) {
+        if let Some(body) = held.get(self.log, span) {
             return Found::Body(body);
         }
         let reads = held.reading.iter();
@@ -216,7 +233,7 @@ impl Windows {
 
     /// Unregisters a client.
     pub(super) fn left(&self, client: u64) {
-        self.held().clients.remove(&client);
+        self.held().clients.remove(&(self.log, client));
     }
 
     /// Waits for a slot, evicting a window to free one. A reader that is ahead waits briefly for
@@ -243,8 +260,8 @@ impl Windows {
     /// corrupt.
     pub(super) fn put(&self, span: Span, buffer: Buffer) -> Result<Stored, String> {
         let bytes = Bytes::from_owner(buffer);
-        let (segment, start) = (span.segment, start_of(span));
-        let bodies = bodies(segment, start, &bytes)?;
+        let (segment, start) = ((self.log, span.segment), start_of(span));
+        let bodies = bodies(span.segment, start, &bytes)?;
         let window = Window {
             segment,
             start,
@@ -267,8 +284,12 @@ impl Windows {
 }
 
 impl State {
-    fn get(&mut self, span: Span) -> Option<Stored> {
-        let mut windows = self.windows.iter().enumerate();
+    fn get(&mut self, log: u64, span: Span) -> Option<Stored> {
+        let mut windows = self
+            .windows
+            .iter()
+            .enumerate()
+            .filter(|(_, window)| window.segment.0 == log);
         let (at, body) = windows.find_map(|(at, window)| Some((at, window.body(span)?)))?;
         // Keep it fresh, so that lagging readers still find what the others were sent.
         let window = self.windows.remove(at)?;
@@ -306,7 +327,7 @@ impl Window {
     }
 
     fn body(&self, span: Span) -> Option<Stored> {
-        if self.segment != span.segment || span.offset < self.start {
+        if self.segment.1 != span.segment || span.offset < self.start {
             return None;
         }
         let place = |(body, _): &(Span, u32)| body.offset;

@@ -2,7 +2,7 @@
 //! file. Everything read from a file is verified against the record's checksums.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use kingbus_core::base::types::Span;
@@ -45,7 +45,23 @@ struct Shared {
     files: Arc<Files>,
     cache: Arc<Cache>,
     windows: Arc<Windows>,
+    index_bytes: AtomicU64,
     answers: DiskResponses,
+}
+
+/// Read windows for many logs.
+pub struct WindowPool(Windows);
+
+impl Default for WindowPool {
+    fn default() -> WindowPool {
+        WindowPool(Windows::new(WINDOWS_MAX))
+    }
+}
+
+impl WindowPool {
+    pub fn reader(&self, files: Arc<Files>, cache: Arc<Cache>, answers: DiskResponses) -> Reader {
+        Reader::with_pool(files, cache, answers, self.0.for_next_log())
+    }
 }
 
 impl Reader {
@@ -60,14 +76,38 @@ impl Reader {
         answers: DiskResponses,
         windows: usize,
     ) -> Reader {
+        Reader::with_pool(files, cache, answers, Windows::new(windows))
+    }
+
+    fn with_pool(
+        files: Arc<Files>,
+        cache: Arc<Cache>,
+        answers: DiskResponses,
+        windows: Windows,
+    ) -> Reader {
+        let windows = Arc::new(windows);
         Reader {
             shared: Arc::new(Shared {
                 files,
                 cache,
-                windows: Arc::new(Windows::new(windows)),
+                index_bytes: AtomicU64::new(0),
+                windows,
                 answers,
             }),
             client: None,
+        }
+    }
+
+    /// Identifies the log within this process. The same span means other bytes in another log.
+    pub fn log(&self) -> u64 {
+        self.shared.windows.log
+    }
+
+    /// Returns the body at `span` if it was written recently.
+    pub fn cached(&self, span: Span) -> Option<Stored> {
+        match span.len {
+            0 => Some(Stored::default()),
+            _ => self.shared.cache.get(span),
         }
     }
 
@@ -80,6 +120,11 @@ impl Reader {
         }
     }
 
+    /// Returns the size of the index, which the index thread keeps up to date.
+    pub fn index_bytes(&self) -> &AtomicU64 {
+        &self.shared.index_bytes
+    }
+
     /// Returns the cache of recent writes.
     pub fn cache(&self) -> &Arc<Cache> {
         &self.shared.cache
@@ -88,10 +133,7 @@ impl Reader {
     /// Returns the body at `span`, reading the file on another thread if necessary. Windows are
     /// scarce, so holding a body longer than it takes to send it stalls other readers.
     pub async fn read(&self, span: Span) -> Result<Stored, Unreadable> {
-        if span.len == 0 {
-            return Ok(Stored::default());
-        }
-        if let Some(body) = self.shared.cache.get(span) {
+        if let Some(body) = self.cached(span) {
             return Ok(body);
         }
         let client = self.client.as_ref().map(|client| client.number);

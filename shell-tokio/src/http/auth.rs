@@ -339,6 +339,8 @@ pub mod tests {
         for (token, request, expected) in [
             ("cache", "GET /v1/changes?consumer=cache", 200),
             ("cache", "PUT /v1/consumers/cache", 200),
+            ("cache", "GET /v1/schema", 200),
+            ("cache", "DELETE /v1/schema", 403),
             ("cache", "GET /v1/changes?consumer=other", 403),
             (
                 "cache",

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -147,7 +147,7 @@ impl From<Located> for Place {
     }
 }
 
-pub(super) async fn binlogs(State(port): State<Port>) -> Result<Json<Vec<Binlog>>, Response> {
+pub(super) async fn binlogs(port: Port) -> Result<Json<Vec<Binlog>>, Response> {
     let node = port.node().await.map_err(node_refusal)?;
     let mut all = node.files().await.map_err(node_refusal)?;
     port.last_commits
@@ -157,7 +157,7 @@ pub(super) async fn binlogs(State(port): State<Port>) -> Result<Json<Vec<Binlog>
 }
 
 pub(super) async fn transaction(
-    State(port): State<Port>,
+    port: Port,
     Extension(stay): Extension<ConnectionSlot>,
     wanted: Result<Query<Wanted>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Json<Place>, Response> {

@@ -2,15 +2,15 @@
 
 use axum::http::StatusCode;
 use kingbus_core::api::completeness::Completeness;
+use kingbus_core::api::gtid_position::resolve;
 use kingbus_core::api::input::position::Position;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::binlog::scn::Scn;
-use kingbus_core::rows::resume::ResumeError;
 
 use super::time_search::{self, Boundary};
-use crate::node::handle::NodeHandle;
+use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use crate::os::{self, timestamp};
 use crate::replicas::local_dump::LocalDumps;
 
@@ -28,7 +28,7 @@ pub(super) fn parse(parameter: &str, text: &str) -> Result<Position, Rejection> 
 }
 
 /// Returns the GTID set that a reader has when it starts after this position.
-pub(super) async fn executed(
+async fn executed(
     dumps: &LocalDumps,
     requests: &NodeHandle,
     status: &Status,
@@ -38,25 +38,21 @@ pub(super) async fn executed(
     match after {
         Position::Earliest => Ok(status.purged.clone()),
         Position::Latest => Ok(status.executed.clone()),
-        Position::Gtids(gtids) => Ok(gtids.clone()),
+        Position::Gtids(gtids) => {
+            resolve(gtids, &status.executed).map_err(|error| rejection(error.into()))
+        }
         Position::Scn(scn) => {
             let executed = archive.executed_through(requests, status, *scn).await;
             let executed =
                 executed.map_err(|refusal| (StatusCode::SERVICE_UNAVAILABLE, refusal))?;
-            executed.map_err(|error| {
-                rejection(match error {
-                    ResumeError::Ahead(text) => Refusal::new(ErrorCode::NotReceived, text),
-                    ResumeError::Diverged(text) => Refusal::new(ErrorCode::Diverged, text),
-                    ResumeError::Purged(text) => Refusal::new(ErrorCode::Purged, text),
-                })
-            })
+            executed.map_err(|error| rejection(error.into()))
         }
         Position::Gtid(gtid) => {
             let mut through = GtidSet::new();
             through.add_range(gtid.tsid, 1, gtid.gno);
             // The last purged transaction cannot be looked up, but everything after it is stored.
-            if through == status.purged {
-                return Ok(through);
+            if through == status.purged || status.purged.position() == GtidSet::of(*gtid) {
+                return Ok(status.purged.clone());
             }
             let mut executed = archive
                 .locate(requests, after)
@@ -130,4 +126,71 @@ fn rejection(refusal: Refusal) -> Rejection {
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
     (status, refusal)
+}
+
+/// Returns the GTID set and SCN to start after, if this node can serve everything that follows it.
+pub(super) async fn start(
+    dumps: &LocalDumps,
+    requests: &NodeHandle,
+    after: &Position,
+) -> Result<(GtidSet, Option<Scn>), Rejection> {
+    let mut status = requests
+        .status()
+        .await
+        .ok_or_else(|| unavailable(NODE_UNRESPONSIVE))?;
+    if let Some(text) = status
+        .not_serving_because
+        .as_ref()
+        .filter(|_| !status.serving)
+    {
+        return Err(unavailable(format!("{text}. Use another node")));
+    }
+    // A GTID set may have gaps.
+    let has_scn = !matches!(after, Position::Gtids(_));
+    let generation = status.scn.generation();
+    let with_scn = |executed: GtidSet| {
+        let scn = match after {
+            Position::Scn(scn) => *scn,
+            _ => Scn::new(generation, executed.count()),
+        };
+        (executed, has_scn.then_some(scn))
+    };
+    // Try the node first, so that a reader that needs no archived binlog does not depend on the
+    // archive.
+    match served(dumps, requests, &status, after).await {
+        Err((StatusCode::GONE, _)) => {}
+        Ok(_) if *after == Position::Earliest && !status.purged.is_empty() => {}
+        here => return here.map(with_scn),
+    }
+    let archive = dumps.archive();
+    archive.current(&status).await.map_err(unavailable)?;
+    archive.extend_start(&mut status);
+    served(dumps, requests, &status, after).await.map(with_scn)
+}
+
+/// Like `start`, but only for the range of binlog that `status` reports.
+async fn served(
+    dumps: &LocalDumps,
+    requests: &NodeHandle,
+    status: &Status,
+    after: &Position,
+) -> Result<GtidSet, Rejection> {
+    let executed = executed(dumps, requests, status, after).await?;
+    let missing = status.purged.minus(&executed);
+    if missing.is_empty() {
+        return Ok(executed);
+    }
+    let (first, file) = (
+        status.first_scn,
+        status.first_file.as_deref().unwrap_or_default(),
+    );
+    let text = format!(
+        "the requested changes have been purged; the oldest stored SCN is {first}, in {file}. Missing: \
+         {missing}"
+    );
+    Err((StatusCode::GONE, Refusal::new(ErrorCode::Purged, text)))
+}
+
+fn unavailable(text: impl Into<String>) -> Rejection {
+    rejection(Refusal::unavailable(text))
 }

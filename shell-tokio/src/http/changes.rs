@@ -4,46 +4,44 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
+use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::Response;
-use bytes::Bytes;
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use kingbus_core::api::input::position::Position;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::status::Status;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::rows::resume;
-use kingbus_core::rows::{Changes, Filter, StreamOptions};
+use kingbus_core::api::stream_position::{Job, Progress, StreamPosition};
+use kingbus_core::log::state::catalog::Catalog;
+use kingbus_core::rows::resume::LinePosition;
+use kingbus_core::rows::schema::SourceTraits;
+use kingbus_core::rows::snapshot::SnapshotOptions;
+use kingbus_core::rows::{Format, Selection, StreamOptions};
 use serde::Deserialize;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::change_range::{self, Rejection};
-use super::change_stream::Stream;
-use super::limits::{Caller, READERS_MAX};
+use super::errors::Failure;
+use super::limits::Caller;
 use super::signature::JsonLines;
 use super::streaming::StreamingBody;
-use super::{Port, error, refused};
-use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
-use crate::replicas::local_dump::LocalDumps;
-
-/// Maximum number of line buffers in flight to one reader.
-const BUFFERS_MAX: usize = 2;
+use super::{Port, change_range};
+use crate::changes::{Output, Reader};
 
 /// How long to wait for this node to catch up when a reader arrives from a node that was further
 /// ahead.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-const EVENT_STREAM: &str = "text/event-stream";
+pub const EVENT_STREAM: &str = "text/event-stream";
+
+/// The response header with the position after which the stream starts. A consumer that loses the
+/// connection before its first line cannot ask for `latest` again.
+pub const START_HEADER: &str = "kingbus-after";
 
 /// Query parameters of `GET /v1/changes`.
 #[derive(Debug, Default, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WantedChanges {
-    /// Start after this position: the `scn` of a line, a GTID, a GTID set, a time, `FILE:OFFSET`,
-    /// `earliest` or `latest`.
+    /// Start after this position: the `scn` or `position` of a line, `SCN/LINE`, a GTID, a GTID set, a
+    /// time, `FILE:OFFSET`, `earliest` or `latest`.
     /// Default: `latest`
     after: Option<String>,
     /// Start at the stored position of this consumer, instead of `after`.
@@ -55,39 +53,62 @@ pub struct WantedChanges {
     /// Table patterns, such as `shop.*,!shop.log`.
     /// Default: all
     tables: Option<String>,
-    /// `skip`: report each undecodable event in an error line and continue.
+    /// Columns to leave out, such as `shop.users.email,*.*.password`.
+    exclude_columns: Option<String>,
+    /// `skip`: report each undecodable change in an `unreadable` line and continue.
     /// Default: end the stream
     errors: Option<String>,
     /// Line format: `kingbus`, `debezium` or `maxwell`.
     /// Default: `kingbus`
     format: Option<String>,
+    /// `rows`: omit heartbeats, DDL and other statements.
+    /// Default: `all`
+    lines: Option<String>,
+    /// Add the primary key to the Debezium or Maxwell format.
+    #[serde(default)]
+    keys: bool,
+    /// Add the Kafka Connect schema to the Debezium format.
+    #[serde(default)]
+    schema: bool,
+    /// When the rows of an XA transaction are sent: `prepared` or `committed`.
+    /// Default: `committed` with `lines=rows` or a snapshot, otherwise `prepared`
+    xa: Option<String>,
+    /// Also send the existing rows, unless the position shows that they have been sent.
+    #[serde(default)]
+    snapshot: bool,
+    /// Maximum rows per second of a snapshot.
+    /// Default: no limit
+    snapshot_rate: Option<u64>,
 }
 
 pub(super) async fn changes(
-    State(port): State<Port>,
+    port: Port,
     Extension(caller): Extension<Caller>,
-    rights: Option<Extension<Filter>>,
+    privileges: Option<Extension<Selection>>,
     headers: HeaderMap,
     asked: Result<Query<WantedChanges>, QueryRejection>,
-) -> Result<JsonLines, Response> {
-    let wrong = |text: String| error(StatusCode::BAD_REQUEST, &text);
-    let Query(mut asked) = asked.map_err(|rejection| wrong(rejection.body_text()))?;
-    let said = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+) -> Result<JsonLines, Failure> {
+    let Query(mut asked) = asked?;
+    let said = |name: &str| {
+        headers
+            .get(name)
+            .and_then(|value| str::from_utf8(value.as_bytes()).ok())
+    };
     if let Some(id) = said("last-event-id") {
-        (asked.after, asked.consumer) = (Some(id.to_owned()), None);
+        asked.after = Some(id.to_owned());
+    } else if asked.after.is_some() && asked.consumer.is_some() {
+        return Err("give either after=... or consumer=...".into());
     }
     let is_event_stream = said("accept").is_some_and(|kinds| kinds.contains(EVENT_STREAM));
     let wanted = StreamOptions {
-        rights: rights.map(|rights| rights.0).unwrap_or_default(),
+        privileges: privileges
+            .map(|privileges| privileges.0)
+            .unwrap_or_default(),
         is_event_stream,
         share: caller.share.clone(),
-        ..asked.wanted().map_err(wrong)?
+        ..asked.options()?
     };
-    let (to, lines) = mpsc::channel(BUFFERS_MAX);
-    let stream = begin(&port, &asked, wanted, caller, to)
-        .await
-        .map_err(|(status, refusal)| refused(status, refusal))?;
-    tokio::spawn(stream.run());
+    let (lines, start) = begin(&port, &asked, wanted, caller).await?;
     let kind = if is_event_stream {
         EVENT_STREAM
     } else {
@@ -96,172 +117,184 @@ pub(super) async fn changes(
     let head = [
         (header::CONTENT_TYPE, kind),
         (header::CACHE_CONTROL, "no-store"),
+        // Otherwise nginx holds lines back until its buffer is full.
+        (HeaderName::from_static("x-accel-buffering"), "no"),
     ];
-    Ok(JsonLines::new((head, Body::new(StreamingBody(lines)))))
+    let start = start.map(|position| [(START_HEADER, position.to_string())]);
+    Ok(JsonLines::new((
+        head,
+        start,
+        Body::new(StreamingBody(lines)),
+    )))
 }
 
-fn unavailable(text: impl Into<String>) -> Rejection {
-    node_refused(Refusal::unavailable(text))
-}
-
-fn node_refused(refusal: Refusal) -> Rejection {
-    (StatusCode::SERVICE_UNAVAILABLE, refusal)
-}
-
+/// Starts the stream, and returns the position after which it starts if it can be written down.
 async fn begin(
     port: &Port,
     asked: &WantedChanges,
     mut wanted: StreamOptions,
     caller: Caller,
-    to: mpsc::Sender<Option<Bytes>>,
-) -> Result<Stream, Rejection> {
-    if let Some(name) = wanted.filter.outside_of(&wanted.rights) {
-        let text =
-            format!("this token may not read {name}; see admin.readers in the configuration");
-        return Err((
-            StatusCode::FORBIDDEN,
-            Refusal::new(ErrorCode::Forbidden, text),
-        ));
-    }
-    let Caller {
-        account,
-        connection,
-        ..
-    } = caller;
-    let is_shared = port.admission.terms.borrow().has_readers();
-    let slot = port.limits.readers.take(&account, is_shared);
-    connection.stream(slot.map_err(|held| {
-        let text = format!(
-            "Too many change streams: the {account} has {held} of this node's {READERS_MAX}, and the rest \
-             are in use or kept for other tokens. Close some, or use another node."
-        );
-        node_refused(Refusal::new(ErrorCode::TooManyRequests, text))
-    })?);
-    let requests = port.node().await.map_err(unavailable)?;
-    let began = Instant::now();
-    let executed = loop {
-        match start(&port.dumps, &requests, asked).await {
+) -> Result<(Output, Option<StreamPosition>), Failure> {
+    let node = port.node().await?;
+    let catalog = node.applied_catalog().await?;
+    let folds_case = catalog
+        .identity
+        .as_ref()
+        .and_then(|source| SourceTraits::of(&source.variables).folds_case);
+    check_privileges(&wanted.filter, &wanted.privileges, folds_case)?;
+    let (streams, began) = (port.streams_for(&caller).await?, Instant::now());
+    let (after, mut position) = asked.position(&catalog)?;
+    let (executed, scn) = loop {
+        match change_range::start(&port.dumps, &node, &after).await {
             Err((StatusCode::CONFLICT, _)) if began.elapsed() < CATCH_UP_TIMEOUT => {
                 sleep(CATCH_UP_TIMEOUT / 20).await
             }
             found => break found?,
         }
     };
-    let history =
-        (port.tracker).for_consumer(&requests, |file| !executed.contains_set(&file.gtids));
-    wanted.history = history.await.map_err(unavailable)?;
     if let Some(until) = &asked.until {
-        let until = change_range::parse("until", until)?;
-        wanted.until = change_range::last_scn(&port.dumps, &requests, &until).await?;
+        wanted.until =
+            change_range::last_scn(&port.dumps, &node, &change_range::parse("until", until)?)
+                .await?;
     }
-    let ends = asked.until.is_some() && wanted.until.is_none();
-    let request = resume::request("GET /v1/changes", executed, ends);
-    let dump = port.dumps.begin_for(request, wanted.share.clone());
-    Ok(Stream {
-        changes: Changes::new(wanted),
-        dump: dump.ok_or_else(|| unavailable(NODE_UNRESPONSIVE))?,
-        to,
-        connection,
-        budget: port.limits.budget.clone(),
-        turns: port.limits.turns.clone(),
-        tracker: port.tracker.clone(),
-        node: requests,
-        out: Vec::new(),
-        flushed: Instant::now(),
-    })
+    if asked.snapshot && position.progress.is_none() {
+        if wanted.until.is_some() {
+            return Err(
+                "until: a snapshot reads current rows, so it can only end at latest".into(),
+            );
+        }
+        streams
+            .check_snapshot(&Job::default(), wanted.clone())
+            .await?;
+        position.progress = Some(Progress::initial());
+    }
+    wanted.xa_at_commit |= asked.xa.is_none()
+        && position
+            .progress
+            .as_ref()
+            .is_some_and(|progress| !progress.jobs.is_empty());
+    let mut ends = asked.until.is_some() && wanted.until.is_none();
+    if position.progress.is_some() || asked.consumer.is_some() {
+        let rows_per_s_max = asked.snapshot_rate.filter(|rate| *rate > 0);
+        wanted.snapshot = Some(SnapshotOptions {
+            progress: position.progress.clone(),
+            rows_per_s_max,
+            extends_until: ends,
+            ..SnapshotOptions::default()
+        });
+        if std::mem::take(&mut ends) {
+            wanted.until = Some(node.current_status().await?.scn);
+        }
+    }
+    wanted.after_line = LinePosition::of(&position);
+    let reader = Reader {
+        client: "GET /v1/changes".to_owned(),
+        consumer: asked.consumer.clone(),
+        ends,
+        is_background: false,
+        disconnect: Some(Box::new(move || caller.connection.close())),
+    };
+    let start = scn
+        .filter(|_| position.lines == 0 || position.progress.is_some())
+        .map(|scn| StreamPosition { scn, ..position });
+    Ok((streams.open(reader, executed, wanted).await?, start))
 }
 
-/// Returns the GTID set to start after, if this node can serve everything that follows it.
-async fn start(
-    dumps: &LocalDumps,
-    requests: &NodeHandle,
-    asked: &WantedChanges,
-) -> Result<GtidSet, Rejection> {
-    let mut status = requests
-        .status()
-        .await
-        .ok_or_else(|| unavailable(NODE_UNRESPONSIVE))?;
-    if let Some(text) = status
-        .not_serving_because
-        .as_ref()
-        .filter(|_| !status.serving)
-    {
-        return Err(unavailable(format!("{text}. Use another node")));
-    }
-    let after = asked.place(&status).map_err(|text| {
-        (
-            StatusCode::BAD_REQUEST,
-            Refusal::new(ErrorCode::InvalidRequest, text),
-        )
-    })?;
-    let after = change_range::parse("after", &after)?;
-    // Try the node first, so that a reader that needs no archived binlog does not depend on the
-    // archive.
-    match served(dumps, requests, &status, &after).await {
-        Err((StatusCode::GONE, _)) => {}
-        Ok(_) if after == Position::Earliest && !status.purged.is_empty() => {}
-        here => return here,
-    }
-    let archive = dumps.archive();
-    archive.current(&status).await.map_err(unavailable)?;
-    archive.extend_start(&mut status);
-    served(dumps, requests, &status, &after).await
-}
-
-/// Like `start`, but only for the range of binlog that `status` reports.
-async fn served(
-    dumps: &LocalDumps,
-    requests: &NodeHandle,
-    status: &Status,
-    after: &Position,
-) -> Result<GtidSet, Rejection> {
-    let executed = change_range::executed(dumps, requests, status, after).await?;
-    let missing = status.purged.minus(&executed);
-    if missing.is_empty() {
-        return Ok(executed);
-    }
-    let (first, file) = (
-        status.first_scn,
-        status.first_file.as_deref().unwrap_or_default(),
-    );
-    let text = format!(
-        "the requested changes have been purged; the oldest stored SCN is {first}, in {file}. Missing: \
-         {missing}"
-    );
-    Err((StatusCode::GONE, Refusal::new(ErrorCode::Purged, text)))
+/// Fails if the filter names a table that the token may not read.
+pub(super) fn check_privileges(
+    filter: &Selection,
+    privileges: &Selection,
+    folds_case: Option<bool>,
+) -> Result<(), Refusal> {
+    filter
+        .outside_of(&privileges.clone().for_source(folds_case))
+        .map_or(Ok(()), |name| {
+            Err(Refusal::new(
+                ErrorCode::Forbidden,
+                format!("this token may not read {name}; see admin.readers in the configuration"),
+            ))
+        })
 }
 
 impl WantedChanges {
-    fn place(&self, status: &Status) -> Result<String, String> {
-        match (&self.after, &self.consumer) {
-            (Some(_), Some(_)) => Err("give either after=... or consumer=...".to_owned()),
-            (Some(after), None) => Ok(after.trim().to_owned()),
-            (None, None) => Ok("latest".to_owned()),
-            (None, Some(name)) => {
-                let known = status.consumers.iter().find(|known| known.name == *name);
-                let known = known.map(|known| known.scn.to_string());
-                known.ok_or_else(|| {
-                    let ask = format!("Store one with PUT /v1/consumers/{name}, or give after=...");
-                    format!("consumer {name} has no stored position. {ask}")
-                })
+    /// Returns the last transaction that the consumer has completely, and what it has beyond that.
+    fn position(&self, catalog: &Catalog) -> Result<(Position, StreamPosition), Failure> {
+        let exact = match (&self.after, &self.consumer) {
+            (Some(after), _) => StreamPosition::parse(after)?,
+            (None, Some(name)) if catalog.consumers.get(name).is_none() && !self.snapshot => {
+                let text = format!(
+                    "consumer {name} has no stored position. Say where it starts with `kingbus changes \
+                     --after` or --snapshot, or with PUT /v1/consumers/{name}"
+                );
+                return Err((
+                    StatusCode::BAD_REQUEST,
+                    Refusal::new(ErrorCode::NotFound, text),
+                )
+                    .into());
             }
-        }
+            (None, name) => name.as_ref().and_then(|name| catalog.position(name)),
+        };
+        Ok(match exact {
+            Some(position) => (Position::Scn(position.scn), position),
+            None => (
+                change_range::parse("after", self.after.as_deref().unwrap_or("latest").trim())?,
+                StreamPosition::default(),
+            ),
+        })
     }
 
-    fn wanted(&self) -> Result<StreamOptions, String> {
-        let tables = self.tables.as_deref().unwrap_or_default();
-        let format = self.format.as_deref().unwrap_or("kingbus");
+    fn options(&self) -> Result<StreamOptions, String> {
+        let tables = self
+            .tables
+            .as_deref()
+            .unwrap_or_default()
+            .parse::<Selection>();
+        let tables = tables.map_err(|error| format!("tables: {error}"))?;
+        let filter = tables.without_columns(self.exclude_columns.as_deref().unwrap_or_default());
+        let format = self.format.as_deref().unwrap_or("kingbus").parse();
+        let format = format.map_err(|error| format!("format: {error}"))?;
+        let rows_only = choice("lines", &self.lines, ["all", "rows"])?.unwrap_or(false);
+        let xa_at_commit = choice("xa", &self.xa, ["prepared", "committed"])?
+            .unwrap_or(rows_only || self.snapshot);
+        if self.snapshot && !xa_at_commit {
+            return Err(
+                "a snapshot needs xa=committed, because it lacks the rows of prepared transactions"
+                    .to_owned(),
+            );
+        }
+        if rows_only && !xa_at_commit {
+            return Err(
+                "xa=prepared needs lines=all, because rows alone do not show a rollback".to_owned(),
+            );
+        }
+        if self.schema && format != Format::Debezium {
+            return Err("schema: only the debezium format has a schema".to_owned());
+        }
         Ok(StreamOptions {
-            filter: tables.parse().map_err(|error| format!("tables: {error}"))?,
-            format: format.parse().map_err(|error| format!("format: {error}"))?,
-            tolerant: match self.errors.as_deref() {
-                None => false,
-                Some("skip") => true,
-                Some(other) => {
-                    return Err(format!("errors: unknown value `{other}`; expected skip"));
-                }
-            },
+            filter: filter.map_err(|error| format!("exclude_columns: {error}"))?,
+            format,
+            with_keys: self.keys,
+            with_schema: self.schema,
+            rows_only,
+            xa_at_commit,
+            tolerant: choice("errors", &self.errors, ["stop", "skip"])?.unwrap_or(false),
             ..StreamOptions::default()
         })
+    }
+}
+
+/// Parses a parameter that has one word for false and one for true.
+fn choice(
+    parameter: &str,
+    value: &Option<String>,
+    [no, yes]: [&str; 2],
+) -> Result<Option<bool>, String> {
+    match value.as_deref().map(str::trim) {
+        None => Ok(None),
+        Some(word) if word.eq_ignore_ascii_case(no) => Ok(Some(false)),
+        Some(word) if word.eq_ignore_ascii_case(yes) => Ok(Some(true)),
+        Some(word) => Err(format!(
+            "{parameter}: unknown value `{word}`; expected {no} or {yes}"
+        )),
     }
 }

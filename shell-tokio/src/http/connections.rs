@@ -250,6 +250,7 @@ async fn answer_http(
     let stream = tokio::io::join(Cursor::new(begun).chain(from), to);
     let routes = TowerToHyperService::new(routes);
     let service = service_fn(move |mut request| {
+        super::dispatch::take_prefix(&mut request);
         request.extensions_mut().insert(arrival);
         request.extensions_mut().insert(slot.clone());
         routes.call(request)

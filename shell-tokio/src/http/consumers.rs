@@ -1,39 +1,61 @@
 //! Manages consumers, the named clients of the change stream. Their positions are stored in the
 //! Raft log, so every node knows them, and binlog is retained for them.
 
-use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::response::Response;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::search::SearchKey;
-use kingbus_core::api::status::{ConsumerStatus, Status};
-use kingbus_core::base::types::Index;
+use axum::{Extension, Json};
+use kingbus_core::api::status::ConsumerStatus;
+use kingbus_core::api::stream_position::{Job, StreamPosition};
 use kingbus_core::binlog::scn::Scn;
+use kingbus_core::log::state::cdc::CdcChange;
 use kingbus_core::log::state::consumers::{
     ARCHIVE, CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange,
 };
-use serde::{Deserialize, Serialize};
+use kingbus_core::rows::{Selection, StreamOptions};
+use kingbus_core::sink::Config;
+use serde::Deserialize;
 
+use super::errors::Failure;
 use super::signature::JsonBody;
-use super::{Done, Port, bad_request};
-use crate::node::handle::NodeHandle;
-use crate::os;
+use super::{Done, Port, bad_request, inspection, node_refusal};
+use crate::sinks;
+
+/// Maximum length of a position, and of the patterns and keys that become a part of one.
+const POSITION_BYTES_MAX: usize = 32 << 10;
+const JOB_BYTES_MAX: usize = 1 << 10;
+
+const BELONGS_TO_SINK: &str = "This consumer belongs to a sink. Use the admin token.";
 
 /// Body of `PUT /v1/consumers/{name}`.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewPlace {
     /// The `scn` of the last transaction that the consumer has processed.
-    pub scn: u64,
+    scn: Option<u64>,
+    /// Instead of `scn`: the line's `position`, if it has one.
+    position: Option<String>,
 }
 
-pub(super) async fn list(State(port): State<Port>) -> Result<Json<Vec<ConsumerStatus>>, Response> {
+/// Body of `POST /v1/consumers/{name}/snapshot`.
+#[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewSnapshot {
+    /// Table patterns. The consumer's streams include these tables from now on.
+    tables: String,
+    /// The first key to read, or its first columns.
+    from: Option<String>,
+    /// The last key to read, or its first columns.
+    to: Option<String>,
+}
+
+pub(super) async fn list(port: Port) -> Result<Json<Vec<ConsumerStatus>>, Response> {
     Ok(Json(port.status().await?.consumers))
 }
 
 pub(super) async fn put(
-    State(port): State<Port>,
+    port: Port,
     Path(name): Path<String>,
     body: JsonBody<NewPlace>,
 ) -> Result<Json<Done>, Response> {
@@ -41,7 +63,7 @@ pub(super) async fn put(
     if name.is_empty() || name.len() > CONSUMER_NAME_BYTES_MAX || !name.bytes().all(is_name) {
         let text = format!(
             "invalid consumer name {name:?}: use 1 to {CONSUMER_NAME_BYTES_MAX} letters, digits or \
-             punctuation characters"
+             punctuation characters other than /"
         );
         return Err(bad_request(text));
     }
@@ -51,47 +73,90 @@ pub(super) async fn put(
         );
         return Err(bad_request(text));
     }
-    let new = body.parse().map_err(bad_request)?;
-    let status = port.status().await?;
-    port.done(|requests| async move {
-        let scn = Scn(new.scn);
-        let entry = entry_of(&requests, &status, scn).await?;
-        let reported_unix_s = os::unix_time();
-        let consumer = Consumer {
+    let position = match body.parse().map_err(bad_request)? {
+        NewPlace {
+            scn: Some(scn),
+            position: None,
+        } => Some(StreamPosition::after(Scn(scn))),
+        NewPlace {
+            scn: None,
+            position: Some(text),
+        } if text.len() <= POSITION_BYTES_MAX => StreamPosition::of_stream(&text),
+        _ => None,
+    };
+    let position = position.ok_or_else(|| {
+        bad_request("give either the `scn` or the `position` of a line".to_owned())
+    })?;
+    let streams = port.streams().await.map_err(node_refusal)?;
+    port.done(async |node| {
+        let at = streams.checkpoint(position).await?;
+        if at.position != StreamPosition::after(at.position.scn) {
+            return node.change_cdc(CdcChange::SavePosition(name, at)).await;
+        }
+        node.consume(ConsumerChange::Is(Consumer {
             name,
-            scn,
-            entry,
-            reported_unix_s,
-        };
-        requests.consume(ConsumerChange::Is(consumer)).await
+            scn: at.position.scn,
+            entry: at.entry,
+            reported_unix_s: at.unix_s,
+        }))
+        .await
     })
     .await
 }
 
-/// Returns the first log entry needed by a consumer that has all transactions up to `scn`.
-async fn entry_of(requests: &NodeHandle, status: &Status, scn: Scn) -> Result<Index, Refusal> {
-    let (first, last) = (status.first_scn, status.scn);
-    if scn.number() > last.number() || scn.generation() > last.generation() {
-        let text = format!("SCN {scn} has not been received yet; the newest is {last}");
-        return Err(Refusal::new(ErrorCode::NotReceived, text));
+pub(super) async fn snapshot(
+    port: Port,
+    Path(name): Path<String>,
+    privileges: Option<Extension<Selection>>,
+    body: JsonBody<NewSnapshot>,
+) -> Result<Json<Done>, Failure> {
+    let (NewSnapshot { tables, from, to }, streams) = (body.parse()?, port.streams().await?);
+    let selection = inspection::tables(Some(&tables))?;
+    let bytes = tables.len() + from.iter().chain(&to).map(String::len).sum::<usize>();
+    if selection.is_all() || selection.has_exclusions() || bytes > JOB_BYTES_MAX {
+        return Err(format!(
+            "tables: name tables without exclusions, in at most {JOB_BYTES_MAX} bytes"
+        )
+        .into());
+    } else if (from.is_some() || to.is_some()) && selection.single_table().is_none() {
+        return Err("tables: a key range needs exactly one table".into());
     }
-    if scn.number() == last.number() {
-        return Ok(Index(status.applied));
-    }
-    if scn.number() < first.number() {
-        // The consumer reads from the beginning.
-        return Ok(Index(status.first));
-    }
-    requests
-        .find(SearchKey::Scn(scn))
+    let mut options = match streams.node.catalog().await?.cdc.sinks.get(&name) {
+        Some(_) if privileges.is_some() => {
+            return Err(BELONGS_TO_SINK.into());
+        }
+        Some(sink) => Config::new(&name, sinks::settings_of(sink, &port.keys)?)?.stream,
+        None => StreamOptions::default(),
+    };
+    options.privileges = privileges.map(|one| one.0).unwrap_or_default();
+    let job = Job { tables, from, to };
+    streams.check_snapshot(&job, options).await?;
+    port.change_cdc(CdcChange::RequestSnapshot(name, Some(job)))
         .await
-        .map(|found| found.entry)
 }
 
-pub(super) async fn delete(
-    State(port): State<Port>,
+pub(super) async fn cancel_snapshots(
+    port: Port,
     Path(name): Path<String>,
-) -> Result<Json<Done>, Response> {
+    privileges: Option<Extension<Selection>>,
+) -> Result<Json<Done>, Failure> {
+    if privileges.is_some()
+        && port
+            .node()
+            .await?
+            .catalog()
+            .await?
+            .cdc
+            .sinks
+            .contains_key(&name)
+    {
+        return Err(BELONGS_TO_SINK.into());
+    }
+    port.change_cdc(CdcChange::RequestSnapshot(name, None))
+        .await
+}
+
+pub(super) async fn delete(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Response> {
     port.done(|requests| async move { requests.consume(ConsumerChange::Remove(name)).await })
         .await
 }

@@ -1,13 +1,12 @@
 //! Serves the two commonly used Databus relay endpoints, in Databus's format.
 
-use axum::extract::{RawQuery, State};
+use axum::extract::RawQuery;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use kingbus_core::binlog::scn::Scn;
 use serde::Serialize;
 
 use super::Port;
-use super::schema::tables;
 use super::signature::{Documented, Reply};
 
 /// A table in Databus's source list.
@@ -34,10 +33,11 @@ pub struct InboundTotals {
 }
 
 pub(super) async fn sources(
-    State(port): State<Port>,
+    port: Port,
     query: RawQuery,
 ) -> Result<DatabusJson<Vec<LogicalSource>>, Response> {
-    let all = tables(&*port.schema().await?).into_iter().zip(1..);
+    let all = port.tables(Default::default(), Default::default()).await?;
+    let all = all.into_iter().zip(1..);
     let all = all.map(|(one, id)| LogicalSource {
         name: format!("{}.{}", one.database, one.table),
         id,
@@ -47,7 +47,7 @@ pub(super) async fn sources(
 
 /// Reports transactions as events, because a node decodes rows only for readers.
 pub(super) async fn inbound(
-    State(port): State<Port>,
+    port: Port,
     query: RawQuery,
 ) -> Result<DatabusJson<InboundTotals>, Response> {
     let status = port.status().await?;

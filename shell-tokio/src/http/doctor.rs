@@ -1,7 +1,6 @@
 //! Gathers the evidence for the production checks, and serves their results.
 
 use axum::Json;
-use axum::extract::State;
 use axum::response::Response;
 use futures_util::future::join_all;
 use kingbus_core::api::doctor::Diagnosis;
@@ -14,7 +13,7 @@ use crate::config::Config;
 use crate::os;
 use crate::source::{Identity, check, inspect};
 
-pub(super) async fn doctor(State(port): State<Port>) -> Result<Json<Vec<Diagnosis>>, Response> {
+pub(super) async fn doctor(port: Port) -> Result<Json<Vec<Diagnosis>>, Response> {
     let (catalog, config) = (port.catalog().await?, port.config.borrow().clone());
     let identity = Identity {
         server_id: port.own.server_id,

@@ -1,6 +1,7 @@
 //! Builds the JSON error responses, which carry a message in `error` and a stable code in `code`.
 
 use axum::Json;
+use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
@@ -15,6 +16,55 @@ pub struct ErrorBody {
     code: ErrorCode,
     /// The reason and the recommended action. The wording may change in any version.
     error: String,
+}
+
+/// A failed request. Text becomes status 400, and a refusal gets the status of its code.
+pub(super) struct Failure(StatusCode, Refusal);
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
+        let status = match refusal.code {
+            ErrorCode::InvalidRequest => StatusCode::BAD_REQUEST,
+            ErrorCode::Forbidden => StatusCode::FORBIDDEN,
+            ErrorCode::NotFound => StatusCode::NOT_FOUND,
+            ErrorCode::Rejected | ErrorCode::NotReceived | ErrorCode::Diverged => {
+                StatusCode::CONFLICT
+            }
+            ErrorCode::Purged => StatusCode::GONE,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Failure(status, refusal)
+    }
+}
+
+impl From<(StatusCode, Refusal)> for Failure {
+    fn from((status, refusal): (StatusCode, Refusal)) -> Failure {
+        Failure(status, refusal)
+    }
+}
+
+impl From<String> for Failure {
+    fn from(text: String) -> Failure {
+        Refusal::new(ErrorCode::InvalidRequest, text).into()
+    }
+}
+
+impl From<&str> for Failure {
+    fn from(text: &str) -> Failure {
+        text.to_owned().into()
+    }
+}
+
+impl From<QueryRejection> for Failure {
+    fn from(rejection: QueryRejection) -> Failure {
+        rejection.body_text().into()
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        refused(self.0, self.1)
+    }
 }
 
 /// Responds with status 400.

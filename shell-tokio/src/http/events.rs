@@ -1,8 +1,8 @@
 //! Serves the timeline of events.
 
 use axum::Json;
+use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
 use axum::response::Response;
 use kingbus_core::api::timeline::{EventKind, TimelineEvent};
 use serde::Deserialize;
@@ -28,7 +28,7 @@ pub struct EventsQuery {
 }
 
 pub(super) async fn events(
-    State(port): State<Port>,
+    port: Port,
     query: Result<Query<EventsQuery>, QueryRejection>,
 ) -> Result<Json<Vec<TimelineEvent>>, Response> {
     let Query(query) = query.map_err(|rejection| bad_request(rejection.body_text()))?;

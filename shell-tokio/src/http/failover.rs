@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_core::api::failover::{Check, FailoverStatus};
@@ -89,7 +89,7 @@ pub fn server(text: &str) -> Result<Server, String> {
     Ok(Server { host, port })
 }
 
-pub(super) async fn candidates(State(port): State<Port>) -> Result<Json<FailoverStatus>, Response> {
+pub(super) async fn candidates(port: Port) -> Result<Json<FailoverStatus>, Response> {
     let status = port.status().await?;
     if status.leader.is_none() && status.source.host.is_some() {
         let text =
@@ -100,10 +100,7 @@ pub(super) async fn candidates(State(port): State<Port>) -> Result<Json<Failover
     Ok(Json(failover_state.unwrap_or_default()))
 }
 
-pub(super) async fn add(
-    State(port): State<Port>,
-    body: JsonBody<NewCandidate>,
-) -> Result<Json<Done>, Response> {
+pub(super) async fn add(port: Port, body: JsonBody<NewCandidate>) -> Result<Json<Done>, Response> {
     let NewCandidate { server, priority } = body.parse_redacted().map_err(bad_request)?;
     let catalog = port.catalog().await?;
     let (host, server_port) = server.server(None).map_err(bad_request)?;
@@ -134,17 +131,14 @@ pub(super) async fn add(
     change(&port, FailoverChange::Add(candidate)).await
 }
 
-pub(super) async fn remove(
-    State(port): State<Port>,
-    Path(named): Path<String>,
-) -> Result<Json<Done>, Response> {
+pub(super) async fn remove(port: Port, Path(named): Path<String>) -> Result<Json<Done>, Response> {
     let server = server(&named).map_err(bad_request)?;
     info!("request to remove the candidate {server}");
     change(&port, FailoverChange::Remove(server)).await
 }
 
 pub(super) async fn failover(
-    State(port): State<Port>,
+    port: Port,
     body: JsonBody<NewFailover>,
 ) -> Result<Json<Done>, Response> {
     let NewFailover {
@@ -176,10 +170,7 @@ async fn change(port: &Port, change: FailoverChange) -> Result<Json<Done>, Respo
         .await
 }
 
-pub(super) async fn switch(
-    State(port): State<Port>,
-    body: JsonBody<NewSwitch>,
-) -> Result<Started, Response> {
+pub(super) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Started, Response> {
     let new = match body.is_empty() {
         true => Ok(NewSwitch::default()),
         false => body.parse(),
@@ -231,7 +222,7 @@ pub(super) async fn switch(
     })
 }
 
-pub(super) async fn skip_hook(State(port): State<Port>) -> Result<Json<Done>, Response> {
+pub(super) async fn skip_hook(port: Port) -> Result<Json<Done>, Response> {
     info!("request to skip the failing hook");
     port.done(|node| async move { node.failover(Request::SkipHook).await })
         .await

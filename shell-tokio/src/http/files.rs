@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -20,7 +20,7 @@ use super::signature::FileContent;
 use super::streaming::StreamingBody;
 use super::{Port, error, refused};
 use crate::archive::Download;
-use crate::metrics::counters::ARCHIVE_LAG_S;
+
 use crate::metrics::gauge::CountGuard;
 use crate::os::timestamp;
 use crate::replicas::local_dump::{Ended, LocalFile};
@@ -122,7 +122,7 @@ fn unavailable(text: impl Into<String>) -> Response {
     error(StatusCode::SERVICE_UNAVAILABLE, &text.into())
 }
 
-pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStatus>, Response> {
+pub(super) async fn archive(port: Port) -> Result<Json<ArchiveStatus>, Response> {
     let archive = port.dumps.archive();
     let Some(settings) = archive.settings() else {
         return Ok(Json(ArchiveStatus::default()));
@@ -151,13 +151,13 @@ pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStat
         answer.flaws = seen.contents.problems(oldest);
         answer.recoverable = seen.contents.recoverable().cloned().map(Into::into);
         answer.lag_transactions = Some(log.unarchived(&seen.contents).count());
-        answer.lag_seconds = ARCHIVE_LAG_S.load(Ordering::Relaxed);
+        answer.lag_seconds = port.dumps.archive().gauges().lag_s;
     }
     Ok(Json(answer))
 }
 
 pub(super) async fn archived(
-    State(port): State<Port>,
+    port: Port,
     Extension(stay): Extension<ConnectionSlot>,
 ) -> Result<Json<Vec<ArchivedFile>>, Response> {
     stay.remove_deadline();
@@ -189,7 +189,7 @@ pub(super) async fn archived(
 }
 
 pub(super) async fn archived_bytes(
-    State(port): State<Port>,
+    port: Port,
     Extension(stay): Extension<ConnectionSlot>,
     Path(name): Path<String>,
 ) -> Result<FileContent, Response> {
@@ -213,14 +213,14 @@ pub(super) async fn archived_bytes(
 }
 
 pub(super) async fn bytes(
-    State(port): State<Port>,
+    port: Port,
     Extension(stay): Extension<ConnectionSlot>,
     Path(name): Path<String>,
 ) -> Result<FileContent, Response> {
     if RetainedStart::from(&*port.status().await?).starts_after(&name)
         && port.dumps.archive().settings().is_some()
     {
-        return archived_bytes(State(port), Extension(stay), Path(name)).await;
+        return archived_bytes(port, Extension(stay), Path(name)).await;
     }
     stay.remove_deadline();
     File::Own(LocalFile::open(&port.dumps, "GET /v1/binlogs", &name).map_err(unavailable)?)

@@ -13,6 +13,7 @@ use axum::{Json, Router};
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::{MemberStatus, Status};
+use kingbus_core::api::streams::DEFAULT;
 use kingbus_core::base::types::NodeId;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::members::MemberChange;
@@ -24,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use super::connections::Connections;
 use super::errors::implied_code;
 use super::source::{leaders_source, source_after};
-use super::{Port, cross_site};
+use super::{Port, cross_site, dispatch};
 use crate::config::new_source::{NewSource, without_values};
 use crate::node::{audit, source_settings};
 use crate::os::TcpListener;
@@ -62,6 +63,9 @@ pub async fn listen(port: Port, listener: TcpListener) {
 
 /// Rejects cross-site requests, since a web page can reach this port too.
 async fn reject_cross_site(request: Request, next: Next) -> Response {
+    if dispatch::stream_of(&request) != DEFAULT {
+        return ApiError::new(StatusCode::NOT_FOUND, "this API has no streams").into_response();
+    }
     match cross_site::refusal(request.headers(), cross_site::is_this_machine, true) {
         Some(text) => ApiError::new(StatusCode::FORBIDDEN, text).into_response(),
         None => audit::on_behalf_of(Some("0.8 API".to_owned()), next.run(request)).await,
@@ -270,7 +274,7 @@ fn store(status: &Status) -> Value {
 fn last_gtid(executed: &GtidSet) -> String {
     let mut ranges = executed.ranges().collect::<Vec<_>>();
     match (executed.tsids().count(), ranges.pop()) {
-        (1, Some((tsid, _, last))) => format!("{tsid}:{last}"),
+        (1, Some((tsid, _, last))) => format!("{}{last}", tsid.prefix()),
         (_, _) => String::new(),
     }
 }

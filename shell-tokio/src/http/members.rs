@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::State;
 use axum::response::Response;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::status::{MemberStatus, Status};
@@ -106,12 +105,12 @@ impl Port {
     }
 }
 
-pub(super) async fn members(State(port): State<Port>) -> Result<Json<Vec<MemberStatus>>, Response> {
+pub(super) async fn members(port: Port) -> Result<Json<Vec<MemberStatus>>, Response> {
     Ok(Json(port.status().await?.members))
 }
 
 pub(super) async fn post_members(
-    State(port): State<Port>,
+    port: Port,
     body: JsonBody<Vec<Change>>,
 ) -> Result<Json<Done>, Response> {
     let changes = port.changes(&body).map_err(bad_request)?;
@@ -119,14 +118,14 @@ pub(super) async fn post_members(
         .await
 }
 
-pub(super) async fn rejoin(State(port): State<Port>) -> Result<Json<Done>, Response> {
+pub(super) async fn rejoin(port: Port) -> Result<Json<Done>, Response> {
     info!("request to rejoin the cluster with a new disk");
     port.done(|requests| async move { requests.rejoin().await })
         .await
 }
 
 pub(super) async fn transfer_leadership(
-    State(port): State<Port>,
+    port: Port,
     body: JsonBody<LeaderTransfer>,
 ) -> Result<Json<NewLeader>, Response> {
     let to = match body.is_empty() {
@@ -158,14 +157,14 @@ pub(super) async fn transfer_leadership(
 }
 
 /// Serves `POST /handover`.
-pub(super) async fn handover(State(port): State<Port>) -> Result<Json<Done>, Response> {
+pub(super) async fn handover(port: Port) -> Result<Json<Done>, Response> {
     info!("request to transfer leadership");
     port.done(|requests| async move { requests.transfer_leadership(None).await })
         .await
 }
 
 pub(super) async fn begin_change(
-    State(port): State<Port>,
+    port: Port,
     body: JsonBody<Vec<Change>>,
 ) -> Result<Started, Response> {
     let changes = port.changes(&body).map_err(bad_request)?;
@@ -180,7 +179,7 @@ pub(super) async fn begin_change(
 }
 
 /// Serves `POST /v1/handover`.
-pub(super) async fn begin_handover(State(port): State<Port>) -> Result<Started, Response> {
+pub(super) async fn begin_handover(port: Port) -> Result<Started, Response> {
     let this = port.clone();
     info!("request to transfer leadership");
     port.begin("transfer leadership".to_owned(), async move {

@@ -1,6 +1,7 @@
-//! Serves `GET /metrics`, which renders the status in the Prometheus text format 0.0.4.
+//! Turns the status and the counters into metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,10 +11,8 @@ use kingbus_core::api::states::{NodeRole, SourceState};
 use kingbus_core::api::status::{DiskStatus, Status};
 
 use crate::metrics::counters::{
-    ARCHIVE_CORRUPT_FILES, ARCHIVE_FIRST_COMMIT_S, ARCHIVE_GAPS, ARCHIVE_LAG_S,
-    ARCHIVE_LAST_COMMIT_S, ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVE_WAITING, ARCHIVE_WAITING_S,
-    ARCHIVED_BYTES, CACHE_BYTES, CLIENTS, INDEX_BYTES, READ_BYTES, REASONS, REFUSED, SENT_BYTES,
-    TOKEN_REASONS, TOKENS_REFUSED,
+    ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVED_BYTES, ArchiveGauges, CACHE_BYTES, CLIENTS,
+    READ_BYTES, REASONS, REFUSED, SENT_BYTES, TOKEN_REASONS, TOKENS_REFUSED,
 };
 use crate::metrics::exposition::Exposition;
 use crate::metrics::histogram::{COMMIT, SYNC};
@@ -29,9 +28,8 @@ const SOURCE_STATES: [SourceState; 5] = [
     SourceState::Paused,
 ];
 
-/// Renders all metrics of a node. `active` holds the status's alerts with the texts to export.
-pub(super) fn text(status: &Status, active: &[AlertStatus]) -> String {
-    let mut page = Exposition::default();
+/// Adds the metrics that a node has once. `status` is that of a stream with all nodes in question.
+pub(super) fn of_node(page: &mut Exposition, status: &Status) {
     page.gauge(
         "build_info",
         "Version of the binary; always 1",
@@ -40,6 +38,25 @@ pub(super) fn text(status: &Status, active: &[AlertStatus]) -> String {
             1_u8,
         )],
     );
+    let own = status.nodes.iter().find(|node| node.node == status.node);
+    if let Some(free) = own.and_then(|own| own.report.as_ref()?.free_bytes) {
+        page.one("disk_free_bytes", "Free disk space", free);
+    }
+    clients(page);
+    admin_port(page);
+    archive_traffic(page);
+    members(page, status);
+    page.histogram(&SYNC);
+    page.histogram(&COMMIT);
+}
+
+pub(super) fn of_stream(
+    page: &mut Exposition,
+    status: &Status,
+    gauges: ArchiveGauges,
+    index_bytes: u64,
+) {
+    page.one("index_bytes", "Bytes of the index on the disk", index_bytes);
     page.one(
         "leader",
         "Whether this node is the leader",
@@ -65,53 +82,63 @@ pub(super) fn text(status: &Status, active: &[AlertStatus]) -> String {
         "Index of the last committed entry",
         status.commit,
     );
-    alerts(&mut page, active);
-    source(&mut page, status);
+
+    source(page, status);
     let own = status.nodes.iter().find(|node| node.node == status.node);
     if let Some(own) = own {
-        log(&mut page, own);
-        replicas(&mut page, own);
+        log(page, own);
+        replicas(page, own);
     }
-    disconnected_replicas(&mut page, status);
-    consumers(&mut page, status);
-    clients(&mut page);
-    admin_port(&mut page);
-    archive(&mut page);
-    corruption(&mut page, &status.disk);
-    members(&mut page, status);
-    page.histogram(&SYNC);
-    page.histogram(&COMMIT);
-    page.text()
+    disconnected_replicas(page, status);
+    consumers(page, status);
+    super::cdc_metrics::add(page, status);
+    archive(page, gauges);
+    corruption(page, &status.disk);
 }
 
-fn alerts(page: &mut Exposition, active: &[AlertStatus]) {
-    let (mut counts, mut texts) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
+/// Adds the alerts with their texts.
+pub(super) fn alerts(page: &mut Exposition, active: &[AlertStatus]) {
+    alert_counts(page, active);
+    let texts: BTreeSet<_> = active
+        .iter()
+        .map(|alert| {
+            let [name, (_, severity), node] = alert_labels(alert);
+            [
+                name,
+                ("urgency", severity),
+                node,
+                ("text", alert.text.clone()),
+            ]
+        })
+        .collect();
+    page.gauge(
+        "finding",
+        "An active alert with its text; always 1",
+        texts.iter().map(|labels| (&labels[..], 1_u8)),
+    );
+}
+
+pub(super) fn alert_counts(page: &mut Exposition, active: &[AlertStatus]) {
+    let mut counts = BTreeMap::<_, u64>::new();
     for alert in active {
-        let severity = format!("{:?}", alert.severity).to_lowercase();
-        let name = ("name", alert.name.clone());
-        let node = (
-            "node",
-            alert.node.map_or_else(String::new, |node| node.to_string()),
-        );
-        let labels = [name.clone(), ("severity", severity.clone()), node.clone()];
-        *counts.entry(labels).or_default() += 1;
-        texts.insert([
-            name,
-            ("urgency", severity),
-            node,
-            ("text", alert.text.clone()),
-        ]);
+        *counts.entry(alert_labels(alert)).or_default() += 1;
     }
     page.gauge(
         "alert",
         "Number of active alerts with this name",
         counts.iter().map(|(labels, count)| (&labels[..], *count)),
     );
-    page.gauge(
-        "finding",
-        "An active alert with its text; always 1",
-        texts.iter().map(|labels| (&labels[..], 1_u8)),
-    );
+}
+
+fn alert_labels(alert: &AlertStatus) -> [(&'static str, String); 3] {
+    [
+        ("name", alert.name.clone()),
+        ("severity", format!("{:?}", alert.severity).to_lowercase()),
+        (
+            "node",
+            alert.node.map_or_else(String::new, |node| node.to_string()),
+        ),
+    ]
 }
 
 fn source(page: &mut Exposition, status: &Status) {
@@ -201,12 +228,33 @@ fn log(page: &mut Exposition, own: &NodeReport) {
         "Bytes of binlog on the disk",
         report.kept_bytes,
     );
-    if let Some(free) = report.free_bytes {
-        page.one("disk_free_bytes", "Free disk space", free);
+
+    if page.stream.is_some() {
+        page.one(
+            "copy_lag_seconds",
+            "This node's lag behind the leader of a stream",
+            report.behind_ms as f64 / 1e3,
+        );
     }
-    if let Some(seconds) = report.full_in_s {
+}
+
+/// Each stream has estimated the time as if it were alone on the disk, so their rates add up.
+pub(super) fn disk_full_in(page: &mut Exposition, all: &[Arc<Status>]) {
+    let alone = all.iter().filter_map(|status| {
+        status
+            .nodes
+            .iter()
+            .find(|node| node.node == status.node)?
+            .report
+            .as_ref()?
+            .full_in_s
+    });
+    if let Some(rate) = alone
+        .map(|seconds| 1.0 / seconds as f64)
+        .reduce(|a, b| a + b)
+    {
         let help = "Estimated time until the disk is full, at the growth rate of the last day";
-        page.one("disk_full_in_seconds", help, seconds);
+        page.one("disk_full_in_seconds", help, rate.recip().round());
     }
 }
 
@@ -283,42 +331,41 @@ fn consumers(page: &mut Exposition, status: &Status) {
     );
 }
 
-fn archive(page: &mut Exposition) {
+fn archive(page: &mut Exposition, gauges: ArchiveGauges) {
     page.one(
         "archive_files_waiting",
         "Closed binlog files that are not archived yet",
-        ARCHIVE_WAITING.load(Ordering::Relaxed),
+        gauges.waiting,
     );
     page.one(
         "archive_waiting_seconds",
         "Age of the oldest closed binlog file that is not archived yet",
-        ARCHIVE_WAITING_S.load(Ordering::Relaxed),
+        gauges.waiting_s,
     );
     page.one(
         "archive_lag_seconds",
         "Age of the oldest transaction that is not archived yet",
-        ARCHIVE_LAG_S.load(Ordering::Relaxed),
+        gauges.lag_s,
     );
     page.one(
         "archive_first_commit_timestamp_seconds",
         "First commit in the archive's recoverable range, or 0",
-        ARCHIVE_FIRST_COMMIT_S.load(Ordering::Relaxed),
+        gauges.first_commit_s,
     );
     page.one(
         "archive_last_commit_timestamp_seconds",
         "Last commit in the archive's recoverable range, or 0",
-        ARCHIVE_LAST_COMMIT_S.load(Ordering::Relaxed),
+        gauges.last_commit_s,
     );
     page.one(
         "archive_corrupt_files",
         "Archived files with a lost or corrupt object",
-        ARCHIVE_CORRUPT_FILES.load(Ordering::Relaxed),
+        gauges.corrupt_files,
     );
-    page.one(
-        "archive_gaps",
-        "Gaps between archived files",
-        ARCHIVE_GAPS.load(Ordering::Relaxed),
-    );
+    page.one("archive_gaps", "Gaps between archived files", gauges.gaps);
+}
+
+fn archive_traffic(page: &mut Exposition) {
     page.counter(
         "archived_bytes_total",
         "Bytes of binlog that this node archived",
@@ -357,11 +404,7 @@ fn clients(page: &mut Exposition) {
         "Bytes of recently written log in the cache",
         CACHE_BYTES.load(Ordering::Relaxed),
     );
-    page.one(
-        "index_bytes",
-        "Bytes of the index on the disk",
-        INDEX_BYTES.load(Ordering::Relaxed),
-    );
+
     let reasons = REASONS.map(|reason| [("reason", reason.to_owned())]);
     let refused = reasons.iter().zip(&REFUSED);
     page.counters(
@@ -412,6 +455,15 @@ mod tests {
 
     use super::*;
 
+    fn text(status: &Status, active: &[AlertStatus]) -> String {
+        let mut page = Exposition::default();
+        of_node(&mut page, status);
+        of_stream(&mut page, status, ArchiveGauges::default(), 0);
+        disk_full_in(&mut page, &[Arc::new(status.clone())]);
+        alerts(&mut page, active);
+        page.text()
+    }
+
     /// Returns the status of a leader that has a value for every optional metric.
     fn status() -> Status {
         let replica = json!({
@@ -433,6 +485,13 @@ mod tests {
             "source": { "state": "streaming", "semi_sync": true, "waits": true, "behind_ms": 0 },
             "members": [{ "node": 1, "address": "", "role": "voter", "outgoing": false, "lacks": 0 }],
             "consumers": [{ "name": "etl", "scn": 1, "behind": 3, "silent_s": 4 }],
+            "query_server": {
+                "user": "", "follows_source": true, "health": { "lag_transactions": 0, "lag_ms": 0 },
+            },
+            "sinks": [{
+                "name": "etl", "destination": "", "state": "running", "lag_transactions": 3,
+                "report": kingbus_core::api::cdc::SinkReport::default(),
+            }],
             "disconnected_replicas": [
                 { "server_id": 8, "uuid": "", "client": "", "node": 1, "disconnected_s": 70 },
             ],

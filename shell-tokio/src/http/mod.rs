@@ -3,36 +3,43 @@
 
 pub mod auth;
 pub mod binlogs;
+mod cdc_metrics;
 mod change_range;
-mod change_stream;
-mod changes;
+pub mod changes;
 pub mod connections;
 pub mod consumers;
 pub mod cross_site;
 mod databus;
+pub mod dispatch;
 mod doctor;
 pub mod errors;
 mod events;
 pub mod failover;
 pub mod files;
+pub mod inspection;
 pub mod legacy;
 pub mod limits;
 mod lobby;
 pub mod members;
 mod metrics;
 mod operations;
+mod query_server;
 pub mod replicas;
 pub mod restore_point;
 pub mod retention;
 pub mod routes;
 pub mod schema;
+mod scrape;
 pub mod signature;
+pub mod sinks;
 pub mod source;
 pub mod status;
 mod streaming;
+mod streams;
 mod time_search;
 pub mod tokens;
 mod ui;
+mod undo;
 pub mod users;
 mod writer;
 
@@ -43,9 +50,10 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Json, middleware};
-use kingbus_core::api::refusal::Refusal;
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::cdc::CdcChange;
 use kingbus_core::server::StoredAccounts;
 use serde::Serialize;
 use tokio::sync::{SetOnce, watch};
@@ -53,15 +61,18 @@ use tokio::time::timeout;
 
 use self::auth::{Admission, admit};
 use self::connections::Connections;
-use self::errors::{bad_request, error, node_refusal, refused};
-use self::limits::Limits;
+use self::errors::{Failure, bad_request, error, node_refusal, refused};
+use self::limits::{Caller, Limits, READERS_MAX};
 use self::operations::Operations;
+use crate::changes::Streams;
 use crate::config::Config;
 use crate::metrics::alert_labels::AlertLabels;
 use crate::node::handle::NodeHandle;
+use crate::node::host::{HostHandle, SharedMap};
 use crate::node::serving::OPENING;
 use crate::os::TcpListener;
 use crate::replicas::local_dump::LocalDumps;
+use crate::row_index::RowIndex;
 use crate::secret::Keys;
 use crate::source::schema_tracker::SchemaTracker;
 
@@ -80,7 +91,7 @@ pub enum Backend {
     Corrupt(Arc<Status>),
 }
 
-/// State shared by the admin port's handlers.
+/// State shared by the admin port's handlers, for one stream.
 #[derive(Clone)]
 pub struct Port {
     /// Unset until the Raft log is open.
@@ -107,8 +118,12 @@ pub struct Port {
     pub alert_labels: Arc<AlertLabels>,
     /// Provides the schema history.
     pub tracker: Arc<SchemaTracker>,
+    pub row_index: RowIndex,
     /// The node's identity as seen by replicas.
     pub own: Arc<ReplicaIdentity>,
+    pub host: Arc<HostHandle>,
+    /// The other running streams. Empty except in the default stream.
+    pub others: SharedMap<String, Port>,
 }
 
 /// The identity that a node presents to its replicas.
@@ -140,6 +155,10 @@ impl Port {
         let admission = self.admission.clone();
         let routes = routes::router()
             .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+            .layer(middleware::from_fn_with_state(
+                self.clone(),
+                dispatch::select_stream,
+            ))
             .layer(middleware::from_fn_with_state(
                 self.limits.clone(),
                 limits::enforce,
@@ -177,6 +196,43 @@ impl Port {
                 )
             }),
         }
+    }
+
+    /// Returns the handle that starts change streams.
+    pub async fn streams(&self) -> Result<Streams, Refusal> {
+        Ok(Streams {
+            node: self.node().await?,
+            dumps: self.dumps.clone(),
+            tracker: self.tracker.clone(),
+            keys: self.keys.clone(),
+            budget: self.limits.budget.clone(),
+            turns: self.limits.turns.clone(),
+        })
+    }
+
+    /// Like [`streams`](Self::streams), and counts the request as a stream, which has no time limit.
+    async fn streams_for(
+        &self,
+        Caller {
+            account,
+            connection,
+            ..
+        }: &Caller,
+    ) -> Result<Streams, Refusal> {
+        let is_shared = self.admission.terms.borrow().has_readers();
+        connection.stream(self.limits.readers.take(account, is_shared).map_err(|held| {
+let text = format!(
+                "Too many change streams: the {account} has {held} of this node's {READERS_MAX}, and the \
+                 rest are in use or kept for other tokens. Close some, or use another node."
+);
+Refusal::new(ErrorCode::TooManyRequests, text)
+})?);
+        self.streams().await
+    }
+
+    async fn change_cdc(&self, change: CdcChange) -> Result<Json<Done>, Failure> {
+        self.node().await?.change_cdc(change).await?;
+        Ok(Json(Done { done: true }))
     }
 
     /// Sends a request to the node and turns the outcome into an HTTP response.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
@@ -155,12 +155,12 @@ impl Reply for Started {
     }
 }
 
-pub(super) async fn operations(State(port): State<Port>) -> Json<Vec<Operation>> {
+pub(super) async fn operations(port: Port) -> Json<Vec<Operation>> {
     Json(port.operations.all())
 }
 
 pub(super) async fn operation(
-    State(port): State<Port>,
+    port: Port,
     Path(id): Path<String>,
 ) -> Result<Json<Operation>, Response> {
     match port.operations.all().into_iter().find(|one| one.id == id) {

@@ -1,7 +1,7 @@
 //! Lists the clients that read binlog, and forgets disconnected replicas.
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::response::Response;
 use kingbus_core::api::report::ReplicaReport;
 use kingbus_core::api::status::Status;
@@ -36,12 +36,12 @@ pub fn all_replicas(status: &Status) -> Vec<Replica> {
     each.collect()
 }
 
-pub(super) async fn replicas(State(port): State<Port>) -> Result<Json<Vec<Replica>>, Response> {
+pub(super) async fn replicas(port: Port) -> Result<Json<Vec<Replica>>, Response> {
     Ok(Json(all_replicas(&*port.status().await?)))
 }
 
 pub(super) async fn forget(
-    State(port): State<Port>,
+    port: Port,
     Path(server_id): Path<String>,
 ) -> Result<Json<Done>, Response> {
     let text = "A replica is identified by its server ID, a number from 1 to 4294967295.";

@@ -1,7 +1,7 @@
 //! Resolves the target of a restore to a GTID set.
 
+use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -47,7 +47,7 @@ pub struct RestorePoint {
 }
 
 pub(super) async fn restore_point(
-    State(port): State<Port>,
+    port: Port,
     Extension(stay): Extension<ConnectionSlot>,
     wanted: Result<Query<WantedPoint>, QueryRejection>,
 ) -> Result<Json<RestorePoint>, Response> {
@@ -89,7 +89,7 @@ pub(super) async fn restore_point(
         executed,
         last: last.map(Place::from),
         next,
-        port: own_port.unwrap_or_default(),
+        port: node.required_port().or(own_port).unwrap_or_default(),
         user: port.own.user.clone(),
     }))
 }

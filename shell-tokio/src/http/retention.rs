@@ -1,7 +1,6 @@
 //! Shows and sets the cluster's binlog retention, and purges binlog files.
 
 use axum::Json;
-use axum::extract::State;
 use axum::response::Response;
 use kingbus_core::api::retention::{
     GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits, LimitsChange,
@@ -42,18 +41,15 @@ impl From<NewRetention> for Limits {
     }
 }
 
-pub(super) async fn get(State(port): State<Port>) -> Result<Json<Limits>, Response> {
+pub(super) async fn get(port: Port) -> Result<Json<Limits>, Response> {
     Ok(Json(port.status().await?.retention))
 }
 
-pub(super) async fn configured(State(port): State<Port>) -> Json<Limits> {
+pub(super) async fn configured(port: Port) -> Json<Limits> {
     Json(port.config.borrow().limits)
 }
 
-pub(super) async fn put(
-    State(port): State<Port>,
-    body: JsonBody<NewRetention>,
-) -> Result<Json<Done>, Response> {
+pub(super) async fn put(port: Port, body: JsonBody<NewRetention>) -> Result<Json<Done>, Response> {
     let new = body.parse().map_err(bad_request)?;
     let limits = Limits::from(new);
     info!("request to set the retention: {limits}");
@@ -62,7 +58,7 @@ pub(super) async fn put(
 }
 
 pub(super) async fn patch(
-    State(port): State<Port>,
+    port: Port,
     body: JsonBody<LimitsChange>,
 ) -> Result<Json<Limits>, Response> {
     let change = body.parse().map_err(bad_request)?;
@@ -78,7 +74,7 @@ pub(super) async fn patch(
     done.await.map(|_| Json(limits))
 }
 
-pub(super) async fn delete(State(port): State<Port>) -> Result<Json<Done>, Response> {
+pub(super) async fn delete(port: Port) -> Result<Json<Done>, Response> {
     info!("request to reset the retention to the configured limits");
     port.done(|requests| async move { requests.set_limits(None).await })
         .await
@@ -93,20 +89,14 @@ pub struct NewPurge {
     pub to: String,
 }
 
-pub(super) async fn purge(
-    State(port): State<Port>,
-    body: JsonBody<NewPurge>,
-) -> Result<Json<Done>, Response> {
+pub(super) async fn purge(port: Port, body: JsonBody<NewPurge>) -> Result<Json<Done>, Response> {
     let new = body.parse().map_err(bad_request)?;
     info!("request to purge the binlog before {}", new.to);
     port.done(|requests| async move { requests.purge(new.to).await })
         .await
 }
 
-pub(super) async fn begin_purge(
-    State(port): State<Port>,
-    body: JsonBody<NewPurge>,
-) -> Result<Started, Response> {
+pub(super) async fn begin_purge(port: Port, body: JsonBody<NewPurge>) -> Result<Started, Response> {
     let new = body.parse().map_err(bad_request)?;
     let (this, what) = (port.clone(), format!("purge before {}", new.to));
     info!("request to {what}");

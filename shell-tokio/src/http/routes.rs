@@ -9,8 +9,9 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 
 use super::signature::{JsonDocument, Signature};
 use super::{
-    Port, auth, binlogs, changes, consumers, databus, doctor, events, failover, files, members,
-    operations, replicas, restore_point, retention, schema, source, status, ui, users, writer,
+    Port, auth, binlogs, changes, consumers, databus, doctor, events, failover, files, inspection,
+    members, operations, query_server, replicas, restore_point, retention, schema, sinks, source,
+    status, streams, ui, undo, users, writer,
 };
 
 /// One endpoint.
@@ -40,12 +41,20 @@ pub(super) fn router() -> Router<Port> {
 
 /// Returns all documented endpoints.
 pub fn all() -> Vec<Route> {
-    unversioned().into_iter().chain(v1_routes()).collect()
+    unversioned()
+        .into_iter()
+        .chain(v1_routes())
+        .chain(row_routes())
+        .chain(streams::routes())
+        .collect()
 }
 
-/// Returns the released spellings of renamed endpoints, which keep working but are not documented.
+/// Returns the undocumented endpoints: those that only `kingbus undo` uses, and the released spellings
+/// of renamed ones.
 pub(super) fn aliases() -> Vec<Route> {
     vec![
+        route("GET /v1/undo/rows", undo::rows, ""),
+        route("GET /v1/undo/table", undo::table, ""),
         route("GET /v1/findings", status::alerts, ""),
         route("POST /handover", members::handover, ""),
         route("POST /v1/handover", members::begin_handover, ""),
@@ -269,42 +278,6 @@ fn v1_routes() -> Vec<Route> {
             "Starts purging old binlog files on all nodes. Takes the same body as `POST /purge`",
         ),
         route(
-            "GET /v1/changes",
-            changes::changes,
-            "The changes of rows, a JSON object a line, for as long as you read: \
-             [changes.md](../guides/changes.md)",
-        ),
-        route(
-            "GET /v1/schema",
-            schema::get,
-            "Lists the tables in the schema history",
-        ),
-        route(
-            "POST /v1/schema",
-            schema::read,
-            "Takes a snapshot of the source's schema, and tracks DDL from then on",
-        ),
-        route(
-            "DELETE /v1/schema",
-            schema::delete,
-            "Deletes the schema history and stops tracking DDL",
-        ),
-        route(
-            "GET /v1/consumers",
-            consumers::list,
-            "Lists the consumers with their positions and lag",
-        ),
-        route(
-            "PUT /v1/consumers/{name}",
-            consumers::put,
-            "Stores a consumer's position. The binlog after it is retained, as for a replica",
-        ),
-        route(
-            "DELETE /v1/consumers/{name}",
-            consumers::delete,
-            "Removes a consumer, and stops retaining binlog for it",
-        ),
-        route(
             "GET /v1/retention",
             retention::get,
             "Returns the retention limits",
@@ -398,7 +371,136 @@ fn v1_routes() -> Vec<Route> {
     ]
 }
 
-fn route<H, T, Inputs>(request: &'static str, handler: H, text: &'static str) -> Route
+/// Returns the `/v1` endpoints that work with rows.
+fn row_routes() -> Vec<Route> {
+    vec![
+        route(
+            "GET /v1/changes",
+            changes::changes,
+            "Streams row changes, one JSON object per line: \
+             [changes.md](../guides/changes.md)",
+        ),
+        route(
+            "GET /v1/schema",
+            schema::get,
+            "Lists the tables in the schema history",
+        ),
+        route(
+            "POST /v1/schema",
+            schema::read,
+            "Takes a snapshot of the source's schema, and tracks DDL from then on",
+        ),
+        route(
+            "DELETE /v1/schema",
+            schema::delete,
+            "Deletes the schema history and stops tracking DDL",
+        ),
+        route(
+            "GET /v1/consumers",
+            consumers::list,
+            "Lists the consumers with their positions and lag",
+        ),
+        route(
+            "PUT /v1/consumers/{name}",
+            consumers::put,
+            "Stores a consumer's position. The binlog after it is retained, as for a replica",
+        ),
+        route(
+            "DELETE /v1/consumers/{name}",
+            consumers::delete,
+            "Removes a consumer, and stops retaining binlog for it",
+        ),
+        route(
+            "POST /v1/consumers/{name}/snapshot",
+            consumers::snapshot,
+            "Adds tables to a consumer's stream, or reads their rows again",
+        ),
+        route(
+            "DELETE /v1/consumers/{name}/snapshot",
+            consumers::cancel_snapshots,
+            "Cancels a consumer's snapshots",
+        ),
+        route(
+            "GET /v1/query-server",
+            query_server::get,
+            "Returns the query server with its health and lag, or null",
+        ),
+        route(
+            "PUT /v1/query-server",
+            query_server::put,
+            "Logs in to a server, and makes it the query server",
+        ),
+        route(
+            "DELETE /v1/query-server",
+            query_server::delete,
+            "Removes the query server",
+        ),
+        route("GET /v1/sinks", sinks::list, "Lists the sinks"),
+        route(
+            "POST /v1/sinks",
+            sinks::add,
+            "Adds a [sink](../guides/sinks.md)",
+        ),
+        route(
+            "GET /v1/sinks/{name}",
+            sinks::get,
+            "Returns a sink with its settings",
+        ),
+        route(
+            "PATCH /v1/sinks/{name}",
+            sinks::patch,
+            "Changes the given settings of a sink",
+        ),
+        route(
+            "DELETE /v1/sinks/{name}",
+            sinks::delete,
+            "Removes a sink and its position",
+        ),
+        route("POST /v1/sinks/{name}/pause", sinks::pause, "Pauses a sink"),
+        route(
+            "POST /v1/sinks/{name}/resume",
+            sinks::resume,
+            "Resumes a paused or stopped sink",
+        ),
+        route(
+            "POST /v1/sinks/{name}/reset",
+            sinks::reset,
+            "Moves a sink's position, or restarts its snapshot",
+        ),
+        route(
+            "GET /v1/top",
+            inspection::top,
+            "Lists the largest transactions and the busiest tables of a range",
+        ),
+        route(
+            "GET /v1/row-history",
+            inspection::history,
+            "Lists the changes of one row",
+        ),
+        route(
+            "GET /v1/row-index",
+            inspection::index,
+            "Returns the state of this node's row index",
+        ),
+        route(
+            "PUT /v1/row-index",
+            inspection::put_index,
+            "Sets the tables that all nodes index",
+        ),
+        route(
+            "DELETE /v1/row-index",
+            inspection::delete_index,
+            "Deletes the row index on all nodes",
+        ),
+        route(
+            "GET /v1/undo",
+            undo::sql,
+            "Returns up to 4 MiB of SQL that [reverses](../guides/undo.md) row changes",
+        ),
+    ]
+}
+
+pub(super) fn route<H, T, Inputs>(request: &'static str, handler: H, text: &'static str) -> Route
 where
     H: Handler<T, Port> + Signature<Inputs>,
     T: 'static,

@@ -1,47 +1,35 @@
 //! Serves the endpoints that show and manage the schema history.
 
-use std::sync::Arc;
-
-use axum::Json;
-use axum::extract::State;
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::Response;
+use axum::{Extension, Json};
 use kingbus_core::api::refusal::Refusal;
-use kingbus_core::rows::schema::History;
-use serde::{Deserialize, Serialize};
+use kingbus_core::api::schema::KnownTable;
+use kingbus_core::rows::Selection;
+use serde::Deserialize;
 use tracing::info;
 
 use super::operations::Started;
 use super::{Done, Port, error};
 
-/// A table on the source.
-#[derive(Deserialize, Serialize)]
+/// Query parameters of `GET /v1/schema`.
+#[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct KnownTable {
-    /// Database name.
-    pub database: String,
-    /// Table name.
-    pub table: String,
-    /// Column names; empty if unknown.
-    pub columns: Vec<String>,
-}
-
-/// Lists all tables outside the system schemas.
-pub(super) fn tables(history: &History) -> Vec<KnownTable> {
-    let all = history
-        .tables()
-        .filter(|((database, _), _)| !["mysql", "sys"].contains(&&**database));
-    let all = all.map(|((database, table), columns)| KnownTable {
-        database: database.clone(),
-        table: table.clone(),
-        columns: columns.into_iter().flatten().map(str::to_owned).collect(),
-    });
-    all.collect()
+pub struct WantedTables {
+    /// Table patterns, such as `shop.*,!shop.log`.
+    /// Default: all
+    tables: Option<String>,
 }
 
 impl Port {
-    /// Returns the current schema history.
-    pub(super) async fn schema(&self) -> Result<Arc<History>, Response> {
+    /// Lists the selected tables of the current schema history.
+    pub(super) async fn tables(
+        &self,
+        filter: Selection,
+        privileges: Selection,
+    ) -> Result<Vec<KnownTable>, Response> {
         let unavailable = |text: String| error(StatusCode::SERVICE_UNAVAILABLE, &text);
         let requests = self
             .node()
@@ -49,21 +37,50 @@ impl Port {
             .map_err(|refusal| unavailable(refusal.text))?;
         let history = self.tracker.current(&requests).await.map_err(unavailable)?;
         let text = "there is no schema history. Run `kingbus schema snapshot`";
-        history.ok_or_else(|| error(StatusCode::NOT_FOUND, text))
+        let history = history.ok_or_else(|| error(StatusCode::NOT_FOUND, text))?;
+        let source = self
+            .tracker
+            .source_traits(&requests)
+            .await
+            .map_err(unavailable)?;
+        Ok(history.list(filter, privileges, source))
     }
 }
 
-pub(super) async fn get(State(port): State<Port>) -> Result<Json<Vec<KnownTable>>, Response> {
-    Ok(Json(tables(&*port.schema().await?)))
+pub(super) async fn get(
+    port: Port,
+    privileges: Option<Extension<Selection>>,
+    asked: Result<Query<WantedTables>, QueryRejection>,
+) -> Result<Json<Vec<KnownTable>>, Response> {
+    let wrong = |text: String| error(StatusCode::BAD_REQUEST, &text);
+    let Query(asked) = asked.map_err(|rejection| wrong(rejection.body_text()))?;
+    let filter = asked.tables.unwrap_or_default().parse();
+    let filter = filter.map_err(|error| wrong(format!("tables: {error}")))?;
+    let privileges = privileges
+        .map(|privileges| privileges.0)
+        .unwrap_or_default();
+    Ok(Json(port.tables(filter, privileges).await?))
 }
 
-pub(super) async fn read(State(port): State<Port>) -> Result<Started, Response> {
+pub(super) async fn read(port: Port) -> Result<Started, Response> {
     info!("request to take a schema snapshot");
     let this = port.clone();
     port.begin("take a schema snapshot".to_owned(), async move {
-        let history = this.tracker.read_source(&*this.node().await?, None).await;
-        let history = history.map_err(Refusal::rejected)?;
-        let all = tables(&history);
+        let node = this.node().await?;
+        this.tracker
+            .read_source(&node)
+            .await
+            .map_err(Refusal::rejected)?;
+        let history = this
+            .tracker
+            .current(&node)
+            .await
+            .map_err(Refusal::unavailable)?;
+        let all = history.unwrap_or_default().list(
+            Selection::default(),
+            Selection::default(),
+            Default::default(),
+        );
         let known = all.iter().filter(|one| !one.columns.is_empty()).count();
         Ok(format!(
             "Tracking the column names of {known} of {} tables. List them with `kingbus schema`.\n",
@@ -72,7 +89,7 @@ pub(super) async fn read(State(port): State<Port>) -> Result<Started, Response> 
     })
 }
 
-pub(super) async fn delete(State(port): State<Port>) -> Result<Json<Done>, Response> {
+pub(super) async fn delete(port: Port) -> Result<Json<Done>, Response> {
     info!("request to remove the schema history");
     port.done(|requests| async move { requests.set_schemas(None).await })
         .await

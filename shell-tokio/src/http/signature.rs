@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, QueryRejection};
-use axum::extract::{FromRequest, Path, Query, RawQuery, Request, State};
+use axum::extract::{FromRequest, Path, Query, RawQuery, Request};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
@@ -81,7 +81,7 @@ pub(super) trait Input {
     fn describe(_: &mut Description) {}
 }
 
-impl<T> Input for State<T> {}
+impl Input for super::Port {}
 impl<T> Input for Extension<T> {}
 impl<T> Input for Option<Extension<T>> {}
 impl Input for Path<String> {}

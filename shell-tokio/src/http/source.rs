@@ -1,7 +1,6 @@
 //! Serves the endpoints that show, configure, pause and test the source.
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_core::api::refusal::Refusal;
@@ -88,7 +87,7 @@ impl Port {
     }
 }
 
-pub(super) async fn settings(State(port): State<Port>) -> Result<Json<SourceSettings>, Response> {
+pub(super) async fn settings(port: Port) -> Result<Json<SourceSettings>, Response> {
     let source = port.catalog().await?.source;
     let source = source.ok_or_else(|| error(StatusCode::NOT_FOUND, "No source is configured."))?;
     Ok(Json(SourceSettings {
@@ -108,12 +107,12 @@ pub(super) async fn settings(State(port): State<Port>) -> Result<Json<SourceSett
     }))
 }
 
-pub(super) async fn source(State(port): State<Port>) -> Result<Json<SourceStatus>, Response> {
+pub(super) async fn source(port: Port) -> Result<Json<SourceStatus>, Response> {
     Ok(Json(port.status().await?.source))
 }
 
 pub(super) async fn put_source(
-    State(port): State<Port>,
+    port: Port,
     body: JsonBody<NewSource>,
 ) -> Result<Json<Done>, Response> {
     port.change_source(body.parse_redacted().and_then(NewSource::with_defaults))
@@ -121,38 +120,36 @@ pub(super) async fn put_source(
 }
 
 pub(super) async fn patch_source(
-    State(port): State<Port>,
+    port: Port,
     body: JsonBody<NewSource>,
 ) -> Result<Json<Done>, Response> {
     port.change_source(body.parse_redacted()).await
 }
 
-pub(super) async fn delete_source(State(port): State<Port>) -> Result<Json<Done>, Response> {
+pub(super) async fn delete_source(port: Port) -> Result<Json<Done>, Response> {
     info!("request to remove the source");
     port.done(|node| async move { node.set_source(None).await })
         .await
 }
 
-pub(super) async fn pause(State(port): State<Port>) -> Result<Json<Done>, Response> {
+pub(super) async fn pause(port: Port) -> Result<Json<Done>, Response> {
     info!("request to pause replication");
     port.done(|requests| async move { requests.follow(false).await })
         .await
 }
 
-pub(super) async fn resume(State(port): State<Port>) -> Result<Json<Done>, Response> {
+pub(super) async fn resume(port: Port) -> Result<Json<Done>, Response> {
     info!("request to resume replication");
     port.done(|requests| async move { requests.follow(true).await })
         .await
 }
 
-pub(super) async fn source_of_leader(
-    State(port): State<Port>,
-) -> Result<Json<SourceStatus>, Response> {
+pub(super) async fn source_of_leader(port: Port) -> Result<Json<SourceStatus>, Response> {
     Ok(Json(leaders_source(&*port.status().await?).clone()))
 }
 
 pub(super) async fn test_source(
-    State(port): State<Port>,
+    port: Port,
     body: JsonBody<NewSource>,
 ) -> Result<Started, Response> {
     let new = body
@@ -162,12 +159,17 @@ pub(super) async fn test_source(
     let what = format!("test the source {}:{}", definition.host, definition.port);
     let this = port.clone();
     port.begin(what, async move {
-        let (text, facts) = check::check(&definition, &this.keys)
+        let (text, mut facts) = check::check(&definition, &this.keys)
             .await
             .map_err(Refusal::rejected)?;
         let Ok(status) = this.status().await else {
             return Ok(text);
         };
+        if let Some(stored) = status.executed.flavor().filter(|stored| *stored != facts.flavor()) {
+            let why = format!("the stored binlog is from {stored}");
+            return Err(Refusal::rejected(format!("{text}It would be refused, because {why}")));
+        }
+        facts.resolve(&status.executed);
         let mut lacks = status.executed.minus(&facts.executed);
         lacks.subtract(&facts.owned);
         match status.first_file {

@@ -1,17 +1,17 @@
 //! Serves the status, alerts, health checks, metrics and chart samples.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
-use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
-use kingbus_core::api::alert::AlertStatus;
+use axum::{Extension, Json};
+use kingbus_core::api::alert::{AlertStatus, Kind};
 use kingbus_core::api::status::Status;
+use kingbus_core::api::streams::Overview;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
+use super::dispatch::Named;
 use super::signature::Text;
 use super::{Backend, Port, error, metrics};
 use crate::metrics::history::Sample;
@@ -29,11 +29,14 @@ pub struct NodeStatus {
     /// A warning that this port needs no token. None: a token is required.
     #[serde(default)]
     pub admin_open: Option<String>,
+    /// All streams, as in `GET /v1/streams`. Present only if there are several and the path names none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overview: Option<Overview>,
 }
 
 /// Reports whether the process is alive. Cluster state is ignored, because a restart would not fix
 /// it.
-pub(super) async fn livez(State(port): State<Port>) -> Text {
+pub(super) async fn livez(port: Port) -> Text {
     let Some(Backend::Node(requests)) = port.backend.get() else {
         // The node is opening its log, or can only report that the log is corrupt.
         return Text::new("ok\n");
@@ -47,7 +50,10 @@ pub(super) async fn livez(State(port): State<Port>) -> Text {
     }
 }
 
-pub(super) async fn healthz(State(port): State<Port>) -> Result<Text, Response> {
+pub(super) async fn healthz(port: Port, named: Option<Extension<Named>>) -> Result<Text, Response> {
+    if named.is_none() && port.host.lock().view().is_ready_without_default() {
+        return Ok(Text::new("ok\n"));
+    }
     let status = port.status().await?;
     if status.serving {
         return Ok(Text::new("ok\n"));
@@ -57,14 +63,36 @@ pub(super) async fn healthz(State(port): State<Port>) -> Result<Text, Response> 
     Ok(Text::new((StatusCode::SERVICE_UNAVAILABLE, text + "\n")))
 }
 
-pub(super) async fn status(State(port): State<Port>) -> Result<Json<NodeStatus>, Response> {
+pub(super) async fn status(
+    port: Port,
+    named: Option<Extension<Named>>,
+) -> Result<Json<NodeStatus>, Response> {
+    let mut status = *port.status().await?;
+    if let Some(Extension(Named(name))) = &named {
+        let host = port.host.lock();
+        let of_host = [
+            Kind::StreamFailed,
+            Kind::QuorumInOneZone,
+            Kind::SourceShared,
+        ]
+        .map(Kind::name);
+        let alerts = host
+            .view()
+            .alerts()
+            .into_iter()
+            .filter(|(stream, alert)| *stream == Some(name) && of_host.contains(&&*alert.name));
+        status.alerts.extend(alerts.map(|(_, alert)| alert));
+    }
     Ok(Json(NodeStatus {
-        status: *port.status().await?,
+        status,
         admin_open: port.admission.open(),
+        overview: port
+            .is_about_all(&named)
+            .then(|| port.host.lock().view().overview()),
     }))
 }
 
-pub(super) async fn history(State(port): State<Port>) -> Result<Json<Vec<Sample>>, Response> {
+pub(super) async fn history(port: Port) -> Result<Json<Vec<Sample>>, Response> {
     match port.backend().await {
         Ok(Backend::Node(requests)) => Ok(Json(requests.history.all())),
         Ok(Backend::Corrupt(_)) => Ok(Json(Vec::new())),
@@ -72,21 +100,21 @@ pub(super) async fn history(State(port): State<Port>) -> Result<Json<Vec<Sample>
     }
 }
 
-pub(super) async fn metrics(State(port): State<Port>) -> Result<Text, Response> {
-    let seen = match port.backend.get() {
-        Some(Backend::Node(requests)) => requests.status_cache.get(requests).await,
-        Some(Backend::Corrupt(_)) | None => None,
-    };
-    let status = match seen {
-        Some(status) => status,
-        None => Arc::from(port.status().await?),
-    };
+pub(super) async fn metrics(port: Port, named: Option<Extension<Named>>) -> Result<Text, Response> {
     let form = [(header::CONTENT_TYPE, metrics::CONTENT_TYPE)];
-    let alerts = port.alert_labels.steady(&status.alerts, Instant::now());
-    let text = metrics::text(&status, &alerts) + &port.limits.metrics();
-    Ok(Text::new((form, text)))
+    Ok(Text::new((
+        form,
+        super::scrape::text(&port, port.is_about_all(&named)).await?,
+    )))
 }
 
-pub(super) async fn alerts(State(port): State<Port>) -> Result<Json<Vec<AlertStatus>>, Response> {
+impl Port {
+    /// Whether a request is about all of several streams, because it names none.
+    fn is_about_all(&self, named: &Option<Extension<Named>>) -> bool {
+        named.is_none() && self.host.lock().view().has_streams()
+    }
+}
+
+pub(super) async fn alerts(port: Port) -> Result<Json<Vec<AlertStatus>>, Response> {
     Ok(Json(port.status().await?.alerts))
 }

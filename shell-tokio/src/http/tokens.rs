@@ -33,12 +33,16 @@ const MONITORING_PATHS: &[&str] = &[
     "/v1/members",
     "/v1/replicas",
     "/v1/consumers",
+    "/v1/sinks",
+    "/v1/query-server",
+    "/v1/row-index",
     "/v1/retention",
     "/v1/binlogs",
     "/v1/archive",
     "/v1/history",
     "/v1/events",
     "/v1/permissions",
+    "/v1/streams",
 ];
 
 /// A client is logged at most once per interval for each reason.
@@ -52,7 +56,10 @@ pub fn is_monitoring(method: &str, path: &str) -> bool {
     [Method::GET, Method::HEAD]
         .iter()
         .any(|read| read == method)
-        && MONITORING_PATHS.contains(&path)
+        && (MONITORING_PATHS.contains(&path)
+            || path
+                .rsplit_once('/')
+                .is_some_and(|(parent, _)| parent == "/v1/streams"))
 }
 
 /// Returns the request's bearer token. The scheme is case-insensitive (RFC 9110, 11.1).
@@ -76,13 +83,24 @@ pub(super) fn check_monitor(request: &Request) -> Result<(), Denial> {
 
 /// Checks a request that carries a reader's token.
 pub(super) fn check_reader(reader: &ChangeReader, request: &Request) -> Result<(), Denial> {
+    if super::dispatch::stream_of(request) != reader.stream {
+        return Err(Denial::Forbidden(format!(
+            "This token is for the stream '{}' only.",
+            reader.stream
+        )));
+    }
     let (name, path) = (reader.name.as_str(), request.uri().path());
     let query = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
     let query = query.map(|query| query.0).unwrap_or_default();
     let in_query = query.iter().filter(|(key, _)| key == "consumer");
-    let in_path = path.strip_prefix("/v1/consumers/");
+    let in_path = path
+        .strip_prefix("/v1/consumers/")
+        .map(|rest| rest.strip_suffix("/snapshot").unwrap_or(rest));
     let mut consumers = in_query.map(|(_, value)| value.as_str()).chain(in_path);
-    let is_routed = path == "/v1/changes" || in_path.is_some();
+    let is_routed = path == "/v1/changes"
+        || path == "/v1/row-history"
+        || path == "/v1/schema" && request.method() == Method::GET
+        || in_path.is_some();
     if is_routed && consumers.all(|consumer| consumer == name && consumer != ARCHIVE) {
         return Ok(());
     }
@@ -91,7 +109,12 @@ pub(super) fn check_reader(reader: &ChangeReader, request: &Request) -> Result<(
             "This token is for /v1/changes only, because the consumer name '{ARCHIVE}' is reserved. \
              Rename the reader in admin.readers."
         ),
-        _ => format!("This token is for /v1/changes and the consumer '{name}' only."),
+        _ => {
+            format!(
+                "This token is for /v1/changes, /v1/row-history, GET /v1/schema and the \
+                 consumer '{name}' only."
+            )
+        }
     }))
 }
 

@@ -1,7 +1,7 @@
 //! Serves the endpoints that manage the accounts stored in the Raft log.
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_core::base::text::printable;
@@ -23,7 +23,7 @@ use crate::os;
 pub struct User {
     /// User name.
     pub name: String,
-    /// Privileges: any of `replicate`, `monitor` and `admin`.
+    /// Privileges: any of `replicate`, `monitor`, `query` and `admin`.
     pub rights: Vec<String>,
     /// TLS requirement: `ssl`, `x509`, or none.
     #[serde(default)]
@@ -46,7 +46,7 @@ pub struct NewUser {
     /// Authentication plugin: `caching_sha2_password`, unless the account is for MySQL 5 replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plugin: Option<String>,
-    /// Privileges: any of `replicate`, `monitor` and `admin`; defaults to the first two.
+    /// Privileges: any of `replicate`, `monitor`, `query` and `admin`; defaults to the first two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rights: Option<Vec<String>>,
     /// TLS requirement for the account's connections: `ssl` or `x509`.
@@ -70,7 +70,7 @@ pub struct NewPassword {
     pub discard_old: bool,
 }
 
-pub(super) async fn list(State(port): State<Port>) -> Json<Vec<User>> {
+pub(super) async fn list(port: Port) -> Json<Vec<User>> {
     let all = port.accounts.all();
     Json(
         all.iter()
@@ -79,15 +79,12 @@ pub(super) async fn list(State(port): State<Port>) -> Json<Vec<User>> {
     )
 }
 
-pub(super) async fn add(
-    State(port): State<Port>,
-    body: JsonBody<NewUser>,
-) -> Result<Json<Done>, Response> {
+pub(super) async fn add(port: Port, body: JsonBody<NewUser>) -> Result<Json<Done>, Response> {
     changed(&port, body.parse_redacted().and_then(created)).await
 }
 
 pub(super) async fn password(
-    State(port): State<Port>,
+    port: Port,
     Path(name): Path<String>,
     body: JsonBody<NewPassword>,
 ) -> Result<Json<Done>, Response> {
@@ -129,10 +126,7 @@ fn unknown(name: &str) -> Response {
     error(StatusCode::NOT_FOUND, &text)
 }
 
-pub(super) async fn remove(
-    State(port): State<Port>,
-    Path(name): Path<String>,
-) -> Result<Json<Done>, Response> {
+pub(super) async fn remove(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Response> {
     let name = resolved(&port.accounts.all(), name).map_err(host_not_found)?;
     if !port.accounts.all().contains_key(&name) && !is_configured(&port, &name) {
         return Err(unknown(&name));
@@ -247,10 +241,11 @@ fn rights(names: &[String]) -> Result<Privileges, String> {
         match name.as_str() {
             "replicate" => rights.replicate = true,
             "monitor" => rights.monitor = true,
+            "query" => rights.query = true,
             "admin" => rights.admin = true,
             other => {
                 return Err(format!(
-                    "rights: unknown privilege `{other}`; expected replicate, monitor or admin"
+                    "rights: unknown privilege `{other}`; expected replicate, monitor, query or admin"
                 ));
             }
         }
@@ -263,10 +258,12 @@ fn shown(name: &str, account: &Account) -> User {
         replicate,
         monitor,
         admin,
+        query,
     } = account.rights;
     let rights = [
         (replicate, "replicate"),
         (monitor, "monitor"),
+        (query, "query"),
         (admin, "admin"),
     ];
     let rights = rights.iter().filter(|(has, _)| *has);

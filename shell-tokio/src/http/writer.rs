@@ -1,6 +1,6 @@
 //! Tells load balancers whether a MySQL server may take writes now.
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 
@@ -11,17 +11,11 @@ use super::{Port, bad_request};
 /// The header that HAProxy adds with `http-check send-state`.
 const HAPROXY_STATE: &str = "x-haproxy-server-state";
 
-pub(super) async fn by_name(
-    State(port): State<Port>,
-    Path(name): Path<String>,
-) -> Result<Text, Response> {
+pub(super) async fn by_name(port: Port, Path(name): Path<String>) -> Result<Text, Response> {
     check(&port, &name).await
 }
 
-pub(super) async fn by_haproxy_state(
-    State(port): State<Port>,
-    headers: HeaderMap,
-) -> Result<Text, Response> {
+pub(super) async fn by_haproxy_state(port: Port, headers: HeaderMap) -> Result<Text, Response> {
     let state = headers
         .get(HAPROXY_STATE)
         .and_then(|value| value.to_str().ok());

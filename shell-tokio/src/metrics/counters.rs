@@ -8,34 +8,28 @@ pub(crate) static CLIENTS: AtomicUsize = AtomicUsize::new(0);
 /// Bytes sent on the MySQL port.
 pub(crate) static SENT_BYTES: AtomicU64 = AtomicU64::new(0);
 
-/// Open source connections, including one that another node is taking over.
-pub(crate) static SOURCES: AtomicUsize = AtomicUsize::new(0);
-
 /// Bytes read from the log on disk because they were no longer cached.
 pub(crate) static READ_BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// Bytes of recently written log in the cache.
 pub(crate) static CACHE_BYTES: AtomicU64 = AtomicU64::new(0);
 
-/// Size of the index on disk.
-pub(crate) static INDEX_BYTES: AtomicU64 = AtomicU64::new(0);
-
-/// Closed binlog files that are not archived yet.
-pub(crate) static ARCHIVE_WAITING: AtomicUsize = AtomicUsize::new(0);
-
-/// How long the oldest of them has been waiting, in seconds.
-pub(crate) static ARCHIVE_WAITING_S: AtomicU64 = AtomicU64::new(0);
-
-/// How long the oldest transaction that is not archived has been waiting, in seconds.
-pub(crate) static ARCHIVE_LAG_S: AtomicU64 = AtomicU64::new(0);
-
-/// The first and the last commit of the archive's recoverable range, in Unix seconds.
-pub(crate) static ARCHIVE_FIRST_COMMIT_S: AtomicU64 = AtomicU64::new(0);
-pub(crate) static ARCHIVE_LAST_COMMIT_S: AtomicU64 = AtomicU64::new(0);
-
-/// Archived files with a lost or corrupt object, and gaps between archived files.
-pub(crate) static ARCHIVE_CORRUPT_FILES: AtomicUsize = AtomicUsize::new(0);
-pub(crate) static ARCHIVE_GAPS: AtomicUsize = AtomicUsize::new(0);
+/// The state of one stream's archive.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ArchiveGauges {
+    /// Closed binlog files that are not archived yet.
+    pub waiting: usize,
+    /// How long the oldest of them has been waiting.
+    pub waiting_s: u64,
+    /// How long the oldest transaction that is not archived has been waiting.
+    pub lag_s: u64,
+    /// The first and the last commit of the recoverable range, in Unix seconds.
+    pub first_commit_s: u64,
+    pub last_commit_s: u64,
+    /// Archived files with a lost or corrupt object.
+    pub corrupt_files: usize,
+    pub gaps: usize,
+}
 
 /// Downloads from the archive in progress.
 pub(crate) static ARCHIVE_READERS: AtomicUsize = AtomicUsize::new(0);

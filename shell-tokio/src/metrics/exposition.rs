@@ -29,7 +29,11 @@ impl_number!(u8, u64, usize, f64);
 
 /// The metrics of one scrape. Names get the prefix `kingbus_`.
 #[derive(Default)]
-pub(crate) struct Exposition(Vec<MetricFamily>);
+pub(crate) struct Exposition {
+    families: Vec<MetricFamily>,
+    /// The `stream` label of the series that are added next.
+    pub(crate) stream: Option<String>,
+}
 
 impl Exposition {
     /// Adds a gauge without labels.
@@ -50,7 +54,7 @@ impl Exposition {
         series: impl IntoIterator<Item = (Labels<'a>, impl Number)>,
     ) {
         let metrics = series.into_iter().map(|(labels, value)| {
-            let (mut metric, mut gauge) = (labeled(labels), Gauge::default());
+            let (mut metric, mut gauge) = (self.labeled(labels), Gauge::default());
             gauge.set_value(value.to_f64());
             metric.set_gauge(gauge);
             metric
@@ -66,7 +70,7 @@ impl Exposition {
         series: impl IntoIterator<Item = (Labels<'a>, impl Number)>,
     ) {
         let metrics = series.into_iter().map(|(labels, value)| {
-            let (mut metric, mut counter) = (labeled(labels), Counter::default());
+            let (mut metric, mut counter) = (self.labeled(labels), Counter::default());
             counter.set_value(value.to_f64());
             metric.set_counter(counter);
             metric
@@ -76,12 +80,12 @@ impl Exposition {
 
     /// Adds the current state of a histogram.
     pub(crate) fn histogram(&mut self, histogram: &Histogram) {
-        self.0.extend(histogram.collect());
+        self.families.extend(histogram.collect());
     }
 
     /// Encodes all metrics in the text format 0.0.4.
     pub(crate) fn text(&self) -> String {
-        let text = TextEncoder::new().encode_to_string(&self.0);
+        let text = TextEncoder::new().encode_to_string(&self.families);
         text.expect("every family has a name and a series")
     }
 
@@ -90,21 +94,30 @@ impl Exposition {
         if metrics.is_empty() {
             return;
         }
+        let name = format!("kingbus_{name}");
+        if let Some(family) = self
+            .families
+            .iter_mut()
+            .find(|family| family.name() == name)
+        {
+            return family.mut_metric().extend(metrics);
+        }
         let mut family = MetricFamily::default();
-        family.set_name(format!("kingbus_{name}"));
+        family.set_name(name);
         family.set_help(help.to_owned());
         family.set_field_type(kind);
         family.set_metric(metrics);
-        self.0.push(family);
+        self.families.push(family);
     }
-}
 
-fn labeled(labels: Labels<'_>) -> Metric {
-    let pairs = labels.iter().map(|(name, value)| {
-        let mut pair = LabelPair::default();
-        pair.set_name((*name).to_owned());
-        pair.set_value(value.clone());
-        pair
-    });
-    Metric::from_label(pairs.collect())
+    fn labeled(&self, labels: Labels<'_>) -> Metric {
+        let stream = self.stream.clone().map(|name| ("stream", name));
+        let pairs = labels.iter().chain(&stream).map(|(name, value)| {
+            let mut pair = LabelPair::default();
+            pair.set_name((*name).to_owned());
+            pair.set_value(value.clone());
+            pair
+        });
+        Metric::from_label(pairs.collect())
+    }
 }

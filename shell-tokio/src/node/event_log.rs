@@ -4,6 +4,11 @@ use kingbus_core::api::states::{DiskState, SourceState};
 use kingbus_core::node::io::Event;
 use tracing::{error, info, warn};
 
+/// Returns the span that names a stream in its log lines, at every log level.
+pub fn stream_span(name: &str) -> tracing::Span {
+    tracing::error_span!("stream", name)
+}
+
 /// Logs an event. It never blocks, so the node's thread may call it.
 pub fn write(event: &Event) {
     match event {
@@ -71,6 +76,9 @@ pub fn write(event: &Event) {
         | Event::FileStarted(_)
         | Event::ArchivePosition(_)
         | Event::Timeline { .. }
+        | Event::SchemaHistoryChanged
+        | Event::CdcChanged
+        | Event::StreamsChanged
         | Event::SchemaHistoryDue => {}
     }
 }

@@ -1,23 +1,29 @@
 //! Sends admin requests to the node and waits for its responses.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use kingbus_core::api::cdc::CdcReport;
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::retention::Limits;
+use kingbus_core::api::schema::SchemaReport;
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{Index, NodeId};
+use kingbus_core::api::streams::CopyStatus;
+use kingbus_core::base::types::{Index, NodeId, StreamId};
 use kingbus_core::failover::Request;
+use kingbus_core::host::Share;
 use kingbus_core::log::RepairCopy;
 use kingbus_core::log::members::MemberChange;
 use kingbus_core::log::state::catalog::{Catalog, SourceDefinition, SourceUpdate};
+use kingbus_core::log::state::cdc::CdcChange;
 use kingbus_core::log::state::consumers::ConsumerChange;
 use kingbus_core::log::state::failover_state::FailoverChange;
 use kingbus_core::log::state::index::{BinlogFile, Row};
 use kingbus_core::log::state::schemas::{NewSchemas, Schemas};
+use kingbus_core::log::state::streams::RegistryChange;
 use kingbus_core::node::config::NodeOptions;
 use kingbus_core::node::io::{AdminEffect, AdminInput, Event, ListedFile};
 use kingbus_core::protocol::accounts::AccountChange;
@@ -26,6 +32,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::metrics::history::History;
 use crate::node::audit::PendingAction;
+use crate::node::host::HostHandle;
 use crate::node::inbox::Inbox;
 use crate::node::journal::Journal;
 use crate::node::rejoin::RejoinedId;
@@ -80,6 +87,12 @@ pub struct NodeHandle {
     pub purge_check: watch::Sender<Option<Index>>,
     /// The new node ID to restart with.
     pub renumbered: watch::Sender<Option<RejoinedId>>,
+    pub stream: StreamId,
+    pub host: Arc<HostHandle>,
+    /// Each source connection holds a clone, including one that another node is taking over.
+    pub source_connections: Arc<()>,
+    uncommitted_max: AtomicUsize,
+    copy_status: Mutex<Option<CopyStatus>>,
 }
 
 impl NodeHandle {
@@ -95,7 +108,46 @@ impl NodeHandle {
             wanted: watch::Sender::default(),
             purge_check: watch::Sender::default(),
             renumbered: watch::Sender::default(),
+            stream: StreamId::DEFAULT,
+            host: Arc::default(),
+            source_connections: Arc::default(),
+            uncommitted_max: AtomicUsize::new(Share::MIN.uncommitted_bytes),
+            copy_status: Mutex::default(),
         }
+    }
+
+    pub fn on_host(self, host: Arc<HostHandle>, stream: StreamId) -> NodeHandle {
+        NodeHandle {
+            stream,
+            host,
+            ..self
+        }
+    }
+
+    /// Returns what the driver last published, without waiting for it.
+    pub fn copy_status(&self) -> Option<CopyStatus> {
+        self.copy_status.lock().ok()?.clone()
+    }
+
+    pub fn publish(&self, status: CopyStatus) {
+        *self
+            .copy_status
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(status);
+    }
+
+    /// Returns the stream's share of uncommitted binlog. The default stream has a budget of its own.
+    pub fn uncommitted_max(&self) -> Option<usize> {
+        (self.stream != StreamId::DEFAULT).then(|| self.uncommitted_max.load(Ordering::Relaxed))
+    }
+
+    pub fn set_uncommitted_max(&self, bytes: usize) {
+        self.uncommitted_max.store(bytes, Ordering::Relaxed);
+    }
+
+    pub async fn change_registry(&self, change: Box<RegistryChange>) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::ChangeRegistry { token, change })
+            .await
     }
 
     /// Returns the node's status, retrying until it responds. Returns `None` if the node has
@@ -115,6 +167,13 @@ impl NodeHandle {
             Some(Answer::Status(status)) => Some(status),
             Some(_) | None => None,
         }
+    }
+
+    /// Like [`status`](Self::status), with an error for a request.
+    pub async fn current_status(&self) -> Result<Box<Status>, Refusal> {
+        self.status()
+            .await
+            .ok_or_else(|| Refusal::unavailable(NODE_UNRESPONSIVE))
     }
 
     /// Waits until the node has applied enough for `is_reached`, or until `deadline`, and returns
@@ -274,6 +333,21 @@ impl NodeHandle {
             .await
     }
 
+    /// Changes the query server, a snapshot or a sink.
+    pub async fn change_cdc(&self, change: CdcChange) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::ChangeCdc {
+            token,
+            change: Box::new(change),
+        })
+        .await
+    }
+
+    /// Publishes a report in the status of all nodes.
+    pub async fn report_cdc(&self, report: CdcReport) {
+        // Irrelevant if the node has stopped.
+        let _ = self.inbox.admin(AdminInput::CdcReport(report)).await;
+    }
+
     /// Stops reporting a replica as disconnected.
     pub async fn forget_replica(&self, server_id: u32) -> Result<(), Refusal> {
         self.request(|token| AdminInput::ForgetReplica { token, server_id })
@@ -292,6 +366,15 @@ impl NodeHandle {
     pub async fn set_schemas(&self, new: Option<NewSchemas>) -> Result<(), Refusal> {
         self.request(|token| AdminInput::SetSchemas { token, new })
             .await
+    }
+
+    /// Publishes the schema tracker's report in the status of all nodes.
+    pub async fn report_schema(&self, report: SchemaReport) {
+        // A node that has stopped has no status.
+        let _ = self
+            .inbox
+            .admin(AdminInput::SchemaReport(Box::new(report)))
+            .await;
     }
 
     /// Starts a switchover to another source.

@@ -6,6 +6,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use kingbus_core::base::types::StreamId;
 use kingbus_core::binlog::gtid::Uuid;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -52,6 +53,24 @@ impl Owner {
 }
 
 impl Identity {
+    /// Derives a stream's identity from the cluster's. Segments carry the UUID, so a stream never opens
+    /// another one's files.
+    pub fn of_stream(&self, id: StreamId) -> Identity {
+        if id == StreamId::DEFAULT {
+            return self.clone();
+        }
+        let made = mac(
+            &self.server_uuid.0,
+            &[b"kingbus stream", &id.0.to_le_bytes()],
+        );
+        let server_uuid = custom(*made.first_chunk().expect("32 bytes"));
+        Identity {
+            server_id: server_id(server_uuid),
+            server_uuid,
+            ..self.clone()
+        }
+    }
+
     /// Determines the identity and stores it in the directory on first start. Rejects a directory
     /// that belongs to another node or cluster.
     pub fn find(config: &Config, directory: &Directory) -> Result<Identity, String> {

@@ -35,6 +35,11 @@ impl Inbox {
         self.send(Input::Admin(input)).await
     }
 
+    /// Sends an admin input unless the queue is full, for a caller that repeats it.
+    pub fn offer(&self, input: AdminInput) {
+        drop(self.0.try_send(Input::Admin(input)));
+    }
+
     /// Whether the node has stopped accepting inputs.
     pub fn is_gone(&self) -> bool {
         self.0.is_closed()

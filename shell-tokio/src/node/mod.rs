@@ -4,6 +4,7 @@
 pub mod audit;
 pub mod event_log;
 pub mod handle;
+pub mod host;
 pub mod identity;
 pub mod inbox;
 pub mod journal;

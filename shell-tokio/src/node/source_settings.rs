@@ -1,7 +1,8 @@
 //! Changes the source's settings on behalf of HTTP, SQL and the configuration file.
 
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::log::state::catalog::Catalog;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_core::source::settings::{NamedSettings, SourceChange};
 use tracing::warn;
 
@@ -28,8 +29,26 @@ pub fn plan_named(
 }
 
 impl NodeHandle {
+    /// Refuses another stream's source.
+    pub fn check_source(
+        &self,
+        source: &SourceDefinition,
+        uuid: Option<Uuid>,
+    ) -> Result<(), Refusal> {
+        self.host
+            .lock()
+            .view()
+            .check_source(Some(self.stream), &source.server().to_string(), uuid)
+    }
+
+    /// Returns the stream's own port, if its replicas cannot use the shared one.
+    pub fn required_port(&self) -> Option<u16> {
+        self.host.lock().view().required_port(self.stream)
+    }
+
     /// Writes the entries of a change to the Raft log.
     pub async fn change_source(&self, change: SourceChange) -> Result<(), Refusal> {
+        self.check_source(&change.definition, None)?;
         if let Some(update) = change.update {
             let has_candidates = !update.resealed.is_empty();
             match self.update_source(update).await {

@@ -4,7 +4,7 @@
 //! Wake-ups that arrive in the meantime are merged into one, so none is lost and nothing queues up.
 //! Tasks are woken in the order in which they subscribed, which keeps the simulation deterministic.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use kingbus_core::node::io::Event;
@@ -19,6 +19,7 @@ pub type Filter = fn(&Event) -> bool;
 pub struct Subscriptions {
     all: Mutex<Vec<(Filter, Weak<Notify>)>>,
     is_caught_up: AtomicBool,
+    schema_changes: AtomicU64,
 }
 
 /// One task's subscription, which ends when its last clone is dropped.
@@ -41,6 +42,9 @@ impl Subscriptions {
             self.is_caught_up
                 .store(matches!(event, Event::CaughtUp), Ordering::Release);
         }
+        if let Event::SchemaHistoryChanged = event {
+            self.schema_changes.fetch_add(1, Ordering::Release);
+        }
         self.wake(|filter| filter(event));
     }
 
@@ -52,6 +56,11 @@ impl Subscriptions {
     /// Whether the node has emitted [`Event::CaughtUp`] under its current leader.
     pub fn is_caught_up(&self) -> bool {
         self.is_caught_up.load(Ordering::Acquire)
+    }
+
+    /// Returns how often the node has emitted [`Event::SchemaHistoryChanged`].
+    pub fn schema_changes(&self) -> u64 {
+        self.schema_changes.load(Ordering::Acquire)
     }
 
     fn wake(&self, is_selected: impl Fn(Filter) -> bool) {

@@ -23,7 +23,7 @@ pub use self::real::*;
 #[cfg(feature = "simulated")]
 pub use self::simulated::*;
 
-/// A handle to a thread started by [`spawn`].
+/// A handle to a thread started by [`spawn`], or to a task of a [`Pool`].
 #[derive(Debug)]
 pub struct Thread(oneshot::Receiver<()>);
 

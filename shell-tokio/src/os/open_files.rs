@@ -4,6 +4,21 @@
 /// admin connections.
 const OPEN_FILES_OWN: u64 = 600;
 
+/// Those of each further stream: segments, the index, and connections to its source.
+const OPEN_FILES_STREAM: u64 = 12;
+
+/// Checks that one more stream leaves enough descriptors for those that are running.
+pub fn check_streams(
+    streams: usize,
+    connections_max: usize,
+    open_files_max: u64,
+) -> Result<(), String> {
+    let needed = streams as u64 * OPEN_FILES_STREAM + connections_max as u64 + OPEN_FILES_OWN;
+    (needed <= open_files_max).then_some(()).ok_or_else(|| format!(
+            "{streams} streams need {needed} open files, but the limit is {open_files_max}. Raise it \
+             (LimitNOFILE= in the systemd unit, or ulimit -n)"))
+}
+
 /// Checks that the clients leave enough descriptors for the node, which cannot read its disk
 /// without them.
 pub fn check(connections_max: usize, open_files_max: u64) -> Result<(), String> {

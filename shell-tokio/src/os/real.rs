@@ -8,6 +8,7 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::serve::Listener;
@@ -19,7 +20,9 @@ use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 pub use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 pub use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
+use tracing::Instrument as _;
 
 use super::Thread;
 
@@ -203,6 +206,11 @@ pub fn set_batch_time_slice() {
     set_scheduling((libc::SCHED_BATCH, TIME_SLICE));
 }
 
+/// Keeps this thread from preempting others. A new thread inherits the scheduling of its parent.
+pub fn set_bulk_scheduling() {
+    set_scheduling((libc::SCHED_BATCH, Duration::ZERO));
+}
+
 /// Restores default scheduling for this thread.
 pub fn reset_time_slice() {
     set_scheduling(DEFAULT_SCHEDULING);
@@ -305,17 +313,67 @@ pub fn blocking<T: Send + 'static>(
 /// The same for CPU-intensive work.
 pub use self::blocking as cpu_bound;
 
+/// Threads that run tasks which may block. They end once the pool is dropped and its tasks have ended.
+#[derive(Clone, Debug)]
+pub struct Pool {
+    runtime: Handle,
+    alive: Arc<oneshot::Sender<()>>,
+}
+
+impl Pool {
+    /// Starts the threads, each of which calls `prepare` first.
+    pub fn new(name: &str, threads: usize, prepare: fn()) -> Pool {
+        let runtime = match threads {
+            1 => Builder::new_current_thread().enable_all().build(),
+            // A task that has just been woken goes before one that has yielded.
+            _ => Builder::new_multi_thread()
+                .worker_threads(threads)
+                .global_queue_interval(1)
+                .thread_name(name)
+                .on_thread_start(prepare)
+                .enable_all()
+                .build(),
+        };
+        let (runtime, (alive, unused)) = (
+            runtime.expect("a runtime can be created"),
+            oneshot::channel(),
+        );
+        let pool = Pool {
+            runtime: runtime.handle().clone(),
+            alive: Arc::new(alive),
+        };
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        thread
+            .spawn(move || {
+                prepare();
+                runtime.block_on(unused)
+            })
+            .expect("a thread can be spawned");
+        pool
+    }
+
+    /// Runs a task in the caller's span.
+    pub fn spawn(&self, run: impl Future<Output = ()> + Send + 'static) -> Thread {
+        let ((running, ended), alive) = (oneshot::channel(), self.alive.clone());
+        let run = Box::pin(run.in_current_span());
+        self.runtime.spawn(async move {
+            let _held = (running, alive);
+            run.await;
+        });
+        Thread(ended)
+    }
+}
+
 /// Starts a named thread that may block on the disk. Tasks that it spawns run on it and end with
 /// it.
 pub fn spawn(name: &str, run: impl Future<Output = ()> + Send + 'static) -> Thread {
     let (alive, ended) = oneshot::channel();
     let thread = std::thread::Builder::new().name(name.to_owned());
+    let run = run.in_current_span();
     let body = move || {
         // Dropped last, after everything that the future held.
         let _alive: oneshot::Sender<()> = alive;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
+        let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("a runtime can be created");
         // Spawned as a task, which is cheaper to wake than the future passed to `block_on`.
         let run = runtime.spawn(run);

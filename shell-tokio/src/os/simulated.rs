@@ -288,6 +288,23 @@ pub async fn cpu_bound<T>(work: impl FnOnce() -> T) -> Option<T> {
     Some(work())
 }
 
+/// Does nothing in the simulation.
+pub fn set_bulk_scheduling() {}
+
+/// Stands in for threads. Its tasks run on the host's only one.
+#[derive(Clone, Debug)]
+pub struct Pool;
+
+impl Pool {
+    pub fn new(_name: &str, _threads: usize, _prepare: fn()) -> Pool {
+        Pool
+    }
+
+    pub fn spawn(&self, run: impl Future<Output = ()> + Send + 'static) -> Thread {
+        spawn("", run)
+    }
+}
+
 /// Starts a task in place of a thread. Its disk waits take simulated time without blocking.
 pub fn spawn(_name: &str, run: impl Future<Output = ()> + Send + 'static) -> Thread {
     let (alive, ended) = oneshot::channel();

@@ -5,25 +5,28 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Buf as _;
 use kingbus_core::base::buffers::Buffers;
-use kingbus_core::base::types::NodeId;
+use kingbus_core::base::types::{NodeId, StreamId};
+use kingbus_core::log::members::configured;
 use kingbus_core::node::envelope::Envelope;
 use kingbus_core::node::io::PeerInput;
 use tokio::io::BufReader;
 use tokio::sync::{Semaphore, oneshot};
+use tokio::task::unconstrained;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::advertised_addresses::AdvertisedAddresses;
 use super::handshake::{self, Credentials};
 use super::pending_handshakes::PendingHandshakes;
+use super::streams::{BULK, CONTROL, REPORT, Switchboard};
 use super::{CONNECT_TIMEOUT, frame};
-use crate::node::inbox::Inbox;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::tls::{HANDSHAKE, Stream};
 
 /// Maximum number of authenticated connections.
-const CONNECTIONS_MAX: usize = 64;
+const CONNECTIONS_MAX: usize = 128;
 
 /// Delay between accepts. The node's own thread does the handshakes, and unauthenticated clients
 /// could otherwise flood it.
@@ -35,7 +38,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 struct ListenerState {
     own: Credentials,
     heard: Arc<AdvertisedAddresses>,
-    inbox: Inbox,
+    switchboard: Switchboard,
     unknown: PendingHandshakes,
     places: Arc<Semaphore>,
 }
@@ -46,12 +49,12 @@ pub async fn listen(
     listener: TcpListener,
     own: Credentials,
     heard: Arc<AdvertisedAddresses>,
-    inbox: Inbox,
+    switchboard: Switchboard,
 ) {
     let all = Arc::new(ListenerState {
         own,
         heard,
-        inbox,
+        switchboard,
         unknown: PendingHandshakes::default(),
         places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     });
@@ -125,26 +128,86 @@ impl ListenerState {
         let checked = self.own.encryption.check(stream.get_ref(), peer, address);
         if let Err(text) = checked {
             let what = format!("{from} claims to be node {peer}, but {text}");
-            // The send fails only if the node has stopped.
-            let _ = self.inbox.peer(PeerInput::IdentityMismatch(what)).await;
+            if let Some(inbox) = self.switchboard.inboxes.get(&StreamId::DEFAULT) {
+                // The send fails only if the node has stopped.
+                let _ = inbox.peer(PeerInput::IdentityMismatch(what)).await;
+            }
             return Err(wrong(text));
         }
         if !self.heard.record(peer, address) {
             let text = "it did not send its address, and may run an incompatible version";
             return Err(wrong(text));
         }
+        let mut inbound = Inbound {
+            stream,
+            buffers,
+            peer,
+            switchboard: self.switchboard.clone(),
+        };
         loop {
-            let frame = frame::read(&mut stream, &buffers).await?;
-            if frame.bytes.is_empty() {
-                continue;
-            }
-            let envelope = Envelope::from_frame(frame.bytes, &frame.crcs);
-            let envelope = envelope.map_err(|error| wrong(error.to_string()))?;
-            let message = PeerInput::over_connection_of(peer, envelope);
-            if self.inbox.peer(message).await.is_err() {
-                return Ok(());
+            match inbound.deliver_next().await? {
+                Some(BULK) => break,
+                // It serves all streams, so the budget of one task would make heartbeats queue up under load.
+                Some(CONTROL) => return Err(unconstrained(inbound.deliver_all()).await),
+                Some(_) | None => {}
             }
         }
+        let (ended_to, ended) = oneshot::channel();
+        self.switchboard.bulk_thread().spawn(async move {
+            drop(ended_to.send(inbound.deliver_all().await));
+        });
+        Err(ended.await.unwrap_or_else(io::Error::other))
+    }
+}
+
+/// An authenticated connection.
+struct Inbound {
+    stream: BufReader<Stream>,
+    buffers: Buffers,
+    peer: NodeId,
+    switchboard: Switchboard,
+}
+
+impl Inbound {
+    async fn deliver_all(&mut self) -> io::Error {
+        loop {
+            if let Err(error) = self.deliver_next().await {
+                return error;
+            }
+        }
+    }
+
+    /// Reads a frame, passes it to its stream if that is running, and returns its first byte.
+    async fn deliver_next(&mut self) -> io::Result<Option<u8>> {
+        let frame::Incoming { mut bytes, crcs } =
+            frame::read(&mut self.stream, &self.buffers).await?;
+        let Some(&tag) = bytes.first() else {
+            return Ok(None);
+        };
+        let mut id = StreamId::DEFAULT;
+        if let CONTROL | BULK | REPORT = tag {
+            bytes.advance(1);
+            id = StreamId(bytes.try_get_u64_le()?);
+        }
+        if tag == REPORT {
+            self.switchboard
+                .host
+                .reports
+                .lock()
+                .insert(self.peer, bytes);
+        } else if let Some(inbox) = self.switchboard.inboxes.get(&id) {
+            let envelope =
+                Envelope::from_frame(bytes, &crcs).map_err(|error| wrong(error.to_string()))?;
+            // In other streams, a node has member IDs of its own.
+            let is_own =
+                id != StreamId::DEFAULT && configured(envelope.from) == configured(self.peer);
+            let sender = if is_own { envelope.from } else { self.peer };
+            // The send fails only if the stream has stopped.
+            let _ = inbox
+                .peer(PeerInput::over_connection_of(sender, envelope))
+                .await;
+        }
+        Ok(Some(tag))
     }
 }
 

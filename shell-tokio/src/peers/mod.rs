@@ -1,5 +1,5 @@
 //! Carries messages between nodes. Each pair has one connection per direction, authenticated with
-//! the cluster secret and re-established indefinitely.
+//! the cluster secret and re-established indefinitely. Further streams share two more: see `streams.rs`.
 //!
 //! Sending never blocks: a message that does not fit in a peer's queue is dropped, and Raft is
 //! notified.
@@ -11,6 +11,7 @@ mod handshake;
 mod incoming;
 mod outgoing;
 mod pending_handshakes;
+mod streams;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,6 +31,8 @@ pub use self::advertised_addresses::AdvertisedAddresses;
 pub use self::encryption::Encryption;
 pub use self::handshake::Credentials;
 pub use self::incoming::listen;
+use self::outgoing::Queued;
+pub use self::streams::{StreamPeers, Switchboard};
 use crate::disk::Reader;
 use crate::os::{self, TcpStream};
 
@@ -72,7 +75,7 @@ struct Dialer {
 struct Peer {
     is_member: bool,
     address: String,
-    queue: mpsc::Sender<Frame>,
+    queue: mpsc::Sender<Queued>,
     state: Arc<State>,
     reported: Option<Instant>,
 }
@@ -84,7 +87,7 @@ struct State {
     /// Bytes queued.
     bytes: AtomicUsize,
     /// Whether the connection has dropped a message.
-    dropped: AtomicBool,
+    dropped: Arc<AtomicBool>,
 }
 
 impl Peers {
@@ -164,8 +167,7 @@ impl Peers {
             "a link runs until its queue is dropped"
         );
         let dropped_before = peer.state.dropped.swap(false, Ordering::Relaxed);
-        let sent =
-            peer.state.connected.load(Ordering::Relaxed) && peer.queue(envelope.into_frame());
+        let sent = peer.queue(envelope.into_frame(), &self.caller.as_ref()?.reader);
         let unreachable = (dropped_before || !sent)
             && peer
                 .reported
@@ -203,7 +205,7 @@ impl Dialer {
             address: address.to_owned(),
             own_address: self.nodes[&self.own.node].clone(),
             own: self.own.clone(),
-            reader: self.reader.clone(),
+
             state: state.clone(),
         };
         tokio::spawn(link.run(frames));
@@ -218,18 +220,13 @@ impl Dialer {
 }
 
 impl Peer {
-    fn queue(&self, frame: Frame) -> bool {
-        let len = frame.len();
-        let waiting = self.state.bytes.load(Ordering::Relaxed);
-        if len > frame::FRAME_BYTES_MAX || waiting + len > QUEUE_BYTES_MAX {
-            return false;
-        }
-        self.state.bytes.fetch_add(len, Ordering::Relaxed);
-        let queued = self.queue.try_send(frame).is_ok();
-        if !queued {
-            self.state.bytes.fetch_sub(len, Ordering::Relaxed);
-        }
-        queued
+    fn queue(&self, frame: Frame, reader: &Reader) -> bool {
+        let queued = Queued::new(frame.len(), frame, &self.state, QUEUE_BYTES_MAX);
+        queued.is_some_and(|queued| {
+            self.queue
+                .try_send(queued.with_log(reader, &self.state.dropped))
+                .is_ok()
+        })
     }
 }
 

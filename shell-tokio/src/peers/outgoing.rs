@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::frame::Outgoing;
+use super::frame::{FRAME_BYTES_MAX, Outgoing};
 use super::handshake::{self, Credentials};
 use super::{CONNECT_TIMEOUT, IDLE_TIMEOUT, KEEPALIVE_INTERVAL, State};
 use crate::disk::{Reader, Stored};
@@ -37,7 +37,7 @@ pub(super) struct Link {
     pub(super) address: String,
     pub(super) own_address: String,
     pub(super) own: Credentials,
-    pub(super) reader: Reader,
+
     pub(super) state: Arc<State>,
 }
 
@@ -51,7 +51,7 @@ fn why(error: &io::Error) -> String {
 
 impl Link {
     /// Connects and sends, reconnecting until the frame queue is closed.
-    pub(super) async fn run(self, mut frames: mpsc::Receiver<Frame>) {
+    pub(super) async fn run(self, mut frames: mpsc::Receiver<Queued>) {
         let mut pause = RETRY_MIN;
         let mut told = None;
         loop {
@@ -126,23 +126,23 @@ impl Link {
     }
 
     /// Drops the frames queued for a lost connection. Returns false if the queue is closed.
-    fn empty(&self, frames: &mut mpsc::Receiver<Frame>) -> bool {
+    fn empty(&self, frames: &mut mpsc::Receiver<Queued>) -> bool {
         self.state.dropped.store(true, Ordering::Relaxed);
         loop {
             match frames.try_recv() {
-                Ok(frame) => self.taken(&frame),
+                Ok(_) => {}
                 Err(mpsc::error::TryRecvError::Empty) => return true,
                 Err(mpsc::error::TryRecvError::Disconnected) => return false,
             }
         }
     }
 
-    fn taken(&self, frame: &Frame) {
-        self.state.bytes.fetch_sub(frame.len(), Ordering::Relaxed);
-    }
-
     /// Sends frames. Returns `Ok` when the queue is closed.
-    async fn send(&self, mut stream: Stream, frames: &mut mpsc::Receiver<Frame>) -> io::Result<()> {
+    async fn send(
+        &self,
+        mut stream: Stream,
+        frames: &mut mpsc::Receiver<Queued>,
+    ) -> io::Result<()> {
         let mut out = Outgoing::default();
         let address = Bytes::copy_from_slice(self.own_address.as_bytes());
         out.frame(address, Vec::new());
@@ -151,15 +151,15 @@ impl Link {
                 Ok(None) => return Ok(()),
                 Err(_) => out.keepalive(),
                 Ok(Some(first)) => {
-                    let mut bytes = first.len();
-                    self.add(first, &mut out).await;
+                    let mut bytes = first.frame.len();
+                    first.add_to(&mut out).await;
                     for _ in 1..FRAMES_MAX {
                         if bytes >= WRITE_BYTES {
                             break;
                         }
                         let Ok(next) = frames.try_recv() else { break };
-                        bytes += next.len();
-                        self.add(next, &mut out).await;
+                        bytes += next.frame.len();
+                        next.add_to(&mut out).await;
                     }
                 }
             }
@@ -171,22 +171,62 @@ impl Link {
             flushed.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         }
     }
+}
 
-    /// Loads a frame's payloads and adds it to the batch. A frame with an unreadable payload is
-    /// dropped.
-    async fn add(&self, frame: Frame, out: &mut Outgoing) {
-        self.taken(&frame);
-        let mut payloads = Vec::with_capacity(1 + frame.bodies.len());
-        for body in frame.bodies {
-            let stored = match body {
-                Body::Bytes(bytes, crc) => Ok(Stored { bytes, crc }),
-                Body::Span(span) => self.reader.read(span).await,
-            };
-            match stored {
-                Ok(stored) => payloads.push(stored),
-                Err(_) => return self.state.dropped.store(true, Ordering::Relaxed),
-            }
+/// A frame in a queue. It counts against the limit of its connection until it is dropped.
+pub(super) struct Queued {
+    frame: Frame,
+    bytes: usize,
+    state: Arc<State>,
+    /// Where payloads are read from, and the flag to set if one is unreadable.
+    log: Option<(Reader, Arc<AtomicBool>)>,
+}
+
+impl Queued {
+    /// Returns `None` if the connection is down, or would have more than `bytes_max` queued.
+    pub(super) fn new(
+        bytes: usize,
+        frame: Frame,
+        state: &Arc<State>,
+        bytes_max: usize,
+    ) -> Option<Queued> {
+        let fits = state.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= bytes_max
+            && frame.len() <= FRAME_BYTES_MAX;
+        let queued = Queued {
+            frame,
+            bytes,
+            state: state.clone(),
+            log: None,
+        };
+        (fits && state.connected.load(Ordering::Relaxed)).then_some(queued)
+    }
+
+    pub(super) fn with_log(mut self, reader: &Reader, dropped: &Arc<AtomicBool>) -> Queued {
+        self.log = Some((reader.clone(), dropped.clone()));
+        self
+    }
+
+    /// Loads the payloads and adds the frame to a batch, unless one of them is unreadable.
+    async fn add_to(mut self, out: &mut Outgoing) {
+        let mut payloads = Vec::with_capacity(1 + self.frame.bodies.len());
+        for body in std::mem::take(&mut self.frame.bodies) {
+            payloads.push(match body {
+                Body::Bytes(bytes, crc) => Stored { bytes, crc },
+                Body::Span(span) => {
+                    let (reader, dropped) = self.log.as_ref().expect("a span comes with its log");
+                    let Ok(stored) = reader.read(span).await else {
+                        return dropped.store(true, Ordering::Relaxed);
+                    };
+                    stored
+                }
+            });
         }
-        out.frame(frame.head, payloads);
+        out.frame(std::mem::take(&mut self.frame.head), payloads);
+    }
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        self.state.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

@@ -59,7 +59,9 @@ async fn listening(own: Credentials) -> (String, Inputs) {
     let (inbox, _answers, inputs) = inbox::queues();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
-    tokio::spawn(listen(listener, own, Arc::default(), inbox));
+    let switchboard = Switchboard::default();
+    switchboard.inboxes.lock().insert(Default::default(), inbox);
+    tokio::spawn(listen(listener, own, Arc::default(), switchboard));
     (address, inputs)
 }
 

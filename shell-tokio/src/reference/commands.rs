@@ -30,7 +30,7 @@ See [commands.md](commands.md) for `--json`, the connection options and the exit
 const CONNECTS_ONLY: &str = "health";
 
 /// Each page's name and title, and its groups in `kingbus --help`.
-const TOPICS: [(&str, &str, &[&str]); 4] = [
+const TOPICS: [(&str, &str, &[&str]); 5] = [
     (
         "commands-node",
         "Setup and monitoring commands",
@@ -44,9 +44,10 @@ const TOPICS: [(&str, &str, &[&str]); 4] = [
     ("commands-cluster", "Cluster commands", &["Cluster"]),
     (
         "commands-binlog",
-        "Binlog and CDC commands",
-        &["Binlog", "Change data capture"],
+        "Binlog and undo commands",
+        &["Binlog", "Undo and history"],
     ),
+    ("commands-cdc", "CDC commands", &["Change data capture"]),
 ];
 
 /// Returns the overview page and the named topic pages.

@@ -14,6 +14,8 @@ use crate::tls::{self, Authority};
 pub struct Access {
     /// The accounts that may log in.
     pub account: Arc<Account>,
+    /// Those of the configuration that may log in to other streams too.
+    pub stream_account: Account,
     /// Permitted compression algorithms.
     pub compression: Algorithms,
     /// The TLS acceptor, or `None` if TLS is unavailable.
@@ -32,6 +34,10 @@ impl Access {
             let password = Password::new(password.reveal().as_bytes());
             account = account.and_operator(user.clone(), &password);
         }
+        let stream_account = match config.all_streams {
+            true => account.clone(),
+            false => account.clone().without_replication(),
+        };
         let account = account.and_stored(stored);
         let authorities = config.client_authorities.as_deref();
         let acceptor = match &config.certificate {
@@ -40,6 +46,7 @@ impl Access {
         };
         Access {
             account: Arc::new(account),
+            stream_account,
             compression: config.compression.clone(),
             acceptor: Some(acceptor.expect("it was checked when the configuration was read")),
             tls: match (config.requires_certificate, config.requires_tls) {

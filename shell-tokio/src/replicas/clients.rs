@@ -142,6 +142,13 @@ impl Clients {
         }
     }
 
+    pub(super) fn kill_all(&self) {
+        self.lock()
+            .connected
+            .values()
+            .for_each(|entry| entry.connection.abort());
+    }
+
     fn lock(&self) -> MutexGuard<'_, All> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -151,6 +158,16 @@ impl ClientEntry {
     /// Returns the connection ID.
     pub(super) fn number(&self) -> u32 {
         self.number
+    }
+
+    /// Moves the connection to another stream's process list.
+    pub(super) fn move_to(&mut self, other: &Clients) {
+        let entry = self.all.lock().connected.remove(&self.number);
+        self.all = other.clone();
+        let mut all = other.lock();
+        all.connections += 1;
+        all.connected
+            .extend(entry.map(|entry| (self.number, entry)));
     }
 
     /// Records a login or queries by `user`.

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::DumpError;
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::base::budget::Share;
 use kingbus_core::base::types::{ReplicaId, Slice, Span};
 use kingbus_core::binlog::event::FileExtractor;
@@ -105,6 +106,19 @@ impl From<Ended> for String {
     }
 }
 
+impl From<Ended> for Refusal {
+    fn from(ended: Ended) -> Refusal {
+        let code = match ended {
+            Ended::Refused(DumpError::Purged, _) => ErrorCode::Purged,
+            Ended::Refused(DumpError::ArchiveUnavailable, _)
+            | Ended::Closed
+            | Ended::Unreadable => ErrorCode::Unavailable,
+            Ended::Refused(..) => ErrorCode::Rejected,
+        };
+        Refusal::new(code, ended)
+    }
+}
+
 impl LocalDumps {
     /// Creates the handle. Dumps can start once the log is open.
     pub(super) fn new(reader: Arc<OnceLock<Reader>>, feeds: Feeds) -> LocalDumps {
@@ -118,6 +132,12 @@ impl LocalDumps {
     /// Returns the archive, from which dumps get purged binlog.
     pub fn archive(&self) -> &Arc<Archive> {
         &self.feeds.archive
+    }
+
+    pub fn index_bytes(&self) -> u64 {
+        self.reader
+            .get()
+            .map_or(0, |reader| reader.index_bytes().load(Ordering::Relaxed))
     }
 
     /// Reads the body of an entry. Returns `None` if it is unreadable.

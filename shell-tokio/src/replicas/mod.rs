@@ -14,6 +14,7 @@ mod serve_archived;
 mod shared_packets;
 mod split_stream;
 mod statements;
+mod streams;
 mod threads;
 
 use std::collections::BTreeMap;
@@ -25,8 +26,8 @@ use std::time::Duration;
 use kingbus_core::base::budget::Budget;
 use kingbus_core::base::types::ReplicaId;
 use kingbus_core::node::io::{ReplicaEffect, Serving};
-use kingbus_core::server::{Greeting, Identity, ServerKey};
-use tokio::sync::{OnceCell, Semaphore, oneshot, watch};
+use kingbus_core::server::{Greeting, Identity, ServerKey, StoredAccounts};
+use tokio::sync::{OnceCell, Semaphore, SetOnce, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -45,6 +46,7 @@ use crate::disk::Reader;
 use crate::metrics::counters::CLIENTS;
 use crate::metrics::gauge::CountGuard;
 use crate::node::handle::NodeHandle;
+use crate::node::host::{HostHandle, SharedMap};
 use crate::node::inbox::Inbox;
 use crate::node::serving::ServingState;
 use crate::os::{self, TcpListener, TcpStream};
@@ -103,8 +105,18 @@ impl Registry {
     }
 }
 
-/// State shared by all client connections.
+/// A connection to a stream's own port.
+type Incoming = (Arc<Port>, TcpStream, SocketAddr);
+
+/// State shared by the client connections of one stream.
 pub struct Port {
+    /// The name and the accounts of a stream other than the default one.
+    stream: Option<(String, Arc<StoredAccounts>)>,
+    /// The other streams that a login can choose, and where they are. Empty except in the default stream.
+    pub streams: SharedMap<String, Arc<Port>>,
+    pub host: Arc<HostHandle>,
+    acceptor: Arc<SetOnce<mpsc::Sender<Incoming>>>,
+
     /// The cluster's server ID and UUID.
     pub identity: Identity,
     /// The current login and TLS settings.
@@ -114,11 +126,11 @@ pub struct Port {
     /// The node's memory budget for clients.
     budget: Budget,
     /// Limits concurrent listings of the binlog files, each of which can take many megabytes.
-    listings: Semaphore,
+    listings: Arc<Semaphore>,
     /// Connections that have not logged in yet.
-    strangers: PendingLogins,
+    strangers: Arc<PendingLogins>,
     /// Throttles and logs failed logins.
-    denials: LoginThrottle,
+    denials: Arc<LoginThrottle>,
     /// Whether clients are currently served.
     pub serving: ServingState,
     /// Reads stored bytes. Unset until the log is open.
@@ -132,7 +144,7 @@ pub struct Port {
     /// Keys for encrypting a source's password.
     keys: Keys,
     /// The RSA key with which clients without TLS encrypt their passwords. Generated on first use.
-    password_key: OnceCell<Arc<ServerKey>>,
+    password_key: Arc<OnceCell<Arc<ServerKey>>>,
     /// The process list.
     clients: Clients,
     /// This machine's host name and the MySQL port number.
@@ -164,41 +176,39 @@ impl Port {
             access,
             places: Arc::new(Semaphore::new(connections_max)),
             budget,
-            listings: Semaphore::new(LISTINGS_MAX),
-            strangers: PendingLogins::default(),
-            denials: LoginThrottle::default(),
+            listings: Arc::new(Semaphore::new(LISTINGS_MAX)),
+            strangers: Arc::default(),
+            denials: Arc::default(),
             serving: ServingState::not("this node is starting"),
             reader,
             registry: feeds.registry.clone(),
             requests: feeds.requests.clone(),
             feeds,
             keys,
-            password_key: OnceCell::new(),
+            password_key: Arc::default(),
+            stream: None,
+            streams: SharedMap::default(),
+            host: Arc::default(),
+            acceptor: Arc::default(),
             clients: Clients::new(),
             place: (os::hostname(), port),
         }
     }
 
     /// Accepts connections until `stop`, then closes them all.
-    pub async fn listen(self, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-        let port = Arc::new(self);
-        let threads = Threads::start(&port, os::processors());
+    pub async fn listen(self: Arc<Self>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
+        let threads = Threads::start(os::processors());
+        let (acceptor, mut of_streams) = mpsc::channel(1);
+        assert!(self.acceptor.set(acceptor).is_ok(), "one listener");
         let mut refused = JoinSet::new();
         let mut number = 0_u32;
         loop {
-            let accepted = tokio::select! {
+            let (port, stream, address) = tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => break,
                 Some(_) = refused.join_next() => continue,
-                accepted = listener.accept() => accepted,
-            };
-            let (stream, address) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    warn!("cannot accept a client connection: {error}");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                    continue;
-                }
+                Some(accepted) = of_streams.recv() => accepted,
+                (stream, address) = accept(&listener) => (self.clone(), stream, address),
             };
             let Some(stranger) = port.enter(address) else {
                 refused.spawn(connection::refuse(stream, "Too many connections"));
@@ -206,6 +216,7 @@ impl Port {
             };
             number = number.wrapping_add(1);
             threads.serve(Accepted {
+                port,
                 stream,
                 address,
                 number,
@@ -214,6 +225,10 @@ impl Port {
         }
         drop(listener);
         threads.stop().await;
+    }
+
+    pub fn number(&self) -> u16 {
+        self.place.1
     }
 
     /// Returns the handle for in-process dumps.
@@ -252,15 +267,15 @@ impl Port {
             return info!("client {address}: {error}");
         }
         let _counted = CountGuard::new(&CLIENTS);
-        let key = self.password_key().await;
+        let (key, chosen) = (self.password_key().await, OnceLock::new());
         connection::Connection::new(self, stream, address, (place, stranger), shared, key)
-            .run()
+            .run(&chosen)
             .await;
     }
 
     /// Returns the RSA key, or `None` if no account needs it.
     async fn password_key(&self) -> Option<Arc<ServerKey>> {
-        if !self.access.borrow().account.stored().needs_full_auth() {
+        if !self.account().stored().needs_full_auth() {
             return None;
         }
         let seed = self.keys.rsa_seed();
@@ -280,18 +295,37 @@ impl Port {
                 binlog_checksum,
                 variables,
             } => Ok(Greeting {
-                version,
                 binlog_checksum,
                 variables,
-                hostname: self.place.0.clone(),
-                port: self.place.1,
-                connection_id,
-                scramble: kingbus_core::protocol::auth::nonce(os::random()),
-                seed: os::random(),
-                compression: access.compression.clone(),
-                tls: access.tls,
+                ..self.plain_greeting(connection_id, access, &version)
             }),
         }
+    }
+
+    /// Builds a greeting without a source's settings.
+    fn plain_greeting(&self, connection_id: u32, access: &Access, version: &str) -> Greeting {
+        Greeting {
+            version: version.to_owned(),
+            binlog_checksum: String::new(),
+            variables: Default::default(),
+            hostname: self.place.0.clone(),
+            port: self.place.1,
+            connection_id,
+            scramble: kingbus_core::protocol::auth::nonce(os::random()),
+            seed: os::random(),
+            compression: access.compression.clone(),
+            tls: access.tls,
+        }
+    }
+}
+
+async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => return accepted,
+            Err(error) => warn!("cannot accept a client connection: {error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
@@ -328,6 +362,7 @@ mod tests {
         let account = Account::new("repl".to_owned(), &Password::new(b"repl"));
         let keys = Keys::new(&Secret::new("0123456789abcdef"));
         let access = Arc::new(Access {
+            stream_account: account.clone(),
             account: Arc::new(account),
             compression: Algorithms::all(),
             acceptor: None,
@@ -394,7 +429,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let (stop, stopped) = watch::channel(false);
-        (address, stop, tokio::spawn(port.listen(listener, stopped)))
+        (
+            address,
+            stop,
+            tokio::spawn(Arc::new(port).listen(listener, stopped)),
+        )
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::DumpError;
+use kingbus_core::api::gtid_position;
 use kingbus_core::archive::{Manifest, Next, Replay, RetainedStart};
 use kingbus_core::base::budget::Reservation;
 use tokio::time::{Instant, timeout_at};
@@ -23,7 +24,7 @@ const DUMP_BYTES: usize = 7 << 20;
 pub async fn serve_archived(
     archive: &Archive,
     requests: &NodeHandle,
-    (request, server_id): (DumpRequest, u32),
+    (mut request, server_id): (DumpRequest, u32),
     to: &ArchiveSink,
 ) -> Result<Option<DumpRequest>, (DumpError, String)> {
     let unavailable = |text| (DumpError::ArchiveUnavailable, text);
@@ -38,6 +39,12 @@ pub async fn serve_archived(
         Duration::from_millis(request.heartbeat_ms),
     );
     let mut status = ask().await?;
+    if request.is_by_gtid_position() {
+        match gtid_position::resolve(&request.executed, &status.executed) {
+            Ok(executed) => request.executed = executed,
+            Err(_) => return Ok(None),
+        }
+    }
     let Some(mut replay) = Replay::new(request, server_id, &RetainedStart::from(&*status)) else {
         return Ok(None);
     };

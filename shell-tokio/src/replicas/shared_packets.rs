@@ -23,15 +23,20 @@ const KEPT_MAX: usize = 4;
 /// Number of recently sent slices to remember: a few for each client that a thread may have.
 const SENT_MAX: usize = 512;
 
+/// A log and a slice of it.
+type Key = (u64, Slice);
+
 /// The packets of a slice's first events. Each client sending them holds a reference.
-type CachedPackets = (Slice, Arc<Mutex<Packets>>);
+type CachedPackets = (Key, Arc<Mutex<Packets>>);
 
 /// A client's handle to the packets shared on its thread.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shared {
     thread: Arc<Mutex<Thread>>,
     /// The previous slice sent to this client.
-    before: Option<Slice>,
+    before: Option<Key>,
+    /// The log that this client reads.
+    pub(super) log: u64,
 }
 
 /// State shared by a thread's clients, oldest entries first.
@@ -40,13 +45,14 @@ struct Thread {
     /// Recently framed packets.
     kept: VecDeque<CachedPackets>,
     /// Recently sent slices, one entry per client and slice.
-    sent: VecDeque<Slice>,
+    sent: VecDeque<Key>,
 }
 
 impl Shared {
     /// Whether other clients are reading near this one: they were sent `slice` or this client's
     /// previous slice. Packets that are not shared cost more than they save.
     pub(super) fn has_nearby_readers(&mut self, slice: Slice) -> bool {
+        let slice = (self.log, slice);
         let sent = &mut lock(&self.thread).sent;
         let times = |of| sent.iter().filter(|sent| **sent == of).count();
         let company = times(slice) > 0 || self.before.is_some_and(|before| times(before) > 1);
@@ -60,6 +66,7 @@ impl Shared {
 
     /// Returns the packets of a slice's first events, or `None` if all cache entries are in use.
     fn packets(&self, slice: Slice, events: &[u8]) -> Option<Arc<Mutex<Packets>>> {
+        let slice = (self.log, slice);
         let kept = &mut lock(&self.thread).kept;
         let found = kept.iter().position(|(of, _)| *of == slice);
         let packets = match found {

@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::api::refusal::Refusal;
+use kingbus_core::api::input::position::Position;
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::base::budget::Share;
+use kingbus_core::base::types::Coordinate;
 use kingbus_core::node::io::ListedFile;
+use kingbus_core::protocol::accounts::AccountOperation;
 use kingbus_core::protocol::encryption::SslMode;
 use kingbus_core::server::{
     EventRows, Events, FileSize, NewSource, NodeReply, NodeRequest, USER_LIMIT_REACHED,
@@ -87,6 +90,7 @@ impl Port {
                     Err(refusal) => Err((NOT_EXECUTED, refusal.text)),
                 }
             }
+            NodeRequest::GtidsAt(at) => self.gtids_at(&requests, at).await,
             NodeRequest::Events(events) => self.events(events, share).await,
             NodeRequest::Kill {
                 id,
@@ -113,13 +117,21 @@ impl Port {
                     .map(|()| before)
                     .map_err(|refusal| (0, refusal.text))
             }
-            NodeRequest::Accounts => Ok(NodeReply::Accounts(
-                self.access.borrow().account.stored().all(),
-            )),
-            NodeRequest::ChangeAccount(change) => {
+            NodeRequest::Accounts => Ok(NodeReply::Accounts(self.account().stored().all())),
+            NodeRequest::ChangeAccount(mut change) => {
                 let (statement, name) = (change.what.statement(), &change.name);
                 info!("request by {user} to change an account: {statement} {name}");
-                let changed = requests.change_account(change).await;
+                let mut changed = requests.change_account(change.clone()).await;
+                // Older versions accept SELECT, also as a part of ALL, and ignore it.
+                if changed
+                    .as_ref()
+                    .is_err_and(|refusal| refusal.code == ErrorCode::UpgradeRequired)
+                    && let AccountOperation::Grant(privileges)
+                    | AccountOperation::Revoke(privileges) = &mut change.what
+                {
+                    privileges.query = false;
+                    changed = requests.change_account(change).await;
+                }
                 done(changed.map_err(|refusal| (CANNOT_USER, refusal.text)))
             }
             NodeRequest::SetSource(new) => {
@@ -129,6 +141,28 @@ impl Port {
             }
         };
         answered.unwrap_or_else(|(code, text)| NodeReply::Refused(code, text))
+    }
+
+    async fn gtids_at(&self, requests: &NodeHandle, at: Coordinate) -> Result<NodeReply, SqlError> {
+        let mut status = requests.status().await.ok_or((0, GONE.to_owned()))?;
+        self.feeds.archive.extend_start(&mut status);
+        let position = Position::File {
+            name: at.file.clone(),
+            offset: Some(at.position),
+        };
+        let gtids = if at.file.is_empty() {
+            Some(status.purged.clone())
+        } else if at.file == status.binlog.file && at.position > status.binlog.position {
+            None
+        } else {
+            match self.feeds.archive.locate(requests, &position).await {
+                Ok(next) => Some(next.before),
+                Err(refusal) => {
+                    (refusal.code == ErrorCode::NotReceived).then(|| status.executed.clone())
+                }
+            }
+        };
+        Ok(NodeReply::GtidsAt(status, gtids))
     }
 
     /// Lists the older files known to be in the archive, followed by those on the nodes.
@@ -217,6 +251,7 @@ impl Port {
         let request = DumpRequest {
             place: Some(rows.place()),
             over_holes: false,
+            is_background: false,
             ..DumpRequest::from_file("SHOW BINLOG EVENTS", "")
         };
         let mut memory = share.reservation(EVENTS_ALLOWANCE_BYTES);

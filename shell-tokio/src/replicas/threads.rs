@@ -20,6 +20,7 @@ const THREADS_MAX: usize = 16;
 
 /// An accepted connection waiting to be served.
 pub(super) struct Accepted {
+    pub(super) port: Arc<Port>,
     pub(super) stream: TcpStream,
     pub(super) address: SocketAddr,
     pub(super) number: u32,
@@ -40,10 +41,10 @@ struct Clients {
 
 impl Threads {
     /// Starts the threads for a machine with `processors` CPUs.
-    pub(super) fn start(port: &Arc<Port>, processors: usize) -> Threads {
+    pub(super) fn start(processors: usize) -> Threads {
         let start = |_| {
             let (to, accepted) = mpsc::unbounded_channel();
-            let thread = os::spawn("clients", serve(port.clone(), accepted));
+            let thread = os::spawn("clients", serve(accepted));
             let held = Arc::default();
             Clients { to, held, thread }
         };
@@ -69,7 +70,7 @@ impl Threads {
 }
 
 /// Serves connections until the channel is closed, then closes them.
-async fn serve(port: Arc<Port>, mut accepted: mpsc::UnboundedReceiver<(Accepted, Arc<()>)>) {
+async fn serve(mut accepted: mpsc::UnboundedReceiver<(Accepted, Arc<()>)>) {
     let mut connections = JoinSet::new();
     let shared = Shared::default();
     loop {
@@ -81,7 +82,7 @@ async fn serve(port: Arc<Port>, mut accepted: mpsc::UnboundedReceiver<(Accepted,
                 None => break,
             },
         };
-        let (served, shared) = (port.clone(), shared.clone());
+        let (port, served, shared) = (next.port.clone(), next.port, shared.clone());
         let (place, placed) = oneshot::channel();
         let task = connections.spawn(async move {
             let _held = held;
@@ -115,7 +116,8 @@ mod tests {
     async fn connections_are_shared_out_and_closed_at_the_end() {
         let (port, _inputs) = serving_port(9);
         let strangers = port.strangers.clone();
-        let threads = Threads::start(&Arc::new(port), 99);
+        let port = Arc::new(port);
+        let threads = Threads::start(99);
         let count = threads.0.len();
         assert_eq!(count, THREADS_MAX, "there is a bound");
         let held = || -> Vec<usize> {
@@ -130,6 +132,7 @@ mod tests {
             let (stream, address) = listener.accept().await.expect("a connection");
             let stranger = strangers.enter(address, 1000).expect("one of few");
             threads.serve(Accepted {
+                port: port.clone(),
                 stream,
                 address,
                 number,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::Node;
 use kingbus_core::node::config::CONFIRM_MS;
-use kingbus_core::node::io::{Effect, Input, PeerInput};
+use kingbus_core::node::io::{Effect, Event, Input, PeerInput};
 use kingbus_core::server::StoredAccounts;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
@@ -20,7 +20,7 @@ use crate::node::inbox::Inputs;
 use crate::node::recording::Recording;
 use crate::node::serving::ServingState;
 use crate::os;
-use crate::peers::Peers;
+use crate::peers::{Peers, StreamPeers};
 use crate::replicas::Registry;
 use crate::source::Connector;
 
@@ -36,9 +36,19 @@ const CLOCK_TICKS: u64 = 10_000 / TICK_MS;
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
 
+/// Interval at which the node's state is published for the host.
+const PUBLISH_TICKS: u64 = 500 / TICK_MS;
+
+/// How a stream reaches the other nodes.
+pub enum Network {
+    /// The default stream has connections of its own.
+    Own(Box<Peers>),
+    Shared(StreamPeers),
+}
+
 /// The destinations of the node's effects.
 pub struct EffectSinks {
-    pub peers: Peers,
+    pub network: Network,
     pub source: Connector,
     /// Client connections.
     pub replicas: Registry,
@@ -61,6 +71,8 @@ pub struct Driver {
     recording: Option<Recording>,
     /// Ticks since startup.
     ticks: u64,
+    /// All streams tick at whole intervals from this time, so the thread wakes once for all of them.
+    epoch: Instant,
 }
 
 /// Why the driver stopped unexpectedly.
@@ -85,6 +97,7 @@ impl Driver {
         inputs: Inputs,
         outlets: EffectSinks,
         recording: Option<Recording>,
+        epoch: Instant,
     ) -> Driver {
         Driver {
             node,
@@ -93,10 +106,11 @@ impl Driver {
             own: VecDeque::new(),
             recording,
             ticks: 0,
+            epoch,
         }
     }
 
-    /// Drives the node until `stop`, then lets the disk finish. Must run on a dedicated thread.
+    /// Drives the node until `stop`, then lets the disk finish. Its thread must never block.
     pub async fn run(mut self, stop: oneshot::Receiver<()>) -> Result<(), DriverError> {
         let ended = self.drive(stop).await;
         // After a failure, the node may still hold unpolled effects.
@@ -109,7 +123,7 @@ impl Driver {
 
     async fn drive(&mut self, mut stop: oneshot::Receiver<()>) -> Result<(), DriverError> {
         self.effects()?;
-        let mut due = Instant::now() + TICK;
+        let mut due = self.tick_after(Instant::now());
         let tick = sleep_until(due);
         tokio::pin!(tick);
         let (mut from_disk, mut inputs) = (Vec::new(), Vec::new());
@@ -151,12 +165,20 @@ impl Driver {
             if self.ticks % CLOCK_TICKS == 1 {
                 self.step(Input::Clock(os::unix_time()))?;
             }
+            if self.ticks % PUBLISH_TICKS == 1 {
+                self.outlets.requests.publish(self.node.copy_status());
+            }
             if !self.outlets.disk.tick() {
                 return Err(DriverError::DiskGone);
             }
             due += TICK;
         }
-        Ok(due.max(now + TICK))
+        Ok(self.tick_after(now))
+    }
+
+    fn tick_after(&self, time: Instant) -> Instant {
+        let ticks = (time - self.epoch).as_millis() as u64 / TICK_MS;
+        self.epoch + Duration::from_millis((ticks + 1) * TICK_MS)
     }
 
     fn step(&mut self, input: Input) -> Result<(), DriverError> {
@@ -192,7 +214,11 @@ impl Driver {
     fn carry_out(&mut self, effect: Effect) -> Result<(), DriverError> {
         match effect {
             Effect::Peer(envelope) => {
-                if let Some(peer) = self.outlets.peers.send(envelope) {
+                let unreachable = match &mut self.outlets.network {
+                    Network::Own(peers) => peers.send(envelope),
+                    Network::Shared(peers) => peers.send(envelope),
+                };
+                if let Some(peer) = unreachable {
                     self.own
                         .push_back(Input::Peer(PeerInput::Unreachable(peer)));
                 }
@@ -208,11 +234,23 @@ impl Driver {
             Effect::Serving(serving) => {
                 self.outlets.serving.set(serving);
             }
-            Effect::Members(members) => self.outlets.peers.set(&members),
-            Effect::ClusterVersion(version) => self.outlets.peers.set_cluster_version(version),
+            Effect::Members(members) => {
+                if let Network::Own(peers) = &mut self.outlets.network {
+                    peers.set(&members);
+                }
+            }
+            Effect::ClusterVersion(version) => {
+                if let Network::Own(peers) = &self.outlets.network {
+                    peers.set_cluster_version(version);
+                }
+            }
             Effect::Accounts(all) => self.outlets.accounts.set(all),
             Effect::Event(event) => {
                 event_log::write(&event);
+                if let Event::StreamsChanged | Event::RoleChanged { .. } | Event::Serving = event {
+                    self.outlets.requests.publish(self.node.copy_status());
+                    self.outlets.requests.host.wake.notify_one();
+                }
                 self.outlets.requests.journal.observe(&event);
                 self.outlets.requests.events.publish(&event);
             }

@@ -1,10 +1,11 @@
 //! Opens the MySQL port and the admin port. They open before the Raft log, which can take a long
 //! time, so that clients get an error and try another node.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_core::api::status::Status;
+use kingbus_core::api::streams::login_name;
 use kingbus_core::base::budget::Budget;
 use kingbus_core::node::io::Serving;
 use kingbus_core::server::{self, StoredAccounts};
@@ -19,35 +20,30 @@ use crate::disk::Reader;
 use crate::http::auth::{AccessPolicy, Admission};
 use crate::http::{self, Backend, legacy};
 use crate::node::handle::NodeHandle;
+use crate::node::host::HostHandle;
 use crate::node::identity::Identity;
 use crate::node::inbox::Inbox;
-use crate::node::serving::{OPENING, ServingState};
+use crate::node::serving::OPENING;
 use crate::os::TcpListener;
+use crate::replicas;
 use crate::replicas::access::Access;
-use crate::replicas::local_dump::LocalDumps;
-use crate::replicas::{self, Registry};
 use crate::secret::Keys;
-use crate::source;
 use crate::source::schema_tracker::SchemaTracker;
 use crate::tls::Authority;
 
 /// Time allowed at shutdown for clients to disconnect and for the disk to finish its writes.
 pub const STOP_TIMEOUT: Duration = Duration::from_millis(700);
 
+/// One stream's side of the MySQL port and of the admin port.
+#[derive(Clone)]
+pub struct StreamPorts {
+    pub mysql: Arc<replicas::Port>,
+    pub admin: http::Port,
+}
+
 /// The open ports.
 pub struct Ports {
-    /// The MySQL port's number.
-    pub replicas_port: u16,
-    /// Clients with a running dump.
-    pub registry: Registry,
-    /// Whether clients are served.
-    pub serving: ServingState,
-    /// Accounts stored in the Raft log.
-    pub accounts: Arc<StoredAccounts>,
-    /// The node, once it has started.
-    pub requests: Arc<OnceLock<Arc<NodeHandle>>>,
-    reader: Arc<OnceLock<Reader>>,
-    operators: http::Port,
+    pub default: StreamPorts,
     stop: watch::Sender<bool>,
     replicas: JoinHandle<()>,
 }
@@ -58,9 +54,9 @@ impl Ports {
         mut changes: watch::Receiver<Arc<Config>>,
         identity: &Identity,
         keys: &Keys,
-        replicas: TcpListener,
-        admin: TcpListener,
+        (replicas, admin): (TcpListener, TcpListener),
         inbox: &Inbox,
+        host: Arc<HostHandle>,
         authority: Authority,
     ) -> Ports {
         let (stop, stopped) = watch::channel(false);
@@ -88,13 +84,9 @@ impl Ports {
                 terms_to.send_replace(terms);
             }
         });
-        let shown = server::Identity {
-            server_id: identity.server_id,
-            server_uuid: identity.server_uuid,
-        };
         let replicas_port = replicas.local_addr().map_or(0, |address| address.port());
-        let port = replicas::Port::new(
-            shown,
+        let mut port = replicas::Port::new(
+            shown(identity),
             access_now,
             (config.replicas.connections_max, budget.clone()),
             inbox.clone(),
@@ -102,6 +94,7 @@ impl Ports {
             replicas_port,
             archive,
         );
+        port.host = host.clone();
         port.serving.set(Serving::No {
             text: OPENING.to_owned(),
         });
@@ -117,22 +110,11 @@ impl Ports {
             limits: http::limits::Limits::new(budget),
             dumps: port.local_dumps(),
             alert_labels: Arc::default(),
-            tracker: Arc::new(SchemaTracker::new(
-                port.local_dumps(),
-                source::Identity {
-                    server_id: identity.server_id,
-                    server_uuid: identity.server_uuid,
-                    port: replicas_port,
-                    keys: keys.clone(),
-                    config: None,
-                },
-            )),
-            own: Arc::new(http::ReplicaIdentity {
-                server_id: identity.server_id,
-                server_uuid: identity.server_uuid,
-                replicas: config.replicas.listen.clone(),
-                user: config.replicas.user.clone(),
-            }),
+            row_index: Default::default(),
+            tracker: Arc::new(SchemaTracker::new(port.local_dumps(), keys.clone())),
+            own: replica_identity(&config, identity),
+            host,
+            others: Default::default(),
         };
         info!(
             "kingbus {}, node {}: MySQL port {}, admin port {}",
@@ -141,55 +123,22 @@ impl Ports {
             config.replicas.listen,
             config.admin.listen
         );
-        let ports = Ports {
-            replicas_port,
-            registry: port.registry.clone(),
-            serving: port.serving.clone(),
-            accounts,
-            reader: port.reader.clone(),
-            requests: port.requests.clone(),
-            operators: operators.clone(),
+        let mysql = Arc::new(port);
+        let replicas = tokio::spawn(mysql.clone().listen(replicas, stopped));
+        tokio::spawn(operators.clone().listen(admin));
+        Ports {
+            default: StreamPorts {
+                mysql,
+                admin: operators,
+            },
             stop,
-            replicas: tokio::spawn(port.listen(replicas, stopped)),
-        };
-        tokio::spawn(operators.listen(admin));
-        ports
+            replicas,
+        }
     }
 
     /// Also serves the kingbus 0.8 API on `listener`.
     pub fn listen_08(&self, listener: TcpListener) {
-        tokio::spawn(legacy::listen(self.operators.clone(), listener));
-    }
-
-    /// Hands the ports over to the node once the log is open. The node then decides whether to
-    /// serve.
-    pub fn attach_node(&self, reader: Reader, requests: Arc<NodeHandle>) {
-        let text = "this node is starting".to_owned();
-        self.serving.set(Serving::No { text });
-        assert!(self.reader.set(reader).is_ok(), "one log");
-        assert!(self.requests.set(requests.clone()).is_ok(), "one node");
-        tokio::spawn(self.operators.tracker.clone().keep(requests.clone()));
-        self.answer(Backend::Node(requests));
-    }
-
-    /// Marks the log as untrustworthy: clients get `refusal` and the admin port reports `status`.
-    pub fn node_is_corrupt(&self, refusal: String, status: Status) {
-        self.serving.set(Serving::No { text: refusal });
-        self.answer(Backend::Corrupt(Arc::new(status)));
-    }
-
-    /// Returns the handle for in-process dumps.
-    pub fn dumps(&self) -> LocalDumps {
-        self.operators.dumps.clone()
-    }
-
-    pub fn schema_tracker(&self) -> Arc<SchemaTracker> {
-        self.operators.tracker.clone()
-    }
-
-    fn answer(&self, backend: Backend) {
-        let backend = self.operators.backend.set(backend);
-        assert!(backend.is_ok(), "the backend is set once");
+        tokio::spawn(legacy::listen(self.default.admin.clone(), listener));
     }
 
     /// Disconnects the replicas, so that they move to another node immediately.
@@ -199,4 +148,108 @@ impl Ports {
             warn!("timed out closing client connections");
         }
     }
+}
+
+impl StreamPorts {
+    /// Returns another stream's side of the same ports.
+    pub fn for_stream(
+        &self,
+        changes: watch::Receiver<Arc<Config>>,
+        identity: &Identity,
+        inbox: &Inbox,
+    ) -> StreamPorts {
+        let (config, shared) = (changes.borrow().clone(), self.admin.clone());
+        let mysql = self.mysql.for_stream(
+            config.stream_name(),
+            shown(identity),
+            inbox.clone(),
+            Archive::new(changes.clone()),
+        );
+        // Every field is listed, so that a new one is not shared by accident.
+        let admin = http::Port {
+            backend: Arc::default(),
+            config: changes,
+            last_commits: Arc::default(),
+            accounts: mysql.account().stored().clone(),
+            operations: Arc::default(),
+            dumps: mysql.local_dumps(),
+            alert_labels: Arc::default(),
+            row_index: Default::default(),
+            tracker: Arc::new(SchemaTracker::new(mysql.local_dumps(), shared.keys.clone())),
+            own: replica_identity(&config, identity),
+            others: Default::default(),
+            keys: shared.keys,
+            admission: shared.admission,
+            clustered: shared.clustered,
+            limits: shared.limits,
+            host: shared.host,
+        };
+        StreamPorts {
+            mysql: Arc::new(mysql),
+            admin,
+        }
+    }
+
+    /// Lets the clients of these ports choose another stream.
+    pub fn add(&self, name: &str, other: &StreamPorts) {
+        self.mysql
+            .streams
+            .lock()
+            .insert(name.to_owned(), other.mysql.clone());
+        self.admin
+            .others
+            .lock()
+            .insert(name.to_owned(), other.admin.clone());
+    }
+
+    /// Undoes [`add`](Self::add), and disconnects that stream's clients.
+    pub fn remove(&self, name: &str, other: &StreamPorts) {
+        self.mysql.streams.lock().remove(name);
+        self.admin.others.lock().remove(name);
+        other.refuse("the stream is closed on this node");
+        other.mysql.disconnect_all();
+    }
+
+    /// Hands the ports over to the node once the log is open. The node then decides whether to serve.
+    pub fn attach_node(&self, reader: Reader, node: Arc<NodeHandle>) {
+        self.refuse("this node is starting");
+        assert!(self.mysql.reader.set(reader).is_ok(), "one log");
+        assert!(self.mysql.requests.set(node.clone()).is_ok(), "one node");
+        self.answer(Backend::Node(node));
+    }
+
+    /// Marks the log as untrustworthy: clients get `refusal` and the admin port reports `status`.
+    pub fn node_is_corrupt(&self, refusal: &str, status: Status) {
+        self.refuse(refusal);
+        self.answer(Backend::Corrupt(Arc::new(status)));
+    }
+
+    fn refuse(&self, text: &str) {
+        self.mysql.serving.set(Serving::No {
+            text: text.to_owned(),
+        });
+    }
+
+    fn answer(&self, backend: Backend) {
+        assert!(
+            self.admin.backend.set(backend).is_ok(),
+            "the backend is set once"
+        );
+    }
+}
+
+fn shown(identity: &Identity) -> server::Identity {
+    server::Identity {
+        server_id: identity.server_id,
+        server_uuid: identity.server_uuid,
+    }
+}
+
+fn replica_identity(config: &Config, identity: &Identity) -> Arc<http::ReplicaIdentity> {
+    Arc::new(http::ReplicaIdentity {
+        server_id: identity.server_id,
+        server_uuid: identity.server_uuid,
+        replicas: config.replicas.listen.clone(),
+        user: login_name(&config.replicas.user, config.stream_name()),
+    })
 }

@@ -3,7 +3,7 @@
 
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::source::{Failure, Misconfiguration, Release};
+use kingbus_core::source::{Failure, Misconfiguration, Release, mariadb};
 
 use crate::secret::Keys;
 use crate::source;
@@ -28,10 +28,17 @@ fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
         false => "without TLS",
     };
     let mut out = format!(
-        "Source {host}:{port} is usable: MySQL {}, {encrypted}\n",
+        "Source {host}:{port} is usable: {} {}, {encrypted}\n",
+        facts.flavor(),
         facts.version
     );
-    if !facts.semi_sync {
+    if facts.flavor().is_mariadb() {
+        let warning = match facts.semi_sync_enabled {
+            Some(true) => mariadb::wait_point_warning(&facts.variables),
+            _ => Some("Its commits do not wait for kingbus. See docs/guides/mariadb.md"),
+        };
+        out.extend(warning.map(|text| format!("  {text}.\n")));
+    } else if !facts.semi_sync {
         let word = match has_new_names(&facts.version) {
             true => "source",
             false => "master",
@@ -79,7 +86,7 @@ fn enable_gtids(release: Release) -> String {
 /// Appends the statement that fixes a connection error, if one is known.
 fn with_remedy(failure: Failure, user: &str) -> String {
     let text = failure.text.replace(" with `kingbus source set`", "");
-    let grant = |account: &str| format!("GRANT REPLICATION SLAVE ON *.* TO {account};");
+    let grant = |account: &str| format!("GRANT REPLICATION SLAVE, REFERENCES ON *.* TO {account};");
     let any_host = format!("'{user}'@'%'");
     let remedy = match failure.cause {
         Some(Misconfiguration::RegistrationRefused { account }) => {

@@ -48,6 +48,7 @@ pub(super) async fn run(config: &Config, hook: &Hook) -> Result<(), String> {
         }
         command.envs([
             ("KINGBUS_EVENT", event),
+            ("KINGBUS_STREAM", config.stream_name()),
             ("KINGBUS_FROM", &from),
             ("KINGBUS_TO", &to),
             ("KINGBUS_OPERATION", &operation.to_string()),
@@ -56,7 +57,10 @@ pub(super) async fn run(config: &Config, hook: &Hook) -> Result<(), String> {
     }
     match &config.hooks.url {
         Some(url) => {
-            let body = json!({ "event": event, "from": from, "to": to, "operation": operation });
+            let body = json!({
+                "event": event, "from": from, "to": to, "operation": operation,
+                "stream": config.stream_name(),
+            });
             webhook::post(url, &body, TIMEOUT).await
         }
         None => Ok(()),

@@ -8,14 +8,18 @@ mod hooks;
 mod lease;
 mod queries;
 pub mod reseal;
+mod schema_snapshot;
+pub mod schema_subscriber;
+mod schema_tasks;
 pub mod schema_tracker;
-pub mod sql_client;
+mod stream;
 mod tasks;
 mod visit;
 mod webhook;
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -23,35 +27,32 @@ use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::{SourceEffect, SourceInput};
-use kingbus_core::protocol::auth::Password;
 use kingbus_core::protocol::encryption::SslMode;
 use kingbus_core::source::lease::Claim;
 use kingbus_core::source::{Failure, Input, Output, Retry, Session, Settings};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval, timeout};
-use tracing::warn;
+use tracing::{Instrument as _, warn};
 
-use self::queries::fetch_facts;
-pub use self::queries::{query, test_connection};
+pub use self::queries::test_connection;
+use self::queries::{fetch_facts, fetch_header};
+use self::stream::SourceStream;
 use self::tasks::{ConfigHandle, Tasks};
 pub use self::visit::inspect;
-use crate::metrics::counters::SOURCES;
-use crate::metrics::gauge::CountGuard;
 use crate::metrics::histogram;
+use crate::node::handle::NodeHandle;
 use crate::node::inbox::{Inbox, NodeGone};
 use crate::os::TcpStream;
+use crate::query::sql_client::{self, CONNECT_TIMEOUT};
 use crate::secret::Keys;
-use crate::tls::{self, Stream};
-
-/// Connect timeout.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::tls::Stream;
 
 /// Timeout for testing a source.
 const TRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A write must make progress within this time.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After a read of this size, other streams get their turn on the node thread.
+const TURN_BYTES: usize = 8 << 10;
 
 /// The session's tick interval.
 const TICK: Duration = Duration::from_millis(200);
@@ -84,6 +85,7 @@ const REMINDS_MAX: usize = 100;
 /// Executes the node's source effects. Keeps at most one replication connection.
 pub struct Connector {
     identity: Identity,
+    node: Arc<NodeHandle>,
     inbox: Inbox,
     running: Option<Running>,
     /// A second connection that queries the source's state.
@@ -110,8 +112,9 @@ struct Running {
 
 impl Connector {
     /// Creates a connector whose connections report to `inbox`.
-    pub fn new(identity: Identity, inbox: Inbox) -> Connector {
+    pub fn new(identity: Identity, inbox: Inbox, node: Arc<NodeHandle>) -> Connector {
         Connector {
+            node,
             identity,
             inbox,
             running: None,
@@ -139,10 +142,11 @@ impl Connector {
                     given: VecDeque::new(),
                     claim,
                     lease: None,
-                    _counted: CountGuard::new(&SOURCES),
+                    _counted: self.node.source_connections.clone(),
+                    node: self.node.clone(),
                 };
                 let run = connection.run(self.identity.clone(), definition);
-                let task = Task(tokio::spawn(run));
+                let task = Task(tokio::spawn(run.in_current_span()));
                 self.running = Some(Running {
                     epoch,
                     orders,
@@ -184,7 +188,8 @@ impl Connector {
                 })));
             }
             SourceEffect::Task { number, task } => {
-                self.tasks.start(&self.identity, &self.inbox, number, task)
+                self.tasks
+                    .start(&self.identity, &self.inbox, self.node.clone(), number, task)
             }
             SourceEffect::Permit { number, is_granted } => self.tasks.answer(number, is_granted),
             SourceEffect::Committed { epoch, seq } => self.order(epoch, Input::Committed { seq }),
@@ -219,7 +224,8 @@ struct Connection {
     claim: Claim,
     /// Keeps the lease, once the login has succeeded.
     lease: Option<watch::Receiver<bool>>,
-    _counted: CountGuard<'static>,
+    node: Arc<NodeHandle>,
+    _counted: Arc<()>,
 }
 
 impl Drop for Connection {
@@ -321,6 +327,7 @@ impl Connection {
         let mut ticks = interval(TICK);
         loop {
             let reads = session.wants_input();
+            let mut read_bytes = 0;
             let input = tokio::select! {
                 biased;
                 order = self.orders.recv() => match order {
@@ -333,14 +340,27 @@ impl Connection {
                 _ = ticks.tick() => Input::Tick(began.elapsed().as_millis() as u64),
                 read = read(&mut wire.stream, &mut session), if reads => match read {
                     Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
-                    Ok(_) => Input::Received,
+                    Ok(bytes) => {
+                        read_bytes = bytes;
+                        Input::Received
+                    }
                     Err(error) => connection_lost(&error),
                 },
             };
             if let Input::Committed { seq } = &input {
                 self.committed(*seq);
             }
+            let share = self.node.uncommitted_max();
+            if let Some(bytes) = share {
+                session.share_memory(&self.node.host.buffers, bytes);
+            }
             session.step(input);
+            if let Some(file) = session.missing_header() {
+                let asked = Instant::now();
+                let header = fetch_header(wire.definition, wire.keys, file).await?;
+                session.step(header);
+                began += asked.elapsed();
+            }
             if self.lease.is_none() && session.is_logged_in() {
                 let asked = Instant::now();
                 self.await_lease(identity, wire.definition).await?;
@@ -349,6 +369,9 @@ impl Connection {
             }
             while let Some(output) = session.poll() {
                 self.carry_out(output, wire).await?;
+            }
+            if share.is_some() && read_bytes >= TURN_BYTES {
+                tokio::task::yield_now().await;
             }
         }
     }
@@ -393,10 +416,22 @@ impl Connection {
                 .await
                 .map_err(|error| CloseReason::Lost(format!("lost the connection: {error}").into())),
             Output::Encrypt => wire.encrypt().await,
-            Output::Established(facts) => Ok(self
-                .inbox
-                .source(SourceInput::Established { epoch, facts })
-                .await?),
+            Output::Established(facts) => {
+                let own = self
+                    .node
+                    .check_source(wire.definition, Some(facts.server_uuid));
+                own.map_err(|refusal| {
+                    CloseReason::Lost(Failure {
+                        retry: Retry::Seldom,
+                        answered: true,
+                        ..refusal.text.into()
+                    })
+                })?;
+                Ok(self
+                    .inbox
+                    .source(SourceInput::Established { epoch, facts })
+                    .await?)
+            }
             Output::Chunk { seq, body } => {
                 self.given.push_back((seq, Instant::now()));
                 let chunk = SourceInput::Chunk { epoch, seq, body };
@@ -406,9 +441,6 @@ impl Connection {
             Output::Waits(waits) => {
                 let input = SourceInput::Waits { epoch, waits };
                 Ok(self.inbox.source(input).await?)
-            }
-            Output::Rows(_) | Output::Ran => {
-                unreachable!("a connection for binlog runs no statements")
             }
             Output::Failed(failure) => Err(CloseReason::Lost(failure)),
         }
@@ -454,66 +486,21 @@ fn unencrypted(definition: &SourceDefinition) -> Option<SourceDefinition> {
     preferred.then_some(definition)
 }
 
-/// A connection and the settings needed to upgrade it to TLS.
-struct SourceStream<'a> {
-    stream: Stream,
-    definition: &'a SourceDefinition,
-    keys: &'a Keys,
-}
-
-impl SourceStream<'_> {
-    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let write = async {
-            self.stream.write_all(bytes).await?;
-            self.stream.flush().await
-        };
-        let written = timeout(WRITE_TIMEOUT, write).await;
-        written.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-    }
-
-    async fn encrypt(&mut self) -> Result<(), CloseReason> {
-        let Stream::Plain(stream) = std::mem::replace(&mut self.stream, Stream::Gone) else {
-            unreachable!("a connection is encrypted once");
-        };
-        let SourceDefinition {
-            host, encryption, ..
-        } = self.definition;
-        let encrypted = tls::encrypt(stream, host, encryption, self.keys).await;
-        self.stream = encrypted.map_err(CloseReason::NotEncrypted)?;
-        Ok(())
-    }
-}
-
 fn lost(error: impl ToString) -> CloseReason {
     CloseReason::Lost(error.to_string().into())
 }
 
 async fn connect(address: &str) -> Result<TcpStream, CloseReason> {
-    let connect = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-    let connected = connect.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let stream = connected.map_err(|error| {
-        let text = format!(
-            "cannot connect: {error}. Check the host and port, and that the server is running"
-        );
-        CloseReason::Lost(text.into())
-    })?;
-    stream
-        .set_nodelay(true)
-        .map_err(|error| CloseReason::Lost(error.to_string().into()))?;
-    Ok(stream)
+    sql_client::connect(address).await.map_err(lost)
 }
 
 fn settings(identity: &Identity, definition: &SourceDefinition) -> Result<Settings, CloseReason> {
-    let password = identity.keys.open(&definition.password);
-    let password = password.map_err(|wrong| CloseReason::Lost(wrong.to_string().into()))?;
     let config = identity
         .config
         .as_ref()
         .map(|config| config.borrow().clone());
     let replicas = config.as_ref().map(|config| &config.replicas);
     Ok(Settings {
-        user: definition.user.clone(),
-        password: Password::new(password.reveal().as_bytes()),
         server_id: identity.server_id,
         uuid: identity.server_uuid,
         report_host: replicas
@@ -524,11 +511,7 @@ fn settings(identity: &Identity, definition: &SourceDefinition) -> Result<Settin
             .unwrap_or(identity.port),
         heartbeat_ms: HEARTBEAT_MS,
         timeout_ms: TIMEOUT_MS,
-        semi_sync: definition.semi_sync,
-        compression: definition.compression.clone(),
-        ssl_mode: definition.encryption.mode,
-        public_key: definition.encryption.public_key.clone(),
-        rsa_encrypt: crate::secret::rsa::encrypt,
+        ..sql_client::login_settings(definition, &identity.keys).map_err(lost)?
     })
 }
 
@@ -566,7 +549,8 @@ mod tests {
             given: VecDeque::new(),
             claim: Claim::default(),
             lease: None,
-            _counted: CountGuard::new(&SOURCES),
+            _counted: Arc::default(),
+            node: Arc::new(NodeHandle::new(crate::node::inbox::queues().0)),
         };
         let task = tokio::spawn(async move {
             let _connection = connection;

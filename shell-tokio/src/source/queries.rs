@@ -1,13 +1,10 @@
-//! Runs short-lived connections that query a server's state or execute statements on it, and
-//! deliver no binlog to the node.
-
-use std::net::IpAddr;
+//! Runs short-lived connections that query a server's state, and deliver no binlog to the node.
 
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::source::{Failure, Input, Output, Session};
+use kingbus_core::source::{Failure, HeaderReader, Input, Output, Session};
 use tokio::time::timeout;
 
 use super::{
@@ -15,12 +12,9 @@ use super::{
     read, session, settings, unencrypted,
 };
 use crate::os;
+use crate::query::sql_client::SqlClient;
 use crate::secret::Keys;
 use crate::tls::Stream;
-
-/// Limit on the result text of one connection. The largest results are the definitions of all
-/// tables.
-const ANSWERS_BYTES_MAX: usize = 128 << 20;
 
 impl Identity {
     /// Returns an identity for a command, which runs outside a node.
@@ -35,14 +29,6 @@ impl Identity {
             config: Default::default(),
         }
     }
-}
-
-/// A server's state and query results.
-pub struct QueryResults {
-    /// The server's state before any statement ran.
-    pub facts: SourceFacts,
-    /// The rows of each statement that returned a result set.
-    pub answers: Vec<Vec<Vec<String>>>,
 }
 
 /// Logs in and fetches only the server's state.
@@ -63,48 +49,45 @@ pub(super) async fn fetch_facts(
     )
     .await
     .unwrap_or_else(|_| late())
-    .map(|said| said.facts)
 }
 
-/// Builds the statements for a server from its state and this node's address as the server sees it.
-pub type Statements<'a> = &'a (dyn Fn(&SourceFacts, IpAddr) -> Vec<String> + Sync);
-
-/// Fetches a server's state and executes `statements` on it, if given.
-pub async fn query(
-    identity: &Identity,
-    definition: &SourceDefinition,
-    statements: Option<Statements<'_>>,
-) -> Result<QueryResults, String> {
-    let definition = SourceDefinition {
-        semi_sync: false,
-        ..definition.clone()
-    };
-    let (bound, then) = match statements {
-        Some(statements) => (TRY_TIMEOUT, FollowUp::Run(statements)),
-        None => (CONNECT_TIMEOUT, FollowUp::Quit),
-    };
-    let tried = async {
-        match ask(Epoch(0), identity, &definition, then).await {
-            Err(CloseReason::NotEncrypted(text)) => match unencrypted(&definition) {
-                Some(definition) => ask(Epoch(0), identity, &definition, then).await,
-                None => Err(CloseReason::NotEncrypted(text)),
-            },
-            done => done,
+/// Reads the header events of a MariaDB binlog file.
+pub(super) async fn fetch_header(
+    source: &SourceDefinition,
+    keys: &Keys,
+    file: &str,
+) -> Result<Input, CloseReason> {
+    let fetch = async {
+        let (mut client, (mut reader, command)) = (
+            SqlClient::connect(source, keys).await?,
+            HeaderReader::new(file),
+        );
+        client.rows(HeaderReader::SETUP).await?;
+        client.send(&command).await?;
+        loop {
+            client.receive().await?;
+            if let Some(events) = reader.receive(&mut client.input)? {
+                return Ok(Input::Header(events));
+            }
         }
     };
-    let tried = timeout(bound, tried).await;
-    let tried = tried.unwrap_or_else(|_| Err(CloseReason::Lost("timed out".into())));
-    tried.map_err(|over| over.failure().text)
+    let fetched = timeout(CONNECT_TIMEOUT, fetch)
+        .await
+        .unwrap_or_else(|_| Err("timed out".to_owned()));
+    fetched.map_err(|error| {
+        CloseReason::Lost(Failure {
+            answered: true,
+            ..format!("cannot read the header of {file}: {error}").into()
+        })
+    })
 }
 
 /// The action to take after fetching the server's state.
 #[derive(Clone, Copy)]
-enum FollowUp<'a> {
+enum FollowUp {
     Quit,
     /// Request a dump and wait for it to start.
     Dump,
-    /// Run these statements.
-    Run(Statements<'a>),
 }
 
 /// Logs in, fetches the server's state and performs `then`.
@@ -112,8 +95,8 @@ async fn ask(
     epoch: Epoch,
     identity: &Identity,
     definition: &SourceDefinition,
-    then: FollowUp<'_>,
-) -> Result<QueryResults, CloseReason> {
+    then: FollowUp,
+) -> Result<SourceFacts, CloseReason> {
     // Only a test of the connection has an identity of its own to register with.
     let mut session = match identity.config {
         Some(_) => Session::for_queries(settings(identity, definition)?),
@@ -121,15 +104,12 @@ async fn ask(
     };
     let address = format!("{}:{}", definition.host, definition.port);
     let stream = connect(&address).await?;
-    let own = stream.local_addr();
-    let own = own.map_err(|error| CloseReason::Lost(error.to_string().into()))?;
     let mut wire = SourceStream {
         stream: Stream::Plain(stream),
         definition,
         keys: &identity.keys,
     };
     let (mut facts, mut done) = (None, matches!(then, FollowUp::Quit));
-    let (mut answers, mut bytes) = (Vec::new(), 0);
     loop {
         let input = match read(&mut wire.stream, &mut session).await {
             Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
@@ -147,7 +127,6 @@ async fn ask(
                 Output::Established(said) => {
                     session.step(match then {
                         FollowUp::Quit => Input::Quit,
-                        FollowUp::Run(statements) => Input::Run(statements(&said, own.ip())),
                         FollowUp::Dump => Input::Dump {
                             executed: said.executed.clone(),
                             doubtful: GtidSet::default(),
@@ -157,19 +136,12 @@ async fn ask(
                     facts = Some(said);
                 }
                 Output::Failed(failure) => return Err(CloseReason::Lost(failure)),
-                Output::Rows(rows) => {
-                    bytes += rows.iter().flatten().map(String::len).sum::<usize>();
-                    if bytes > ANSWERS_BYTES_MAX {
-                        return Err(CloseReason::Lost("the response is too large".into()));
-                    }
-                    answers.push(rows);
-                }
-                Output::Begun | Output::Ran => done = true,
+                Output::Begun => done = true,
                 Output::Chunk { .. } | Output::Waits(_) => {}
             }
         }
         if done && let Some(facts) = facts.take() {
-            return Ok(QueryResults { facts, answers });
+            return Ok(facts);
         }
     }
 }
@@ -195,7 +167,7 @@ async fn test_with_timeout(
     source: &SourceDefinition,
 ) -> Result<SourceFacts, CloseReason> {
     let both = async {
-        let facts = ask(Epoch(0), identity, source, FollowUp::Quit).await?.facts;
+        let facts = ask(Epoch(0), identity, source, FollowUp::Quit).await?;
         // The source must not wait for acknowledgements from this connection.
         let source = SourceDefinition {
             semi_sync: false,

@@ -38,9 +38,11 @@ pub async fn run(node: Arc<NodeHandle>, keys: Keys) {
 }
 
 fn update(catalog: &Catalog, keys: &Keys) -> Option<SourceUpdate> {
+    let mut cdc = catalog.cdc.clone();
     let all = catalog
         .definitions()
-        .flat_map(|one| one.encryption.key.iter().chain([&one.password]));
+        .flat_map(|one| one.encryption.key.iter().chain([&one.password]))
+        .chain(cdc.sealed_mut().map(|sealed| &*sealed));
     let resealed: Vec<_> = all
         .filter_map(|sealed| Some((sealed.clone(), keys.reseal(sealed)?)))
         .collect();

@@ -1,59 +1,65 @@
-//! Performs the I/O for the schema history: queries the source, dumps the binlog, and reads and
-//! writes the Raft log. [`Tracker`], [`Draft`] and [`Snapshot`] make the decisions.
+//! Loads the schema history from the Raft log, updates it from the binlog, and stores it.
+//! [`Tracker`] and [`Draft`] make the decisions.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::status::Status;
 use kingbus_core::archive::{Manifest, RetainedStart};
 use kingbus_core::base::types::{Index, Span};
 use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::state::catalog::{Command, SourceDefinition};
+use kingbus_core::log::state::catalog::Command;
 use kingbus_core::log::state::schemas::{NewSchemas, Schemas};
-use kingbus_core::node::io::Event;
 use kingbus_core::rows::resume;
-use kingbus_core::rows::schema::{Draft, History, Lookup, Snapshot, Tracker, Update};
+use kingbus_core::rows::schema::{
+    Draft, History, Lookup, SnapshotError, SourceTraits, Tracker, Update,
+};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::archive::{ArchiveError, Download};
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use crate::replicas::local_dump::{LocalDumps, Piece};
-use crate::source::{self, Identity};
-
-/// Minimum interval between rewrites of the history.
-const REWRITE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Delay after a failed rewrite.
-const RETRY_DELAY: Duration = Duration::from_secs(30);
-
-/// Timeout for the store to catch up with what the source committed during the read.
-const CURRENT_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::secret::Keys;
 
 /// Loads the schema history and keeps it current.
 pub struct SchemaTracker {
     dumps: LocalDumps,
-    identity: Identity,
+    pub(super) keys: Keys,
     tracker: Mutex<Tracker>,
+    /// Held from fetching the history until its successor is stored.
+    pub(super) writing: Mutex<()>,
 }
 
 impl SchemaTracker {
-    /// Creates a tracker that logs in to the source as `identity`.
-    pub fn new(dumps: LocalDumps, identity: Identity) -> SchemaTracker {
+    /// Creates a tracker that decrypts the source's password with `keys`.
+    pub fn new(dumps: LocalDumps, keys: Keys) -> SchemaTracker {
         SchemaTracker {
             dumps,
-            identity,
+            keys,
+            writing: Mutex::default(),
             tracker: Mutex::default(),
         }
+    }
+
+    /// Returns the traits of the current source, or of the last one.
+    pub async fn source_traits(&self, requests: &NodeHandle) -> Result<SourceTraits, String> {
+        let identity = requests.applied_catalog().await?.identity;
+        Ok(SourceTraits::of(&identity.unwrap_or_default().variables))
     }
 
     /// Returns the history up to the end of the store, or `None` if none is kept.
     pub async fn current(&self, requests: &NodeHandle) -> Result<Option<Arc<History>>, String> {
         let mut tracker = self.tracker.lock().await;
         let Schemas { kept, is_lost, .. } = requests.schemas().await?;
-        let (draft, entry) = match (tracker.lookup(kept.map(|kept| kept.entry), is_lost), kept) {
+        let lost_before = match is_lost {
+            true => Some(status(requests).await?.first_scn),
+            false => None,
+        };
+        let (draft, entry) = match (
+            tracker.lookup(kept.map(|kept| kept.entry), lost_before),
+            kept,
+        ) {
             (Lookup::Missing, _) | (_, None) => return Ok(None),
             (Lookup::Load, Some(kept)) => (self.load(kept.span).await?, kept.entry),
             (Lookup::Cached(draft), Some(kept)) => (draft, kept.entry),
@@ -76,7 +82,7 @@ impl SchemaTracker {
         if current.is_none() || archive.settings().is_none() {
             return Ok(current);
         }
-        let status = requests.status().await.ok_or(NODE_UNRESPONSIVE)?;
+        let status = status(requests).await?;
         // A consumer of the node's own binlog must not depend on the archive.
         let Some(listing) = archive.seen() else {
             return Ok(current);
@@ -108,8 +114,12 @@ impl SchemaTracker {
         Ok(Draft::stored(Arc::new(history)))
     }
 
-    async fn catch_up(&self, requests: &NodeHandle, draft: Draft) -> Result<Arc<History>, String> {
-        let status = requests.status().await.ok_or(NODE_UNRESPONSIVE)?;
+    pub(super) async fn catch_up(
+        &self,
+        requests: &NodeHandle,
+        draft: Draft,
+    ) -> Result<Arc<History>, String> {
+        let status = status(requests).await?;
         let (until, mut catch_up) = match draft.update(status.first_scn, status.scn) {
             Update::Current(history) => return Ok(history),
             Update::Behind(until, catch_up) => (until, catch_up),
@@ -121,7 +131,10 @@ impl SchemaTracker {
             .await?
             .map_err(|error| error.to_string())?;
         executed.union(&status.purged);
-        let request = resume::request("schema history", executed, true);
+        let request = DumpRequest {
+            is_background: true,
+            ..resume::request("schema history", executed, true)
+        };
         let mut dump = self.dumps.begin(request).ok_or(NODE_UNRESPONSIVE)?;
         while let Piece::Events { head, body, .. } =
             dump.next().await.map_err(|ended| ended.to_string())?
@@ -135,109 +148,27 @@ impl SchemaTracker {
         }
         Ok(catch_up.finish())
     }
-
-    /// Reads the source's table definitions and has the cluster track them from this point on.
-    pub async fn read_source(
-        &self,
-        requests: &NodeHandle,
-        replaces: Option<Index>,
-    ) -> Result<Arc<History>, String> {
-        let source = requests.schemas().await?.source;
-        let source = source.ok_or("no source is configured. Run `kingbus source set`")?;
-        let executed = async || {
-            Ok::<_, String>(
-                source::query(&self.identity, &source, None)
-                    .await?
-                    .facts
-                    .executed,
-            )
-        };
-        let began = wait_for(requests, &executed().await?).await?.scn;
-        let previous = self.current(requests).await?;
-        let draft = Draft::from_source(previous, began, &self.snapshot(&source).await?);
-        // The binlog must include all DDL that ran during the snapshot.
-        let status = wait_for(requests, &executed().await?).await?;
-        let history = self.catch_up(requests, draft).await?;
-        write(requests, &history, &status, replaces).await?;
-        Ok(history)
-    }
-
-    async fn snapshot(&self, source: &SourceDefinition) -> Result<Snapshot, String> {
-        let mut snapshot = Snapshot::new(&source.user);
-        while let Some(statements) = snapshot.statements() {
-            let results =
-                source::query(&self.identity, source, Some(&|_, _| statements.clone())).await;
-            let results = results.map_err(|text| format!("{}: {text}", source.server()))?;
-            snapshot
-                .take(results.answers)
-                .map_err(|error| error.to_string())?;
-        }
-        Ok(snapshot)
-    }
-
-    /// Rewrites the history whenever the node reports that this is due.
-    pub async fn keep(self: Arc<Self>, requests: Arc<NodeHandle>) {
-        let due = requests
-            .events
-            .subscribe(|event| matches!(event, Event::SchemaHistoryDue));
-        loop {
-            sleep(REWRITE_INTERVAL).await;
-            match requests.schemas().await {
-                Ok(schemas) if schemas.is_due => {
-                    if let Err(text) = self.renew(&requests, &schemas).await {
-                        warn!("the schema history is lagging, which blocks purges: {text}");
-                        sleep(RETRY_DELAY).await;
-                    }
-                }
-                Ok(_) => due.wait().await,
-                // The node is slow to respond.
-                Err(_) => {}
-            }
-        }
-    }
-
-    async fn renew(&self, requests: &NodeHandle, schemas: &Schemas) -> Result<(), String> {
-        let replaces = schemas.kept.map(|kept| kept.entry);
-        let status = requests.status().await.ok_or(NODE_UNRESPONSIVE)?;
-        match self.current(requests).await? {
-            Some(history) => write(requests, &history, &status, replaces).await,
-            None => self.read_source(requests, replaces).await.map(drop),
-        }
-    }
 }
 
-/// Waits until the store has `executed` and returns the status.
-async fn wait_for(requests: &NodeHandle, executed: &GtidSet) -> Result<Box<Status>, String> {
-    let is_reached = |status: &Status| status.serving && status.executed.contains_set(executed);
-    let status = requests
-        .status_when(Instant::now() + CURRENT_TIMEOUT, is_reached)
-        .await;
-    let status = status.ok_or(NODE_UNRESPONSIVE)?;
-    let behind = "this node is lagging behind the source. Try again when `kingbus status` shows that it \
-                  has caught up";
-    is_reached(&status)
-        .then_some(status)
-        .ok_or_else(|| behind.to_owned())
+pub(super) async fn status(requests: &NodeHandle) -> Result<Box<Status>, String> {
+    Ok(requests.status().await.ok_or(NODE_UNRESPONSIVE)?)
 }
 
 /// Stores the history, which must cover everything applied as of `status`.
-async fn write(
+pub(super) async fn write(
     requests: &NodeHandle,
     history: &History,
     status: &Status,
     replaces: Option<Index>,
-) -> Result<(), String> {
-    let history = history.encode().ok_or(
-        "the compressed schema exceeds 1 MiB. With MySQL 8.0 or later, set binlog_row_metadata = FULL on \
-         the source, and run `kingbus schema remove`",
-    )?;
-    let needs = Index(status.applied);
-    requests
-        .set_schemas(Some(NewSchemas {
-            needs,
-            replaces,
-            history,
-        }))
+) -> Result<(), SnapshotError> {
+    let history = history.encode(Version(status.cluster_version));
+    let new = NewSchemas {
+        needs: Index(status.applied),
+        replaces,
+        history: history.ok_or(SnapshotError::TooLarge)?,
+    };
+    Ok(requests
+        .set_schemas(Some(new))
         .await
-        .map_err(String::from)
+        .map_err(String::from)?)
 }

@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_core::failover::mysql::VisitResult;
 use kingbus_core::failover::{Task, TaskResult};
 use kingbus_core::node::io::SourceInput;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
+use tracing::Instrument as _;
 
 use super::{Identity, hooks, visit};
 use crate::config::Config;
+use crate::node::handle::NodeHandle;
 use crate::node::inbox::Inbox;
 use crate::os::srv;
 
@@ -35,7 +38,14 @@ pub(super) struct Permit {
 }
 
 impl Tasks {
-    pub(super) fn start(&mut self, identity: &Identity, inbox: &Inbox, number: u64, task: Task) {
+    pub(super) fn start(
+        &mut self,
+        identity: &Identity,
+        inbox: &Inbox,
+        node: Arc<NodeHandle>,
+        number: u64,
+        task: Task,
+    ) {
         let Some(config) = identity
             .config
             .as_ref()
@@ -46,31 +56,45 @@ impl Tasks {
         let (sender, answer) = oneshot::channel();
         self.permits.retain(|_, sender| !sender.is_closed());
         self.permits.insert(number, sender);
-        let (identity, inbox, answer) = (identity.clone(), inbox.clone(), Some(answer));
-        tokio::spawn(async move {
-            let mut permit = Permit {
-                number,
-                inbox,
-                answer,
-            };
-            let result = match task {
-                Task::Visit(server, visit) => TaskResult::Visited(
-                    visit::run(&identity, &config, &server, &visit, Some(&mut permit)).await,
-                ),
-                Task::Resolve(name) => {
-                    TaskResult::Resolved(srv::resolve(&name, &config.name_servers).await)
-                }
-                Task::Hook(hook) => match permit.request().await {
-                    true => TaskResult::HookRan(hooks::run(&config, &hook).await),
-                    false => TaskResult::HookCancelled,
-                },
-            };
-            // The send fails only if the node has stopped.
-            let _ = permit
-                .inbox
-                .source(SourceInput::TaskFinished { number, result })
-                .await;
-        });
+        let (mut identity, inbox, answer) = (identity.clone(), inbox.clone(), Some(answer));
+        tokio::spawn(
+            async move {
+                let mut permit = Permit {
+                    number,
+                    inbox,
+                    answer,
+                };
+                let result = match task {
+                    Task::Visit(server, visit) => {
+                        identity.port = node.required_port().unwrap_or(identity.port);
+                        let mut result =
+                            visit::run(&identity, &config, &server, &visit, Some(&mut permit))
+                                .await;
+                        // The reconciler changes only servers that it has observed.
+                        if let Ok(seen) = &result.observed
+                            && let Err(refusal) = node.check_source(&server, Some(seen.uuid))
+                        {
+                            *result =
+                                VisitResult::interrupted(true, refusal.text.trim_end_matches('.'));
+                        }
+                        TaskResult::Visited(result)
+                    }
+                    Task::Resolve(name) => {
+                        TaskResult::Resolved(srv::resolve(&name, &config.name_servers).await)
+                    }
+                    Task::Hook(hook) => match permit.request().await {
+                        true => TaskResult::HookRan(hooks::run(&config, &hook).await),
+                        false => TaskResult::HookCancelled,
+                    },
+                };
+                // The send fails only if the node has stopped.
+                let _ = permit
+                    .inbox
+                    .source(SourceInput::TaskFinished { number, result })
+                    .await;
+            }
+            .in_current_span(),
+        );
     }
 
     pub(super) fn answer(&mut self, number: u64, is_granted: bool) {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kingbus_core::api::streams::login_name;
 use kingbus_core::failover::mysql::{
     Conversation, Next, Observation, StoreAccount, Visit, VisitResult,
 };
@@ -157,7 +158,7 @@ impl Visitor<'_> {
                 .unwrap_or(local.ip())
                 .to_string(),
             port: self.identity.port,
-            user: replicas.user.clone(),
+            user: login_name(&replicas.user, self.config.stream_name()),
             password: replicas.password.reveal().to_owned(),
         }
     }

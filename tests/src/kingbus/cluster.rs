@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use kingbus_core::binlog::gtid::GtidSet;
 use serde_json::{Value, json};
 
 use super::{Node, SECRET};
@@ -215,10 +216,14 @@ impl Cluster {
         })
     }
 
-    /// Waits until every running node has this executed set.
+    /// Waits until every running node has this executed set, or is at this MariaDB position.
     pub fn wait_executed(&self, executed: &str) {
         for node in self.nodes.iter().filter(|node| node.is_started()) {
-            if wait::poll(|| node.text("/executed").filter(|found| found == executed)).is_none() {
+            let has_it = || {
+                let stored: GtidSet = node.text("/executed")?.parse().ok()?;
+                (executed.parse() == Ok(stored.position())).then_some(())
+            };
+            if wait::poll(has_it).is_none() {
                 let (name, found) = (
                     format!("node {}", node.id),
                     node.text("/executed").unwrap_or_default(),

@@ -242,7 +242,7 @@ impl Node {
         self.directory.join("log")
     }
 
-    pub(super) fn request(&self, method: &str, path: &str, body: &str) -> Option<Response> {
+    pub fn request(&self, method: &str, path: &str, body: &str) -> Option<Response> {
         if self.process.as_ref().is_some_and(Process::is_frozen) {
             return None;
         }

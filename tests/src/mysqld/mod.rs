@@ -34,9 +34,10 @@ const FLAGS: &[&str] = &[
     "--skip-name-resolve",
     "--secure-file-priv=",
     "--bind-address=127.0.0.1",
-    "--gtid-mode=ON",
-    "--enforce-gtid-consistency=ON",
 ];
+
+const FLAGS_MYSQL: &[&str] = &["--gtid-mode=ON", "--enforce-gtid-consistency=ON"];
+const FLAGS_MARIADB: &[&str] = &["--gtid-strict-mode=ON", "--binlog-format=ROW"];
 
 /// Additional flags for 8.0 and later.
 const FLAGS_8_0: &[&str] = &["--loose-mysqlx=OFF"];
@@ -45,7 +46,7 @@ const FLAGS_8_0: &[&str] = &["--loose-mysqlx=OFF"];
 /// starts, so only benchmarks raise it.
 pub static REDO_LOG_MIB: AtomicU32 = AtomicU32::new(16);
 
-/// Additional flags for 5.7. The last two are the defaults of later versions.
+/// Additional flags for 5.7 and MariaDB. The last two are the defaults of later versions.
 const FLAGS_5_7: &[&str] = &[
     template::REDO_LOG_5_7,
     "--log-slave-updates",
@@ -100,7 +101,8 @@ impl Server {
     fn create(directory: &Path, name: &str, version: Version, flags: &[&str]) -> Server {
         let data = directory.join("data");
         let _ = fs::remove_dir_all(&data);
-        copy_directory(&template::directory(version), &data).expect("a copy of the template");
+        copy_directory(&template::directory(version, flags), &data)
+            .expect("a copy of the template");
         Server::launch(directory, name, version, flags)
     }
 
@@ -127,11 +129,15 @@ impl Server {
         let directory = self.directory.display();
         // With `--no-defaults`, the server would also ignore its persisted variables.
         command.arg("--defaults-file=/dev/null").args(FLAGS);
-        command.args(match self.version {
-            Version::V5_7 => FLAGS_5_7,
-            Version::V8_0 | Version::V8_4 | Version::V9_7 => FLAGS_8_0,
-        });
-        if self.version != Version::V5_7 {
+        command.args(
+            match self.version {
+                Version::Maria10_11 | Version::Maria11_8 => [FLAGS_MARIADB, FLAGS_5_7],
+                Version::V5_7 => [FLAGS_MYSQL, FLAGS_5_7],
+                Version::V8_0 | Version::V8_4 | Version::V9_7 => [FLAGS_MYSQL, FLAGS_8_0],
+            }
+            .concat(),
+        );
+        if self.version > Version::V5_7 {
             let mib = REDO_LOG_MIB.load(Ordering::Relaxed);
             command.arg(format!("--innodb-redo-log-capacity={mib}M"));
         }
@@ -139,6 +145,8 @@ impl Server {
             format!("--datadir={directory}/data"),
             format!("--socket={}", self.socket().display()),
             format!("--pid-file={directory}/pid"),
+            // A starting server deletes the temporary tables that it finds.
+            format!("--tmpdir={directory}"),
             format!("--log-error={directory}/error.log"),
             format!("--log-bin={directory}/data/binlog"),
             format!("--relay-log={directory}/data/relay"),
@@ -151,7 +159,7 @@ impl Server {
                 .iter()
                 .map(|flag| self.version.translate_flag(flag)),
         );
-        let name = format!("{} (MySQL {})", self.name, self.version);
+        let name = format!("{} ({})", self.name, self.version.package());
         let process = Process::start(&name, command, &self.directory.join("error.log"));
         self.process = Some(process);
         self.wait_ready();
@@ -315,7 +323,11 @@ impl Server {
         let output = File::create(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
         let ended = Command::new(binaries::mysql_tool_of(self.version, "mysqldump"))
             .args(["--no-defaults", "--user=root", "--single-transaction"])
-            .args(["--set-gtid-purged=ON", "--databases", "shop"])
+            .args(match self.version.is_mariadb() {
+                true => &["--gtid", "--master-data"][..],
+                false => &["--set-gtid-purged=ON"],
+            })
+            .args(["--databases", "shop"])
             .arg(format!("--socket={}", self.socket().display()))
             .stdout(output)
             .status();
@@ -323,9 +335,13 @@ impl Server {
         assert!(ended.success(), "{}: mysqldump failed", self.name);
     }
 
-    /// Returns `@@gtid_executed` on one line.
+    /// Returns `@@gtid_executed` on one line, or MariaDB's `@@gtid_binlog_pos`.
     pub fn executed(&self) -> String {
-        let set: Option<String> = self.row("SELECT REPLACE(@@GLOBAL.gtid_executed, '\\n', '')");
+        let set: Option<String> = self.row(
+            &self
+                .version
+                .translate("SELECT REPLACE(@@GLOBAL.gtid_executed, '\\n', '')"),
+        );
         set.unwrap_or_default()
     }
 
@@ -340,7 +356,6 @@ impl Server {
     /// loaded do not acknowledge.
     pub fn semi_sync_on(&self) {
         self.run_translated(&[
-            "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 1",
             "SET GLOBAL rpl_semi_sync_source_timeout = 3600000",
             "SET GLOBAL rpl_semi_sync_source_enabled = ON",
         ]);

@@ -5,9 +5,12 @@ use std::str::FromStr;
 
 use crate::binaries;
 
-/// A MySQL release series. Older versions compare less.
+/// A release series. Older versions compare less, and MariaDB has the replication syntax of the oldest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
+    Maria10_11,
+    Maria11_8,
+
     /// Has no `SET PERSIST`, asynchronous connection failover, zstd or `caching_sha2_password`. The
     /// build from `ci/servers` has no TLS 1.2 either, so it connects to nodes without TLS.
     V5_7,
@@ -39,16 +42,40 @@ const RENAMED_AFTER_5_7: &[(&str, &str)] = &[
     ("replica_", "slave_"),
 ];
 
+/// MariaDB's closest equivalents of what 5.7 has.
+const IN_MARIADB: &[(&str, &str)] = &[
+    ("MASTER_AUTO_POSITION=1", "MASTER_USE_GTID=slave_pos"),
+    (", MASTER_RETRY_COUNT=100000", ""),
+    ("gtid_executed", "gtid_binlog_pos"),
+    ("super_read_only", "read_only"),
+];
+
 impl Version {
-    /// All versions, oldest first.
+    /// All MySQL versions, oldest first.
     pub const ALL: [Version; 4] = [Version::V5_7, Version::V8_0, Version::V8_4, Version::V9_7];
 
     /// The version that is always installed, and that substitutes for any other that is not.
     pub const LATEST: Version = Version::V9_7;
 
+    pub fn is_mariadb(self) -> bool {
+        self < Version::V5_7
+    }
+
+    /// Returns its name for `ci/servers`.
+    pub fn package(self) -> String {
+        format!(
+            "{}-{self}",
+            if self.is_mariadb() {
+                "mariadb"
+            } else {
+                "mysql"
+            }
+        )
+    }
+
     /// Returns this version if it is installed, otherwise [`LATEST`](Self::LATEST).
     pub fn or_latest(self) -> Version {
-        if binaries::is_installed(self) {
+        if self.is_mariadb() || binaries::is_installed(self) {
             self
         } else {
             Version::LATEST
@@ -60,6 +87,9 @@ impl Version {
     /// string literals are not exempt.
     pub fn translate(self, sql: &str) -> String {
         let renamed: &[&[(&str, &str)]] = match self {
+            Version::Maria10_11 | Version::Maria11_8 => {
+                &[RENAMED_AFTER_8_0, RENAMED_AFTER_5_7, IN_MARIADB]
+            }
             Version::V5_7 => &[RENAMED_AFTER_8_0, RENAMED_AFTER_5_7],
             Version::V8_0 => &[RENAMED_AFTER_8_0],
             Version::V8_4 | Version::V9_7 => &[],
@@ -73,6 +103,9 @@ impl Version {
     pub fn translate_flag(self, flag: &str) -> String {
         if self > Version::V5_7 || !flag.starts_with("--") {
             return flag.to_owned();
+        }
+        if self.is_mariadb() && flag == super::SEMI_SYNC {
+            return "--rpl-semi-sync-master-wait-point=AFTER_SYNC".to_owned();
         }
         let (name, value) = flag.split_at(flag.find('=').unwrap_or(flag.len()));
         let words = name.split('-').map(|word| match word {
@@ -90,6 +123,8 @@ impl Version {
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Version::Maria10_11 => "10.11",
+            Version::Maria11_8 => "11.8",
             Version::V5_7 => "5.7",
             Version::V8_0 => "8.0",
             Version::V8_4 => "8.4",

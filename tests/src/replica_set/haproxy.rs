@@ -7,13 +7,15 @@ use mysql::Conn;
 use mysql::prelude::Queryable;
 
 use super::{ReplicaSet, connect_as_app};
+use crate::kingbus::Node;
 use crate::mysqld::Server;
 use crate::process::Process;
+use crate::scratch::Scratch;
 use crate::{ports, wait};
 
 const CONFIGURATION: &str = include_str!("../../../deploy/haproxy/haproxy.cfg");
 
-/// A running HAProxy in front of a [`ReplicaSet`].
+/// A running HAProxy.
 #[derive(Debug)]
 pub struct HaProxy {
     port: u16,
@@ -52,22 +54,45 @@ impl HaProxy {
                 format!("127.0.0.1:{node}"),
             );
         }
+        let haproxy = HaProxy::run(&set.scratch, port, &text);
+        haproxy.connect_to(&set.servers[set.source_index()]);
+        haproxy
+    }
+
+    /// Starts it between replicas and three nodes, with the configuration from the manual.
+    pub fn start_for_replicas(scratch: &Scratch, nodes: &[Node]) -> HaProxy {
+        let (port, mut blocks) = (
+            ports::free(),
+            include_str!("../../../docs/guides/replicas.md").split("```"),
+        );
+        let text = blocks
+            .find(|block| block.starts_with("\nlisten kingbus"))
+            .expect("an example");
+        let mut text = text.replace("bind :3307", &format!("bind 127.0.0.1:{port}"));
+        for node in nodes {
+            text = text.replace(
+                &format!("10.0.0.{}:3307", node.id),
+                &format!("127.0.0.1:{} port {}", node.port(), node.admin()),
+            );
+        }
+        HaProxy::run(scratch, port, &text)
+    }
+
+    fn run(scratch: &Scratch, port: u16, text: &str) -> HaProxy {
         let mut addresses = text
             .lines()
             .filter(|line| line.trim().starts_with("server "));
         assert!(addresses.all(|line| line.contains(" 127.0.0.1:")), "{text}");
-        let directory = set.scratch.directory("haproxy");
+        let directory = scratch.directory("haproxy");
         let file = directory.join("haproxy.cfg");
         fs::write(&file, text).expect("a configuration file");
         let mut command = Command::new("/usr/sbin/haproxy");
         command.args(["-db", "-f"]).arg(file);
         let _process = Process::start("haproxy", command, &directory.join("log"));
-        let haproxy = HaProxy { port, _process };
-        haproxy.connect_to(&set.servers[set.source_index()]);
-        haproxy
+        HaProxy { port, _process }
     }
 
-    /// Returns the port for writers.
+    /// Returns the port for clients.
     pub fn port(&self) -> u16 {
         self.port
     }

@@ -306,6 +306,10 @@ pub fn persist(server: &Server, assignment: &str) {
 fn grant_failover_privileges(source: &Server) {
     let admin = match source.version() >= Version::V8_0 {
         true => "REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN",
+        false if source.version().is_mariadb() => {
+            "SLAVE MONITOR, REPLICATION SLAVE ADMIN, REPLICATION MASTER ADMIN, READ_ONLY ADMIN, \
+             CONNECTION ADMIN"
+        }
         false => "SUPER",
     };
     source.run(&[&format!(

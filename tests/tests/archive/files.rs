@@ -211,10 +211,10 @@ fn real_files_of_old_and_new_servers_are_imported_or_refused_with_the_reason() {
         ("mysql-9.7/tagged-gtids", None),
         ("mysql-9.7/transaction-payload", None),
         ("mysql-9.7/xa", None),
+        ("mariadb-10.11/ddl", None),
         ("mysql-9.7/anonymous", Some("gtid_mode=ON")),
         ("mysql-9.7/encrypted", Some("encrypted")),
         ("mysql-9.7/magic-only", Some("no Previous_gtids")),
-        ("mariadb-10.11/ddl", Some("MariaDB")),
     ] {
         fs::copy(
             format!("{}/../corpus/{name}.binlog", env!("CARGO_MANIFEST_DIR")),

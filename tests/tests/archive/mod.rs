@@ -71,7 +71,7 @@ fn text(path: &Path) -> &str {
 }
 
 /// Returns the configuration section for an archive in a directory.
-fn in_directory(directory: &Path) -> String {
+pub fn in_directory(directory: &Path) -> String {
     format!("url = \"{}\"\n", directory.display())
 }
 

@@ -1,9 +1,13 @@
 //! Tests the HTTP change stream against the rows that the source itself reports.
 
+mod command;
+mod differential;
 mod formats;
 mod readers;
 mod schema;
-mod types;
+mod snapshots;
+pub mod types;
+mod values;
 
 use std::collections::BTreeMap;
 
@@ -28,7 +32,7 @@ fn changes(stage: &Topology, node: usize, more: &[&str]) -> Vec<Value> {
 fn rows(lines: &[Value]) -> Vec<&Value> {
     lines
         .iter()
-        .filter(|line| !line["table"].is_null() && line["op"] != "ddl")
+        .filter(|line| !line["table"].is_null() && line["kind"].is_null() && line["code"].is_null())
         .collect()
 }
 
@@ -171,6 +175,13 @@ fn documented_consumer_keeps_a_cache_up_to_date() {
     stage.source.run(&[
         "CREATE DATABASE shop",
         "CREATE TABLE shop.orders (id INT PRIMARY KEY, state TEXT)",
+        "INSERT INTO shop.orders VALUES (8, 'truncated')",
+        "TRUNCATE shop.orders",
+        "XA START 'x'",
+        "INSERT INTO shop.orders VALUES (9, 'rolled back')",
+        "XA END 'x'",
+        "XA PREPARE 'x'",
+        "XA ROLLBACK 'x'",
         "INSERT INTO shop.orders VALUES (1, 'new'), (2, 'new'), (3, 'new')",
         "UPDATE shop.orders SET state = 'paid' WHERE id = 2",
         "UPDATE shop.orders SET id = 4 WHERE id = 1",

@@ -17,10 +17,10 @@ fn token_of_a_reader_shows_its_tables_and_nothing_else() {
     stage.source.run(&[
         "CREATE DATABASE shop",
         "USE shop",
-        "CREATE TABLE orders (v TEXT)",
+        "CREATE TABLE orders (v TEXT, secret TEXT)",
         "CREATE TABLE secret (v TEXT)",
         "CREATE USER secret",
-        "INSERT INTO orders VALUES ('open')",
+        "INSERT INTO orders VALUES ('open', 'x')",
         "INSERT INTO secret VALUES ('x')",
         "SET binlog_format = STATEMENT",
         "USE mysql",
@@ -39,8 +39,8 @@ fn token_of_a_reader_shows_its_tables_and_nothing_else() {
     );
 
     let node = &mut stage.cluster.nodes[0];
-    let admin =
-        "[admin]\ntoken = 'all'\nreaders = [{ name = 'cache', token = 'own', tables = 'shop.o*' }]";
+    let admin = "[admin]\ntoken = 'all'\nreaders = [{ name = 'cache', token = 'own', tables = 'shop.o*', \
+                 exclude_columns = '*.*.secret' }]";
     let text = fs::read_to_string(node.config()).expect("a configuration");
     fs::write(node.config(), text.replace("[admin]", admin)).expect("written");
     node.process().hang_up();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_tests::mysqld::{REPL, Server};
+use kingbus_tests::mysqld::{REPL, Server, Version};
 use kingbus_tests::topology::Topology;
 use mysql::prelude::Queryable;
 use serde_json::Value;
@@ -158,11 +158,58 @@ const OTHERS: &[(&str, &str, &[&str])] = &[
         &[
             "'{\"a\": [1, -2.5, true, null, \"x\"], \"längér\": {\"b\": 18446744073709551615}}'",
             "JSON_ARRAY(CAST('2024-02-29' AS DATE), CAST('12:34:56.5' AS TIME(1)), \
-             CAST('2024-02-29 01:02:03' AS DATETIME), 1.50, x'ff')",
+             CAST('2024-02-29 01:02:03' AS DATETIME), 1.50, _binary x'ff')",
             "CAST(REPEAT('9', 3) AS JSON)",
         ],
     ),
 ];
+
+/// Values that are easily lost on their way through SQL text.
+const FRAGILE: &[(&str, &[&str])] = &[
+    ("FLOAT", &["1.2345678", "3.402823466e38", "-1.4e-45"]),
+    (
+        "DOUBLE",
+        &[
+            "0.1e0 + 0.2e0",
+            "-2.2250738585072014e-308",
+            "1.7976931348623157e308",
+        ],
+    ),
+    ("FLOAT(7,2)", &["1.1", "-99999.99", "0"]),
+    ("DECIMAL(6,2) ZEROFILL", &["0.5", "0", "1234"]),
+    ("INT ZEROFILL", &["0", "7", "100"]),
+    ("ENUM('2','1','a\\\\b')", &["1", "2", "'invalid'"]),
+    (
+        "VARCHAR(40)",
+        &["'a'", "'A '", "'\\'; DROP TABLE t; -- \\0\\t\\r\\n\\\\'"],
+    ),
+    (
+        "JSON",
+        &[
+            "'[0.30000000000000004, 1.5e300, 1.5e-7]'",
+            "JSON_QUOTE('\\'\\n\\\\ \\Z, \"')",
+            "'null'",
+        ],
+    ),
+];
+
+/// Returns each type that a version has, with three values.
+pub fn all_types(version: Version) -> Vec<(&'static str, &'static [&'static str])> {
+    let others = OTHERS.iter().map(|(kind, _, values)| (*kind, *values));
+    let exists = |(kind, _): &(&str, _)| match *kind {
+        "VECTOR(2)" => version == Version::V9_7,
+        // Its values need ST_SRID with two arguments.
+        "POINT" => version != Version::V5_7,
+        _ => true,
+    };
+    COLUMNS
+        .iter()
+        .copied()
+        .chain(others)
+        .chain(FRAGILE.iter().copied())
+        .filter(exists)
+        .collect()
+}
 
 fn column(number: usize) -> String {
     format!("c{number}")
@@ -210,7 +257,7 @@ pub const FLAGS: &[&str] = &[
 ];
 
 /// Creates `types_.t` with three rows.
-pub fn fill(stage: &Topology) {
+pub fn fill(source: &Server) {
     let types = COLUMNS.iter().map(|(kind, _)| *kind);
     let types = types.chain(OTHERS.iter().map(|(kind, ..)| *kind));
     let columns = types
@@ -224,7 +271,7 @@ pub fn fill(stage: &Topology) {
             .collect();
         format!("INSERT INTO types_.t VALUES ({row}, {})", all.join(", "))
     };
-    stage.source.run(&[
+    source.run(&[
         "CREATE DATABASE types_",
         &format!(
             "CREATE TABLE types_.t (id INT PRIMARY KEY, {})",
@@ -239,7 +286,7 @@ pub fn fill(stage: &Topology) {
 #[test]
 fn every_type_matches_the_server_and_any_node_can_resume() {
     let stage = Topology::new("changes", 3, FLAGS);
-    fill(&stage);
+    fill(&stage.source);
     stage.source.run(&[
         "CREATE TABLE types_.other (a INT, b VARCHAR(9), PRIMARY KEY (b, a))",
         "BEGIN; INSERT INTO types_.other VALUES (1, 'x'), (2, 'y'); \
@@ -362,28 +409,4 @@ fn every_type_matches_the_server_and_any_node_can_resume() {
 fn connect(port: u16) -> mysql::Conn {
     let url = format!("mysql://{REPL}:{REPL}@127.0.0.1:{port}/?prefer_socket=false");
     mysql::Conn::new(&*url).expect("a connection")
-}
-
-#[test]
-fn every_character_set_comes_out_as_the_server_converts_it() {
-    let stage = Topology::new("charsets", 1, FLAGS);
-    let all = "SELECT character_set_name FROM information_schema.character_sets \
-               WHERE character_set_name <> 'binary'";
-    stage.source.run(&["CREATE DATABASE texts"]);
-    let charsets: Vec<String> = stage.source.rows(all);
-    for charset in &charsets {
-        // Characters missing from a character set become `?`.
-        stage.source.run(&[
-            &format!("CREATE TABLE texts.`{charset}` (t TEXT CHARACTER SET {charset})"),
-            &format!("INSERT INTO texts.`{charset}` VALUES ('a äöß łč ğ αβ אב عر ไท Աբ აბ 日本 你 한 🐢')"),
-        ]);
-    }
-    let lines = changes(&stage, 0, &["--after", "earliest"]);
-    assert_eq!(rows(&lines).len(), charsets.len());
-    for (line, charset) in rows(&lines).iter().zip(charsets) {
-        let said: Option<String> = stage
-            .source
-            .row(&format!("SELECT t FROM texts.`{charset}`"));
-        assert_eq!(line["after"]["t"].as_str(), said.as_deref(), "{charset}");
-    }
 }

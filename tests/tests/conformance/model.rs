@@ -29,6 +29,7 @@ impl Model {
     /// `tls_version` depends on the build of the real server.
     pub fn start(version: Version, tls_version: &str) -> Model {
         let series = match version {
+            Version::Maria10_11 | Version::Maria11_8 => panic!("only MySQL is modeled"),
             Version::V5_7 => model::Version::V5_7,
             Version::V8_0 => model::Version::V8_0,
             Version::V8_4 => model::Version::V8_4,

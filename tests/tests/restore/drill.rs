@@ -90,6 +90,10 @@ fn backup_and_bucket_restore_the_last_transaction_before_a_drop() {
     let server = versions.start_replica(&survivors, "restored", &[]);
     server.run_file(&backup);
     add_account(&server);
+    let elsewhere = Scratch::new("not-imported");
+    let empty = Cluster::start(&elsewhere, 1);
+    let refused = restore(&empty.nodes[0], &server, &["--through", "latest"]);
+    assert!(refused.expect_err("no binlog").contains("import --archive"));
     restore(
         &cluster.nodes[0],
         &server,

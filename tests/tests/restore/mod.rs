@@ -80,7 +80,7 @@ fn state(server: &Server) -> (Vec<(u64, f64)>, String) {
     )
 }
 
-fn add_account(server: &Server) {
+pub fn add_account(server: &Server) {
     let create = format!("CREATE USER dba IDENTIFIED BY '{REPL}'");
     server.run(&["SET sql_log_bin = 0", &create, "GRANT ALL ON *.* TO dba"]);
 }
@@ -112,7 +112,7 @@ fn restore_command(server: &Server, more: &[&str]) -> Vec<String> {
 }
 
 /// Runs `kingbus restore`, and returns its output as an error unless it succeeds.
-fn restore(node: &Node, server: &Server, more: &[&str]) -> Result<String, String> {
+pub fn restore(node: &Node, server: &Server, more: &[&str]) -> Result<String, String> {
     let command = restore_command(server, more);
     run(
         node,
@@ -128,7 +128,7 @@ fn run(node: &Node, arguments: &[&str]) -> Result<String, String> {
 }
 
 #[track_caller]
-fn assert_fails(result: Result<String, String>, parts: &[&str]) {
+pub fn assert_fails(result: Result<String, String>, parts: &[&str]) {
     let text = result.expect_err("it fails");
     assert!(
         parts.iter().all(|part| text.contains(part)),

@@ -93,3 +93,18 @@ impl<'a> Quantity<'a> {
         product.try_into().ok()
     }
 }
+
+/// Looks up one of several keywords, in any case.
+pub fn named<T: Copy>(text: &str, all: &[(&str, T)]) -> Result<T, String> {
+    let wanted = text.trim().replace('_', "-");
+    let found = all
+        .iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case(&wanted));
+    found.map(|(_, value)| *value).ok_or_else(|| {
+        let names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
+        format!(
+            "unknown value {text:?}; expected one of {}",
+            names.join(", ")
+        )
+    })
+}

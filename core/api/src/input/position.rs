@@ -50,6 +50,14 @@ impl Position {
             "latest" | "now" => return Ok(Position::Latest),
             _ => {}
         }
+        // A date such as `2026-12-22` is also a MariaDB GTID, which `gtid:` selects.
+        let (is_time, text) = match lower.strip_prefix("gtid:") {
+            Some(gtids) => (false, gtids),
+            None => (is_date(text), text),
+        };
+        if is_time {
+            return time::parse(text, clock).map(Position::Time);
+        }
         if let Ok(gtid) = text.parse() {
             return Ok(Position::Gtid(gtid));
         }
@@ -104,6 +112,12 @@ impl Position {
 /// Parses a GTID set, also with the escaped newlines that `mysql --batch` prints.
 pub fn parse_gtids(text: &str) -> Result<GtidSet, GtidError> {
     trim(text).replace("\\n", "\n").parse()
+}
+
+/// Whether the text looks like a date.
+fn is_date(text: &str) -> bool {
+    let numbers: Result<Vec<u32>, _> = text.split('-').map(str::parse).collect();
+    matches!(numbers.as_deref(), Ok([1970..=2199, 0..=99, 0..=99]))
 }
 
 fn starts_with_uuid(text: &str) -> bool {

@@ -10,10 +10,12 @@
 //! GTID  TRANSACTION_PAYLOAD                              the whole transaction in one event
 //! GTID  INCIDENT                                         the source lost events
 //! ```
+//!
+//! MariaDB has no BEGIN or XA START. Its GTID event says whether one statement or several follow.
 
 use std::fmt;
 
-use super::{Checksum, EventError, GtidEvent, Header, Query, kind};
+use super::{Checksum, EventError, GtidEvent, Header, Query, kind, mariadb};
 use crate::gtid::Gtid;
 
 /// The role of an event in a transaction.
@@ -44,6 +46,8 @@ pub enum BoundaryError {
     Open(Gtid, u8),
     /// An event that cannot be parsed.
     Malformed(u8, EventError),
+    /// A file that MariaDB has encrypted.
+    Encrypted,
 }
 
 impl fmt::Display for BoundaryError {
@@ -65,7 +69,10 @@ impl fmt::Display for BoundaryError {
                 f,
                 "the source sent an unexpected event of type {kind} inside transaction {gtid}"
             ),
-            BoundaryError::Malformed(kind, e) => {
+            BoundaryError::Encrypted => {
+                f.write_str("encrypt_binlog is not supported. Start after such files")
+            }
+BoundaryError::Malformed(kind, e) => {
                 write!(f, "malformed event of type {kind}: {e}")
             }
         }
@@ -109,6 +116,7 @@ impl Boundary {
         checksum: Checksum,
     ) -> Result<Step, BoundaryError> {
         let step = match self.open {
+            None if head.kind == kind::MARIADB_GTID => return self.begin_mariadb(event, checksum),
             None => between(head, event, checksum),
             Some(open) => within(open, head, event, checksum),
         }?;
@@ -122,6 +130,19 @@ impl Boundary {
             Step::End => self.open = None,
         }
         Ok(step)
+    }
+
+    fn begin_mariadb(&mut self, event: &[u8], checksum: Checksum) -> Result<Step, BoundaryError> {
+        let malformed = |e| BoundaryError::Malformed(kind::MARIADB_GTID, e);
+        let begin = mariadb::Begin::parse(event, checksum).map_err(malformed)?;
+        self.open = Some(Open {
+            gtid: begin.gtid,
+            begun: !begin.is_standalone,
+        });
+        Ok(Step::Begin {
+            gtid: begin.gtid,
+            commit_timestamp: 0,
+        })
     }
 }
 
@@ -148,6 +169,7 @@ fn between(head: &Header, event: &[u8], checksum: Checksum) -> Result<Step, Boun
             })
         }
         kind::ANONYMOUS_GTID => Err(BoundaryError::Anonymous),
+        kind::START_ENCRYPTION => Err(BoundaryError::Encrypted),
         kind::QUERY
         | kind::INTVAR
         | kind::APPEND_BLOCK
@@ -161,6 +183,8 @@ fn between(head: &Header, event: &[u8], checksum: Checksum) -> Result<Step, Boun
         | kind::WRITE_ROWS_V1..=kind::DELETE_ROWS_V1
         | kind::ROWS_QUERY..=kind::DELETE_ROWS
         | kind::VIEW_CHANGE
+        | kind::ANNOTATE_ROWS
+        | kind::QUERY_COMPRESSED..=kind::DELETE_ROWS_COMPRESSED
         | kind::XA_PREPARE..=kind::TRANSACTION_PAYLOAD => Err(BoundaryError::Outside(head.kind)),
         _ => Ok(Step::Control),
     }
@@ -179,13 +203,15 @@ fn within(
             let query = Query::parse(event, checksum).map_err(malformed)?;
             Ok(statement(open.begun, query.statement))
         }
-        kind::INCIDENT if !open.begun => Ok(Step::End),
+        kind::INCIDENT | kind::QUERY_COMPRESSED if !open.begun => Ok(Step::End),
         kind::HEARTBEAT | kind::HEARTBEAT_V2 => Ok(Step::Control),
         kind::GTID
         | kind::ANONYMOUS_GTID
         | kind::GTID_TAGGED
         | kind::INCIDENT
         | kind::PREVIOUS_GTIDS
+        | kind::MARIADB_GTID
+        | kind::GTID_LIST
         | kind::FORMAT_DESCRIPTION
         | kind::START_V3
         | kind::ROTATE

@@ -10,3 +10,17 @@ pub fn collation(number: u32) -> Option<(&'static str, &'static str)> {
     let (_, name) = known.find(|(id, _)| *id == number)?;
     Some((name.split('_').next().unwrap_or(name), name))
 }
+
+/// Returns the character set of a collation of MySQL or MariaDB. No ID has different ones in the two.
+pub fn charset(number: u32) -> Option<&'static str> {
+    /// MariaDB adds this to the ID of a collation for its NO PAD variant.
+    const NO_PAD: u32 = 1_024;
+    const UNICODE: [&str; 5] = ["utf8mb3", "utf8mb4", "ucs2", "utf16", "utf32"];
+    match number {
+        576..704 => Some(UNICODE[(number as usize - 576) / 32]),
+        736..768 => Some("utf32"),
+        NO_PAD..2_048 => charset(number - NO_PAD),
+        2_048..3_328 => Some(UNICODE[(number as usize - 2_048) / 256]),
+        _ => collation(number).map(|(charset, _)| charset),
+    }
+}

@@ -2,7 +2,7 @@
 
 use kingbus_base::reader::Reader;
 
-use super::{Checksum, EventError, kind, split, split_kind};
+use super::{Checksum, EventError, kind, mariadb, split};
 use crate::gtid::{GNO_MAX, Gtid, GtidSet, Tag, Tsid, Uuid};
 
 /// The top bit of a field, set if another field follows.
@@ -169,10 +169,15 @@ fn numbered(tsid: Tsid, gno: u64) -> Result<Gtid, EventError> {
     }
 }
 
-/// Parses the set in a PREVIOUS_GTIDS event: the GTIDs of all earlier files.
+/// Parses the set in a PREVIOUS_GTIDS event: the GTIDs of all earlier files. For MariaDB's GTID_LIST,
+/// returns their [state](GtidSet::state).
 pub fn parse_previous_gtids(event: &[u8], checksum: Checksum) -> Result<GtidSet, EventError> {
-    let (_, body) = split_kind(event, kind::PREVIOUS_GTIDS, checksum)?;
-    Ok(GtidSet::decode(body)?)
+    let (head, body) = split(event, checksum)?;
+    match head.kind {
+        kind::PREVIOUS_GTIDS => Ok(GtidSet::decode(body)?),
+        kind::GTID_LIST => mariadb::parse_gtid_list(body),
+        other => Err(EventError::Kind(other)),
+    }
 }
 
 #[cfg(test)]

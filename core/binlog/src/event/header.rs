@@ -105,6 +105,23 @@ pub mod kind {
     pub const TRANSACTION_PAYLOAD: u8 = 40;
     pub const HEARTBEAT_V2: u8 = 41;
     pub const GTID_TAGGED: u8 = 42;
+
+    // MariaDB's.
+    pub const ANNOTATE_ROWS: u8 = 160;
+    pub const BINLOG_CHECKPOINT: u8 = 161;
+    pub const MARIADB_GTID: u8 = 162;
+    pub const GTID_LIST: u8 = 163;
+    pub const START_ENCRYPTION: u8 = 164;
+    pub const QUERY_COMPRESSED: u8 = 165;
+    /// The first and the last of the six compressed rows events.
+    pub const WRITE_ROWS_COMPRESSED_V1: u8 = 166;
+    pub const DELETE_ROWS_COMPRESSED: u8 = 171;
+
+    /// Whether this is the second event of a file, which has the GTIDs of the earlier files.
+    #[inline]
+    pub fn is_previous_gtids(kind: u8) -> bool {
+        matches!(kind, PREVIOUS_GTIDS | GTID_LIST)
+    }
 }
 
 /// Flags of the header.

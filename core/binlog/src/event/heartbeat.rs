@@ -25,6 +25,13 @@ impl Heartbeat {
     pub fn parse(event: &[u8], checksum: Checksum) -> Result<Heartbeat, EventError> {
         let (head, body) = split(event, checksum)?;
         match head.kind {
+            // MariaDB puts a position from 4 GiB on before the name.
+            kind::HEARTBEAT if head.next_position == 0 && body.get(7) == Some(&0) => {
+                Ok(Heartbeat {
+                    file: file_name(&body[8..])?,
+                    position: Reader::new(body).u64().ok_or(EventError::Truncated)?,
+                })
+            }
             kind::HEARTBEAT => Ok(Heartbeat {
                 file: file_name(body)?,
                 position: u64::from(head.next_position),

@@ -14,6 +14,7 @@ mod gtid;
 mod header;
 mod heartbeat;
 pub mod listing;
+pub mod mariadb;
 mod payload;
 mod query;
 mod rotate;
@@ -22,7 +23,7 @@ mod scn_event;
 use std::fmt;
 
 use crate::gtid::GtidError;
-pub use collation::collation;
+pub use collation::{charset, collation};
 pub use file_extractor::FileExtractor;
 pub use file_fingerprint::FileFingerprint;
 pub use format::{FormatDescription, for_mid_file_start, with_checksum, without_created};

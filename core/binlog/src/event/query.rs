@@ -33,7 +33,7 @@ impl<'a> Query<'a> {
     }
 }
 
-fn parse_body(body: &[u8]) -> Option<Query<'_>> {
+pub(super) fn parse_body(body: &[u8]) -> Option<Query<'_>> {
     let mut r = Reader::new(body);
     let thread_id = r.u32()?;
     let _seconds = r.u32()?;

@@ -3,6 +3,7 @@
 
 mod binary;
 mod intervals;
+mod mariadb;
 mod set;
 mod text;
 mod tsid;

@@ -86,7 +86,18 @@ impl GtidSet {
 
     /// Returns the subset that originated on one server.
     pub fn of_uuid(&self, uuid: Uuid) -> GtidSet {
-        let axes = self.axes.iter().filter(|(tsid, _)| tsid.uuid == uuid);
+        self.filtered(|tsid| tsid.uuid.server() == uuid.server())
+    }
+
+    /// Returns the highest number of this GTID's TSID that is in the set and not after it.
+    pub(super) fn last_up_to(&self, gtid: Gtid) -> Option<u64> {
+        let intervals = self.axes.get(&gtid.tsid)?.as_slice();
+        let begun = intervals.partition_point(|interval| interval.first <= gtid.gno);
+        Some(intervals[..begun].last()?.last.min(gtid.gno))
+    }
+
+    pub(super) fn filtered(&self, keeps: impl Fn(&Tsid) -> bool) -> GtidSet {
+        let axes = self.axes.iter().filter(|(tsid, _)| keeps(tsid));
         GtidSet {
             axes: axes.map(|(tsid, all)| (*tsid, all.clone())).collect(),
         }

@@ -2,6 +2,8 @@
 //! (`Gtid_set::add_gtid_text`), white space between parts, upper case and repeated commas are
 //! allowed. Unlike in MySQL, a UUID or tag without a number is an error, since it can only be a
 //! typo.
+//!
+//! A MariaDB GTID is `0-1-5`, and a range of them is `0-1-5..9`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -37,6 +39,9 @@ impl FromStr for Gtid {
 
     fn from_str(text: &str) -> Result<Gtid, GtidError> {
         let mut scan = Scan::new(text);
+        if let Some(gtid) = scan.mariadb_gtid()? {
+            return scan.end().map(|()| gtid);
+        }
         let uuid = scan.uuid()?;
         scan.colon()?;
         let tag = match scan.tag()? {
@@ -91,6 +96,18 @@ impl<'a> Scan<'a> {
 
     /// `uuid(:tag|:first[-last])+`
     fn uuid_set(&mut self, set: &mut SetBuilder) -> Result<(), GtidError> {
+        if let Some(Gtid { tsid, gno: first }) = self.mariadb_gtid()? {
+            let mut last = first;
+            if self.rest().starts_with(b"..") {
+                self.advance(2);
+                last = self.gno()?;
+            }
+            if last < first {
+                return Err(self.expected("an ascending range"));
+            }
+            set.push(tsid, Interval { first, last });
+            return Ok(());
+        }
         let mut tsid = Tsid::untagged(self.uuid()?);
         self.colon()?;
         loop {
@@ -108,6 +125,22 @@ impl<'a> Scan<'a> {
                 return Ok(());
             }
         }
+    }
+
+    /// Parses `DOMAIN-SERVER-SEQUENCE`, unless the text is something else.
+    fn mariadb_gtid(&mut self) -> Result<Option<Gtid>, GtidError> {
+        let mut parts = self.rest().splitn(3, |c| *c == b'-');
+        let mut id = || match parts.next()? {
+            digits @ (b"0" | [b'1'..=b'9', ..]) => str::from_utf8(digits).ok()?.parse().ok(),
+            _ => None,
+        };
+        let (None, Some(domain), Some(server_id), Some(rest)) =
+            (Uuid::from_text(self.rest()), id(), id(), parts.next())
+        else {
+            return Ok(None);
+        };
+        self.at = self.text.len() - rest.len();
+        Ok(Gtid::mariadb(domain, server_id, self.gno()?))
     }
 
     fn uuid(&mut self) -> Result<Uuid, GtidError> {
@@ -204,9 +237,19 @@ impl<'a> Scan<'a> {
     }
 }
 
+impl Tsid {
+    /// Returns the text that precedes the number in its GTIDs.
+    pub fn prefix(self) -> String {
+        match self.uuid.as_mariadb() {
+            Some((domain, server_id)) => format!("{domain}-{server_id}-"),
+            None => format!("{self}:"),
+        }
+    }
+}
+
 impl fmt::Display for Gtid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.tsid, self.gno)
+        write!(f, "{}{}", self.tsid.prefix(), self.gno)
     }
 }
 
@@ -215,6 +258,23 @@ impl fmt::Display for GtidSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut before = None;
         for (tsid, intervals) in self.axes() {
+            if tsid.domain().is_some() && tsid.tag.is_none() {
+                for i in intervals {
+                    let comma = before.replace(Uuid::default()).map_or("", |_| ",");
+                    write!(
+                        f,
+                        "{comma}{}",
+                        Gtid {
+                            tsid: *tsid,
+                            gno: i.first
+                        }
+                    )?;
+                    if i.last > i.first {
+                        write!(f, "..{}", i.last)?;
+                    }
+                }
+                continue;
+            }
             match before {
                 Some(uuid) if uuid == tsid.uuid => {}
                 Some(_) => write!(f, ",{}", tsid.uuid)?,

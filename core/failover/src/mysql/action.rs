@@ -32,6 +32,8 @@ pub enum Action {
     Stop(String, Threads),
     /// Point a stopped or new channel at the node that executes the action.
     Connect(String),
+    /// Make a stopped MariaDB channel skip what the server has written as a source.
+    ResumeAfterBinlog(String),
     /// Remove a stopped channel.
     Remove(String),
     /// Start a new binlog file, so that a later dump need not scan the current one.
@@ -69,8 +71,16 @@ pub struct StoreAccount {
 }
 
 impl Dialect {
+    pub fn fence_variable(self) -> &'static str {
+        if self.has_super_read_only {
+            "super_read_only"
+        } else {
+            "read_only"
+        }
+    }
+
     pub fn replica(self) -> &'static str {
-        match self.release >= REPLICA_KEYWORDS {
+        match self.release >= REPLICA_KEYWORDS && !self.release.flavor().is_mariadb() {
             true => "REPLICA",
             false => "SLAVE",
         }
@@ -104,10 +114,7 @@ impl Action {
     pub fn statements(&self, dialect: Dialect, store: &StoreAccount) -> Vec<String> {
         let replica = dialect.replica();
         let statement = match self {
-            Action::Fence if dialect.has_super_read_only => {
-                "SET GLOBAL super_read_only = ON".to_owned()
-            }
-            Action::Fence => "SET GLOBAL read_only = ON".to_owned(),
+            Action::Fence => format!("SET GLOBAL {} = ON", dialect.fence_variable()),
             // This also clears `super_read_only`.
             Action::Unfence => "SET GLOBAL read_only = OFF".to_owned(),
             Action::Persist(values) => return persist(*values, dialect),
@@ -124,6 +131,10 @@ impl Action {
                 format!("STOP {replica}{}{}", threads.sql(), dialect.channel(name))
             }
             Action::Connect(name) => connect(name, dialect, store),
+            Action::ResumeAfterBinlog(name) => format!(
+                "CHANGE MASTER TO MASTER_DEMOTE_TO_SLAVE = 1{}",
+                dialect.channel(name)
+            ),
             Action::Remove(name) => format!("RESET {replica} ALL{}", dialect.channel(name)),
             Action::RotateBinlog => "FLUSH LOCAL BINARY LOGS".to_owned(),
             Action::ElectPrimary(uuid) => {
@@ -185,7 +196,8 @@ fn enable_semi_sync(settings: SemiSyncSettings, dialect: Dialect) -> Vec<String>
 }
 
 fn connect(name: &str, dialect: Dialect, store: &StoreAccount) -> String {
-    let (verb, source) = match dialect.release >= REPLICA_KEYWORDS {
+    let is_mariadb = dialect.release.flavor().is_mariadb();
+    let (verb, source) = match dialect.release >= REPLICA_KEYWORDS && !is_mariadb {
         true => ("CHANGE REPLICATION SOURCE TO", "SOURCE"),
         false => ("CHANGE MASTER TO", "MASTER"),
     };
@@ -194,10 +206,18 @@ fn connect(name: &str, dialect: Dialect, store: &StoreAccount) -> String {
         ("PORT", store.port.to_string()),
         ("USER", quoted(&store.user)),
         ("PASSWORD", quoted(&store.password)),
-        ("AUTO_POSITION", "1".to_owned()),
+        if is_mariadb {
+            ("USE_GTID", "slave_pos".to_owned())
+        } else {
+            ("AUTO_POSITION", "1".to_owned())
+        },
         ("SSL", u8::from(dialect.has_modern_tls).to_string()),
         ("CONNECT_RETRY", "1".to_owned()),
-        ("RETRY_COUNT", "86400".to_owned()),
+        if is_mariadb {
+            ("SSL_VERIFY_SERVER_CERT", "0".to_owned())
+        } else {
+            ("RETRY_COUNT", "86400".to_owned())
+        },
     ];
     let options = options.map(|(option, value)| format!("{source}_{option} = {value}"));
     format!("{verb} {}{}", options.join(", "), dialect.channel(name))
@@ -215,9 +235,9 @@ fn quoted(text: &str) -> String {
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Action::Fence => f.write_str("set super_read_only"),
+            Action::Fence => f.write_str("make it read-only"),
             Action::Unfence => f.write_str("clear read_only"),
-            Action::Persist(_) => f.write_str("persist its role"),
+            Action::Persist(_) => f.write_str("persist its role if it has SET PERSIST"),
             Action::SetOffline(is_on) => write!(f, "set offline_mode to {}", on_off(*is_on)),
             Action::Kill(session) => write!(f, "kill session {session}"),
             Action::EnableSemiSync(_) => f.write_str("enable semi-sync"),
@@ -225,6 +245,9 @@ impl fmt::Display for Action {
             Action::Start(name, _) => write!(f, "start channel {name:?}"),
             Action::Stop(name, _) => write!(f, "stop channel {name:?}"),
             Action::Connect(name) => write!(f, "point channel {name:?} at this node"),
+            Action::ResumeAfterBinlog(name) => {
+                write!(f, "set MASTER_DEMOTE_TO_SLAVE for channel {name:?}")
+            }
             Action::Remove(name) => write!(f, "remove channel {name:?}"),
             Action::RotateBinlog => f.write_str("rotate the binlog"),
             Action::ElectPrimary(_) => f.write_str("elect it primary of its group"),

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_base::injected::{Bug, injected};
+use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::intents::{ChannelGoal, Persisted, SemiSyncSettings};
 use kingbus_source::Release;
@@ -45,6 +46,8 @@ pub struct Observation {
     /// Read after `variables`, so it is final if the server is read-only and does not replicate.
     pub executed: GtidSet,
     pub purged: GtidSet,
+    /// MariaDB's `gtid_slave_pos`.
+    pub replicated: GtidSet,
     /// `None` if the account may not see them.
     pub channels: Option<Vec<Channel>>,
     /// `binlog-do-db` and `binlog-ignore-db`, if they were read.
@@ -109,6 +112,24 @@ impl Observation {
         Release::of(&self.version)
     }
 
+    pub fn is_mariadb(&self) -> bool {
+        Flavor::of(&self.version).is_mariadb()
+    }
+
+    /// Translates MariaDB's GTID positions into sets that can be compared with the stored one.
+    pub fn resolve(&mut self, stored: &GtidSet) {
+        if self.is_mariadb() {
+            self.executed = stored.executed_by_replica(&self.executed, &self.replicated);
+            self.purged = stored.through(&self.purged);
+            for channel in self.channels.iter_mut().flatten() {
+                channel.retrieved = match stored.contains_set(&channel.retrieved) {
+                    true => stored.through(&channel.retrieved),
+                    false => self.executed.through(&channel.retrieved),
+                };
+            }
+        }
+    }
+
     pub fn dialect(&self) -> Dialect {
         Dialect {
             release: self.release(),
@@ -169,18 +190,21 @@ impl Observation {
         })
     }
 
-    /// Whether a restart would keep the semi-sync settings. MySQL 5.7 cannot tell.
+    /// Whether the server shows where a variable was set. MySQL 5.7 does not.
+    pub fn shows_origins(&self) -> bool {
+        self.persisted.is_some() || self.is_mariadb()
+    }
+
+    /// Whether a restart is known to keep the semi-sync settings.
     pub fn semi_sync_survives_restart(&self) -> bool {
-        let Some(persisted) = &self.persisted else {
-            return false;
-        };
-        let survives = |name: &str| match persisted.get(name) {
+        let survives = |name: &str| match self.persisted.as_ref().and_then(|all| all.get(name)) {
             Some(value) => value == self.variable(name),
             None => !self.set_at_runtime.contains(name),
         };
-        [ENABLED, TIMEOUT, WAIT_NO_REPLICA]
-            .into_iter()
-            .all(survives)
+        self.shows_origins()
+            && [ENABLED, TIMEOUT, WAIT_NO_REPLICA]
+                .into_iter()
+                .all(survives)
     }
 
     /// Whether a commit waits for an acknowledgement even if no replica is connected.
@@ -232,7 +256,9 @@ impl Observation {
     pub fn semi_sync_gap(&self, kingbus: u64) -> Option<&'static str> {
         if let Some(gap) = self.semi_sync_gap_now(kingbus) {
             Some(gap)
-        } else if self.persisted.is_none() {
+        } else if self.is_mariadb() && !self.semi_sync_survives_restart() {
+            Some("semi-sync was set with SET GLOBAL, and may not survive a restart")
+        } else if !self.shows_origins() {
             Some("this server cannot show whether semi-sync survives a restart")
         } else if !self.semi_sync_survives_restart() {
             Some("the semi-sync settings are neither persisted nor in an option file")

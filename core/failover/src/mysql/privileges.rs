@@ -46,8 +46,19 @@ impl Privilege {
         }
     }
 
+    fn names_in_mariadb(self) -> &'static str {
+        match self {
+            Privilege::ReplicationClient => "BINLOG MONITOR, SLAVE MONITOR",
+            Privilege::ReplicationSlaveAdmin => "REPLICATION SLAVE ADMIN",
+            Privilege::SystemVariablesAdmin => "READ_ONLY ADMIN, REPLICATION MASTER ADMIN",
+            Privilege::ConnectionAdmin => "CONNECTION ADMIN",
+            _ => self.names().0,
+        }
+    }
+
     fn name_in(self, release: Release) -> &'static str {
         match self.names() {
+            _ if release.flavor().is_mariadb() => self.names_in_mariadb(),
             (_, true) if release < DYNAMIC_PRIVILEGES && self != Privilege::ReplicationClient => {
                 "SUPER"
             }
@@ -60,7 +71,11 @@ impl Observation {
     pub fn has(&self, privilege: Privilege) -> bool {
         let (name, is_in_super) = privilege.names();
         let has = |name| self.privileges.contains(name);
-        has(name) || has("ALL PRIVILEGES") || is_in_super && has("SUPER")
+        has("ALL PRIVILEGES")
+            || match self.is_mariadb() {
+                true => privilege.names_in_mariadb().split(", ").all(has),
+                false => has(name) || is_in_super && has("SUPER"),
+            }
     }
 
     /// Returns the statement that grants those of `needed` that the account is missing.

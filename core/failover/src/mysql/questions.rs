@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_base::injected::{Bug, injected};
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_source::{Release, Reply};
 
 use super::observation::{Channel, Group, Observation, Session};
@@ -18,6 +18,7 @@ const SHOW_BINARY_LOG_STATUS: Release = Release([8, 2, 0]);
 
 /// `ER_CANT_INITIALIZE_UDF`, with which a group's functions reject a member that is not online.
 const MEMBER_IS_OFFLINE: u16 = 1123;
+const UNKNOWN_VARIABLE: u16 = 1193;
 /// `ER_ACCESS_DENIED_ERROR`, as a channel's status shows it.
 const ACCESS_DENIED: &str = "1045";
 /// The errors for a missing privilege: on a database, on a table, on a column, and global.
@@ -48,6 +49,10 @@ const PERSISTED: &str = "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_s
 const SET_AT_RUNTIME: &str = "SELECT VARIABLE_NAME FROM performance_schema.variables_info \
     WHERE VARIABLE_NAME LIKE 'rpl_semi_sync_%' AND VARIABLE_SOURCE IN ('DYNAMIC', 'PERSISTED')";
 
+const MARIADB_SET_AT_RUNTIME: &str = "SELECT VARIABLE_NAME FROM information_schema.system_variables \
+    WHERE VARIABLE_NAME LIKE 'RPL_SEMI_SYNC_%' AND GLOBAL_VALUE_ORIGIN = 'SQL'";
+const MARIADB_VARIABLES: &str = " OR Variable_name IN ('gtid_strict_mode', 'wsrep_on', \
+    'encrypt_binlog', 'binlog_storage_engine')";
 const EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
     WHERE STATUS IN ('SLAVESIDE_DISABLED', 'REPLICA_SIDE_DISABLED') LIMIT 5";
 
@@ -73,6 +78,8 @@ pub enum Question {
     Session,
     /// Includes the lock holder. If there is none, no earlier task can change what is read next.
     Identity,
+    /// The same for a server without a UUID.
+    MariadbIdentity,
     Variables,
     Status,
     Persisted,
@@ -90,8 +97,9 @@ pub enum Question {
 
 impl Question {
     /// The queries of an observation, in order.
-    pub(super) const ALL: [Question; 12] = [
+    pub(super) const ALL: [Question; 13] = [
         Question::Identity,
+        Question::MariadbIdentity,
         Question::Variables,
         Question::Status,
         Question::Persisted,
@@ -118,6 +126,24 @@ impl Question {
                     "SELECT VERSION(), @@GLOBAL.server_uuid, CURRENT_USER(), IS_USED_LOCK('{LOCK}')"
                 ));
             }
+            Question::MariadbIdentity => {
+                let sql = || {
+                    format!(
+                        "SELECT VERSION(), @@GLOBAL.server_id, CURRENT_USER(), IS_USED_LOCK('{LOCK}')"
+                    )
+                };
+                return seen.version.is_empty().then(sql);
+            }
+            Question::Variables if seen.is_mariadb() => {
+                return Some([VARIABLES, MARIADB_VARIABLES].concat());
+            }
+            Question::SetAtRuntime if seen.is_mariadb() && seen.semi_sync().is_some() => {
+                MARIADB_SET_AT_RUNTIME
+            }
+            Question::Channels if seen.is_mariadb() => "SHOW ALL SLAVES STATUS",
+            Question::Gtids if seen.is_mariadb() => {
+                "SELECT @@GLOBAL.gtid_binlog_state, BINLOG_GTID_POS('', 4), @@GLOBAL.gtid_slave_pos"
+            }
             Question::Variables => VARIABLES,
             Question::Settings => SETTINGS,
             Question::Status => STATUS,
@@ -134,7 +160,9 @@ impl Question {
             Question::Sessions if with_sessions && seen.has(Privilege::Process) => SESSIONS,
             // It needs the binlog's lock, which a rotation holds while it waits for stuck commits.
             Question::BinlogFilters if with_sessions && seen.waiting_commits() > 0 => return None,
-            Question::BinlogFilters if seen.release() >= SHOW_BINARY_LOG_STATUS => {
+            Question::BinlogFilters
+                if seen.release() >= SHOW_BINARY_LOG_STATUS && !seen.is_mariadb() =>
+            {
                 "SHOW BINARY LOG STATUS"
             }
             Question::BinlogFilters => "SHOW MASTER STATUS",
@@ -168,6 +196,7 @@ impl Question {
             (Question::Membership, Some(group)) if code == MEMBER_IS_OFFLINE => {
                 group.is_online = Some(false)
             }
+            (Question::Identity, _) if code == UNKNOWN_VARIABLE => {}
             (Question::Membership | Question::Events | Question::Sessions, _) => {}
             (Question::Channels | Question::BinlogFilters | Question::Persisted, _)
                 if DENIED.contains(&code) => {}
@@ -180,12 +209,12 @@ impl Question {
         let firsts = || rows.iter().filter_map(|row| row.first());
         match self {
             Question::Session => {}
-            Question::Identity => {
+            Question::Identity | Question::MariadbIdentity => {
                 let [version, uuid, account, holder] = rows.first()?.as_slice() else {
                     return None;
                 };
                 (seen.version, seen.account) = (printable(version), printable(account));
-                (seen.uuid, seen.lock_holder) = (uuid.parse().ok()?, holder.parse().ok());
+                (seen.uuid, seen.lock_holder) = (Uuid::of_identity(uuid)?, holder.parse().ok());
             }
             Question::Variables => {
                 seen.variables = pairs(rows)?;
@@ -216,10 +245,11 @@ impl Question {
                 seen.channels = Some(all?.into_iter().filter(is_async).collect());
             }
             Question::Gtids => {
-                let [executed, purged] = rows.first()?.as_slice() else {
+                let [executed, purged, replicated @ ..] = rows.first()?.as_slice() else {
                     return None;
                 };
                 (seen.executed, seen.purged) = (executed.parse().ok()?, purged.parse().ok()?);
+                seen.replicated = replicated.concat().parse().ok()?;
             }
             Question::Grants => {
                 seen.privileges = firsts()
@@ -284,7 +314,9 @@ fn options(row: &NamedRow<'_>, names: &[&str]) -> String {
 }
 
 fn channel(row: &NamedRow<'_>) -> Option<Channel> {
-    const FILTERS: [&str; 8] = [
+    const FILTERS: [&str; 10] = [
+        "replicate_do_domain_ids",
+        "replicate_ignore_domain_ids",
         "replicate_do_db",
         "replicate_ignore_db",
         "replicate_do_table",
@@ -300,7 +332,7 @@ fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         Some(format!("error {code}: {}", printable(text(message))))
     };
     let receiver = *row.get("replica_io_running")?;
-    Some(Channel {
+    let mut channel = Channel {
         name: text("channel_name").to_owned(),
         host: printable(text("source_host")),
         port: text("source_port").parse().unwrap_or(0),
@@ -315,7 +347,19 @@ fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         delay_s: text("sql_delay").parse().unwrap_or(0),
         filters: options(row, &FILTERS),
         retrieved: text("retrieved_gtid_set").parse::<GtidSet>().ok()?,
-    })
+    };
+    // Only MariaDB has this column.
+    if let Some(name) = row.get("connection_name") {
+        (channel.name, channel.source_uuid) = (
+            (*name).to_owned(),
+            Uuid::of_identity(text("source_server_id")),
+        );
+        // It discards the relay log of a stopped channel.
+        if channel.is_running() {
+            channel.retrieved = text("gtid_io_pos").parse().ok()?;
+        }
+    }
+    Some(channel)
 }
 
 fn session(row: &[String]) -> Option<Session> {

@@ -26,8 +26,7 @@ impl Planner<'_> {
         let is_blocked = self
             .watch(server)
             .is_some_and(|watch| watch.is_lock_blocked());
-        // Without this privilege, `offline_mode` is denied or locks kingbus out too.
-        let can_evict = seen.is_writable() && seen.has(Privilege::ConnectionAdmin);
+        let can_evict = seen.is_writable() && can_evict(&seen);
         let actions = match self.view.intents.demoted(server) {
             Some(demoted) if can_evict && (is_blocked || demoted.offline) => {
                 self.evict(demoted, &seen)
@@ -107,7 +106,7 @@ impl Planner<'_> {
         // While a visit hangs, the server is as good as silent.
         let is_recent =
             self.view.ms_since(watch.finished_at) <= RECENT_MS || watch.running.is_some();
-        let can_evict = seen.has(Privilege::ConnectionAdmin) && seen.has(Privilege::Process);
+        let can_evict = can_evict(&seen) && seen.has(Privilege::Process);
         let tries_to_fence = seen.is_writable() && can_evict && self.step_ms() < EVICTION_MS_MAX;
         match fence {
             _ if seen.group.is_some() => true,
@@ -126,6 +125,12 @@ impl Planner<'_> {
         self.watch(server)
             .map_or_else(String::new, crate::alerts::fence_error)
     }
+}
+
+/// Without the privilege, `offline_mode` is denied or locks kingbus out too. MariaDB cannot keep clients out,
+/// and one session there waits for a whole group commit, which killing it could acknowledge.
+fn can_evict(seen: &Observation) -> bool {
+    seen.has(Privilege::ConnectionAdmin) && !seen.is_mariadb()
 }
 
 fn fence_actions() -> [Action; 2] {

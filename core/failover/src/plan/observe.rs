@@ -71,7 +71,10 @@ impl Planner<'_> {
             .as_ref()
             .map(|identity| identity.server_uuid);
         let has_foreign = applied.executed.tsids().any(|tsid| Some(tsid.uuid) != own);
-        has_foreign && applied.last.is_none() && self.view.stream != Stream::Down
+        !applied.catalog.flavor().is_mariadb()
+            && has_foreign
+            && applied.last.is_none()
+            && self.view.stream != Stream::Down
     }
 
     /// Visits every idle server whose observation is due.

@@ -24,7 +24,7 @@ impl Planner<'_> {
                 unblock_applier(seen)
                     .into_iter()
                     .chain([stop])
-                    .chain(connect(name.clone()))
+                    .chain(connect(name.clone(), seen))
                     .collect()
             }
             Some(_) | None => towards(ChannelGoal::RUNNING, seen, channel),
@@ -70,7 +70,8 @@ impl Planner<'_> {
         let is_applied = |channel: &Channel| seen.executed.contains_set(&channel.retrieved);
         let mut actions = Vec::new();
         for channel in &direct {
-            if channel.receiver {
+            // MariaDB discards the relay log once both threads have stopped.
+            if channel.receiver && (channel.applier || !seen.is_mariadb() || is_applied(channel)) {
                 actions.push(Action::Stop(channel.name.clone(), Threads::Receiver));
             } else if !channel.applier && !is_applied(channel) {
                 actions.push(Action::Start(channel.name.clone(), Threads::Applier));
@@ -137,7 +138,7 @@ fn towards(goal: ChannelGoal, seen: &Observation, channel: Option<&Channel>) -> 
                 Action::Remove(name.clone()),
             ]);
         }
-        (ChannelGoal::RUNNING, None) => actions.extend(connect(Topology::new_channel(seen))),
+        (ChannelGoal::RUNNING, None) => actions.extend(connect(Topology::new_channel(seen), seen)),
         (_, None) => {}
         (ChannelGoal::Threads { receiver, applier }, Some(channel)) => {
             let threads = [
@@ -170,9 +171,12 @@ pub(super) fn unblock_applier(seen: &Observation) -> Vec<Action> {
         .collect()
 }
 
-fn connect(name: String) -> [Action; 2] {
-    [
-        Action::Connect(name.clone()),
-        Action::Start(name, Threads::Both),
-    ]
+fn connect(name: String, seen: &Observation) -> Vec<Action> {
+    let mut actions = vec![Action::Connect(name.clone())];
+    actions.extend(
+        seen.is_mariadb()
+            .then(|| Action::ResumeAfterBinlog(name.clone())),
+    );
+    actions.push(Action::Start(name, Threads::Both));
+    actions
 }

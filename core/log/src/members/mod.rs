@@ -28,6 +28,14 @@ pub const MEMBERS_MAX: usize = 16;
 /// Maximum length of a member's address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 255;
 
+/// The amount added to a node ID on each rejoin.
+pub const REJOIN_STEP: u64 = 1_000;
+
+/// Returns the node ID as it appears in the node's configuration file.
+pub fn configured(id: NodeId) -> NodeId {
+    NodeId(id.0 % REJOIN_STEP)
+}
+
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

@@ -13,7 +13,7 @@ use super::catalog::{Catalog, Command};
 use super::commit_times::CommitTimes;
 use super::index::{BinlogFile, ChunkRow, Content, IndexOp};
 use super::meta::{Change, Meta};
-use super::schemas::StoredSchemas;
+use super::schemas::{StoredSchemas, Tracking};
 use crate::chunk::Part;
 use crate::members::Members;
 use crate::state::meta::LastTransaction;
@@ -70,6 +70,7 @@ pub struct Applied {
     pub ancestors: Vec<DiskId>,
     /// The location of the schema history.
     pub schemas: Option<StoredSchemas>,
+    pub schema_tracking: Tracking,
 }
 
 /// A transaction of which only some parts have been applied.
@@ -268,7 +269,7 @@ impl Applied {
             return;
         }
         let source = self.catalog.identity.as_ref().map(|i| i.server_uuid);
-        let is_own = |last: &LastTransaction| Some(last.gtid.tsid.uuid) == source;
+        let is_own = |last: &LastTransaction| Some(last.gtid.tsid.uuid.server()) == source;
         let last = match self.cluster_version {
             // That version identifies a transaction by its commit time alone.
             Version::SECOND => last
@@ -344,14 +345,15 @@ impl Applied {
                 self.catalog.failover_state.switch = None;
                 self.catalog.failover_state.intents = (**intents).clone();
             }
-            Command::Consume { change, .. } => self.catalog.consumers.change(change),
-            Command::Schemas { new: None, .. } => self.schemas = None,
-            Command::Schemas { new: Some(new), .. } => {
-                if new.replaces.is_none() || new.replaces == self.schemas.map(|kept| kept.entry) {
-                    let (entry, needs) = (self.index, new.needs);
-                    self.schemas = Some(StoredSchemas { entry, span, needs });
+            Command::Consume { change, .. } => self.catalog.change_consumer(change),
+            Command::Registry { change, .. } => self.catalog.registry.apply(change),
+            Command::Place(placement) => {
+                if placement.version > self.catalog.placement.version {
+                    self.catalog.placement.clone_from(placement);
                 }
             }
+            Command::Cdc { change, .. } => self.catalog.change_cdc(change, self.index),
+            Command::Schemas { new, .. } => self.set_schemas(new.as_ref(), span),
             Command::SetRetention { limits, .. } => self.catalog.limits = *limits,
             Command::Refuse(refusal) => self.catalog.refusal = Some(refusal.clone()),
             Command::Skip(gtids) => {

@@ -8,6 +8,7 @@ use kingbus_api::retention::Limits;
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::{Unreadable, Version};
+use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_protocol::accounts::{AccountChange, Accounts};
 use kingbus_protocol::compression::CompressionSettings;
@@ -15,11 +16,13 @@ use kingbus_protocol::encryption::Encryption;
 use serde::{Deserialize, Serialize};
 
 use super::base::Base;
+use super::cdc::{Cdc, CdcChange};
 use super::consumers::{ConsumerChange, Consumers};
 use super::failover_state::{FailoverChange, FailoverState};
 use super::intents::Intents;
 use super::schemas::NewSchemas;
 use super::stored::{self, v1, v2, v3};
+use super::streams::{Placement, Registry, RegistryChange};
 use crate::chunk::BODY_BYTES_MAX;
 
 /// Where a cluster that has no transactions yet starts replicating.
@@ -220,6 +223,20 @@ pub enum Command {
         number: u64,
         update: Box<SourceUpdate>,
     },
+    /// Change the query server, a snapshot or a sink.
+    Cdc {
+        by: u64,
+        number: u64,
+        change: Box<CdcChange>,
+    },
+    /// Change the registry of streams.
+    Registry {
+        by: u64,
+        number: u64,
+        change: Box<RegistryChange>,
+    },
+    /// Adopt this placement, unless a later one has been adopted.
+    Place(Placement),
 }
 
 /// The catalog after all commands so far.
@@ -245,9 +262,20 @@ pub struct Catalog {
     pub failover_state: FailoverState,
     /// The registered row change consumers.
     pub consumers: Consumers,
+    pub cdc: Cdc,
+    /// Empty except in the default stream.
+    pub registry: Registry,
+    pub placement: Placement,
 }
 
 impl Catalog {
+    /// Returns the flavor of the stored binlog, or MySQL's before there is a source.
+    pub fn flavor(&self) -> Flavor {
+        self.identity
+            .as_ref()
+            .map_or(Flavor::MySql, |source| Flavor::of(&source.version))
+    }
+
     /// Returns the definitions of the source, the candidates and the former sources.
     pub fn definitions(&self) -> impl Iterator<Item = &SourceDefinition> {
         let failover = &self.failover_state;
@@ -267,6 +295,12 @@ impl Catalog {
         if !self.accepts(update) {
             return;
         }
+        let reseal = |sealed: &mut Sealed| {
+            if let Some((_, new)) = update.resealed.iter().find(|(old, _)| old == sealed) {
+                sealed.clone_from(new);
+            }
+        };
+        self.cdc.sealed_mut().for_each(reseal);
         let failover = &mut self.failover_state;
         let candidates = failover
             .candidates
@@ -284,11 +318,9 @@ impl Catalog {
                 definition.clone_from(new);
             }
             let key = definition.encryption.key.as_mut();
-            for sealed in key.into_iter().chain([&mut definition.password]) {
-                if let Some((_, new)) = update.resealed.iter().find(|(old, _)| old == sealed) {
-                    sealed.clone_from(new);
-                }
-            }
+            key.into_iter()
+                .chain([&mut definition.password])
+                .for_each(reseal);
         }
     }
 }
@@ -305,6 +337,17 @@ impl Command {
         let of_third = |command: v3::Command| stored::encode(&[KIND, 3], &command);
         match self {
             Command::SetIntents(intents) => of_third(v3::Command::SetIntents(intents.clone())),
+            Command::Cdc { by, number, change } => of_third(v3::Command::Cdc {
+                by: *by,
+                number: *number,
+                change: change.clone(),
+            }),
+            Command::Registry { by, number, change } => of_third(v3::Command::Registry {
+                by: *by,
+                number: *number,
+                change: change.clone(),
+            }),
+            Command::Place(placement) => of_third(v3::Command::Place(placement.clone())),
             Command::StandDown(reason) => of_third(v3::Command::StandDown(*reason)),
             Command::UpdateSource { by, number, update } => of_third(v3::Command::UpdateSource {
                 by: *by,

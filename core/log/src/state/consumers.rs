@@ -38,6 +38,13 @@ pub enum ConsumerChange {
     Remove(String),
 }
 
+impl ConsumerChange {
+    pub fn name(&self) -> &str {
+        let (ConsumerChange::Is(Consumer { name, .. }) | ConsumerChange::Remove(name)) = self;
+        name
+    }
+}
+
 /// All consumers, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consumers(BTreeMap<String, Consumer>);

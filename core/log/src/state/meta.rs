@@ -210,7 +210,7 @@ fn file_header(chunk: &Chunk, events: &[u8]) -> Option<(u32, u32)> {
         return None;
     }
     let rest = events.get(format.len as usize..)?;
-    let previous = Header::parse(rest).filter(|h| h.kind == event::kind::PREVIOUS_GTIDS);
+    let previous = Header::parse(rest).filter(|h| event::kind::is_previous_gtids(h.kind));
     let previous_len = previous.map_or(0, |h| h.len);
     (previous_len as usize <= rest.len()).then_some((format.len, format.len + previous_len))
 }

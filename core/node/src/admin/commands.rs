@@ -5,6 +5,7 @@ use kingbus_api::refusal::ErrorCode;
 use kingbus_api::retention::Limits;
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::{Command, SourceDefinition, SourceUpdate};
+use kingbus_log::state::cdc::Rejection;
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_protocol::encryption::Encryption;
 
@@ -88,6 +89,16 @@ impl RequestHandler<'_> {
     }
 
     pub(crate) fn change_consumer(&mut self, token: u64, change: ConsumerChange) {
+        if self
+            .node
+            .applied
+            .catalog
+            .cdc
+            .sinks
+            .contains_key(change.name())
+        {
+            return self.answer(token, Some(super::cdc::refusal(Rejection::OwnedBySink)));
+        }
         let consumers = &self.node.applied.catalog.consumers;
         let (code, text) = match &change {
             _ if self.node.applied.cluster_version < Version::SECOND => (

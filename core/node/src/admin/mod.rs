@@ -1,9 +1,11 @@
 //! Tracks admin requests until their log entry is applied, and answers them.
 
 mod accounts;
+mod cdc;
 mod commands;
 mod forwarding;
 mod schema_history;
+mod streams;
 
 use std::collections::BTreeMap;
 

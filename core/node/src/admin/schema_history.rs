@@ -17,6 +17,7 @@ impl RequestHandler<'_> {
             is_lost: is_before(applied.first()),
             is_due: self.node.is_schema_history_old() && self.consensus.leads_with_all_applied(),
             source: applied.catalog.source.clone(),
+            end: (applied.scn(), applied.file_source),
         });
         self.out
             .push_back(Effect::Admin(AdminEffect::Schemas { token, schemas }));

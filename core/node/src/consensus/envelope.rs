@@ -75,6 +75,11 @@ impl Envelope {
         self.message.msg_type == ENVELOPE_ONLY && !self.message.context.is_empty()
     }
 
+    /// Whether the message is an append, which Raft rejects if it overtakes an earlier one.
+    pub fn is_append(&self) -> bool {
+        self.message.msg_type == MessageType::MsgAppend
+    }
+
     /// Wraps an encoded control message from a node that has no log.
     pub(crate) fn without_log(from: NodeId, to: NodeId, payload: &Bytes) -> Envelope {
         Envelope {

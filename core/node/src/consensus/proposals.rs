@@ -30,7 +30,7 @@ impl Consensus {
     /// transfer is in progress, too many entries are unapplied, or the disks are nearly full.
     pub(crate) fn propose_chunk(&mut self, node: &NodeState, body: Bytes) -> Option<Index> {
         assert!(self.is_leader(), "only the leader proposes binlog");
-        if self.is_log_full(node) || node.is_short_of_space() {
+        if self.is_log_full(node) || node.is_short_of_space() || node.exceeded_quota().is_some() {
             return None;
         }
         self.raft.raft.step(proposal(node.config.id.0, body)).ok()?;

@@ -15,7 +15,7 @@ use raft::eraftpb::Message;
 use raft::{ReadState, Ready};
 use serde::Serialize;
 
-use super::disk_stall::Stall;
+use super::disk_stall::{Stall, take_heartbeats};
 use super::follower_commit::DurableNotice;
 use super::learner_throttle::LearnerThrottle;
 use super::snapshot::Snapshots;
@@ -51,6 +51,8 @@ struct Pending {
     seq: u64,
     /// Whether it contains a new term or vote, or the commit index that ends a joint change.
     hard: bool,
+    /// Whether it contains a new term or vote.
+    has_new_term: bool,
     /// Messages to send once it is durable.
     #[serde(serialize_with = "fingerprint::messages")]
     messages: Vec<Message>,
@@ -67,6 +69,7 @@ pub(crate) struct Batch {
     hard: Option<HardState>,
     /// Whether the leader's messages must wait for this batch too.
     is_withheld: bool,
+    has_new_term: bool,
     /// Whether this batch or an earlier one has a term or vote that is not durable yet.
     is_term_pending: bool,
     /// Messages that must wait until the batch is durable.
@@ -119,6 +122,10 @@ impl Replication {
         &self.writer
     }
 
+    pub(crate) fn set_segment_bytes(&mut self, bytes: u64) {
+        self.writer.set_segment_bytes(bytes);
+    }
+
     /// Returns the number of ready states that wait for the disk.
     pub(crate) fn pending_batches(&self) -> usize {
         self.pending.len()
@@ -143,6 +150,11 @@ impl Replication {
     /// change is withheld in the same way.
     pub(crate) fn is_term_pending(&self) -> bool {
         self.pending.iter().any(|pending| pending.hard)
+    }
+
+    /// Whether Raft's current term and vote are on disk.
+    pub(super) fn is_term_durable(&self, consensus: &Consensus) -> bool {
+        self.hard == consensus.hard_state() && !self.pending.iter().any(|one| one.has_new_term)
     }
 
     /// Whether a snapshot is not durable yet. Until it is, this node does not start an election:
@@ -200,7 +212,7 @@ impl ReplicationHandler<'_> {
 
     fn take_ready(&mut self) -> Batch {
         let mut ready = self.consensus.raft.ready();
-        let messages = ready.take_messages();
+        let mut messages = ready.take_messages();
         let ends_joint = self.commits_end_of_joint_change();
         let hard = ready.hs().filter(|_| ready.must_sync());
         let hard = hard.map(|hs| HardState {
@@ -214,10 +226,12 @@ impl ReplicationHandler<'_> {
             hard.is_some_and(|hard| std::mem::replace(&mut self.replication.hard, hard) != hard);
         let is_withheld = has_new_term || ends_joint;
         let is_term_pending = is_withheld || self.replication.is_term_pending();
-        let (now, deferred) = if is_term_pending {
-            (Vec::new(), messages)
-        } else {
+        let (now, deferred) = if !is_term_pending {
             (messages, Vec::new())
+        } else if !has_new_term && self.replication.is_term_durable(self.consensus) {
+            (take_heartbeats(&mut messages), messages)
+        } else {
+            (Vec::new(), messages)
         };
         self.send(now);
         let restored = (!ready.snapshot().is_empty()).then(|| {
@@ -233,6 +247,7 @@ impl ReplicationHandler<'_> {
             ready,
             hard,
             is_withheld,
+            has_new_term,
             is_term_pending,
             deferred,
             restored,
@@ -259,6 +274,7 @@ impl ReplicationHandler<'_> {
             mut ready,
             hard,
             is_withheld,
+            has_new_term,
             is_term_pending,
             mut deferred,
             restored,
@@ -280,6 +296,7 @@ impl ReplicationHandler<'_> {
             ready: ready.number(),
             seq,
             hard: is_withheld,
+            has_new_term,
             messages: deferred,
             snapshot: restored.map(|base| base.applied.index.0),
             since: self.node.now,

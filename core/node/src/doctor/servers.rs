@@ -102,9 +102,18 @@ fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {
         let fix = "Disable semi-sync on them, or let them replicate from kingbus.";
         report.warn("semi-sync", text, fix);
     }
-    if seen.persisted.is_some() && !seen.semi_sync_survives_restart() {
-        let text = "The semi-sync settings would be lost when the source restarts.";
-        report.warn("semi-sync", text, "Set them again with SET PERSIST.");
+    if seen.shows_origins() && !seen.semi_sync_survives_restart() {
+        let (text, fix) = match seen.is_mariadb() {
+            true => (
+                "Semi-sync was set with SET GLOBAL, so kingbus cannot tell whether it survives a restart.",
+                "Add the settings to my.cnf. This warning ends at the next restart.",
+            ),
+            false => (
+                "The semi-sync settings would be lost when the source restarts.",
+                "Set them again with SET PERSIST.",
+            ),
+        };
+        report.warn("semi-sync", text, fix);
     }
     if !status.semi_sync {
         let text = "kingbus is not connected as a semi-sync replica.";
@@ -219,7 +228,7 @@ pub(super) fn check_candidate(
 
 /// Says how to change a global variable permanently.
 fn set(seen: &Observation, name: &str, value: &str) -> String {
-    match seen.release().0 >= [8, 0, 0] {
+    match seen.release().0 >= [8, 0, 0] && !seen.is_mariadb() {
         true => format!("Run `SET PERSIST {name} = {value}`."),
         false => format!("Run `SET GLOBAL {name} = {value}`, and add it to my.cnf."),
     }

@@ -105,6 +105,7 @@ fn view<'a>(node: &'a NodeState, ingest: &Ingest, intents: &'a Intents) -> View<
             .filter(|at| *at > Tick(0) && !injected(Bug::ErrorTakenForSilence)),
         voters_cannot_reach: ingest.is_unreachable_from_all(node),
         store_uuid: node.config.cluster,
+        store_server_id: node.config.server_id,
         hooks: node.config.options.hooks,
         has_long_password: node.config.options.has_long_password,
     }

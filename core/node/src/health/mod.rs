@@ -9,15 +9,17 @@
 //! Each node detects its own problems and reports them. The only problem that the others have to
 //! detect is that it is unreachable.
 
+mod cdc;
 mod growth;
 pub(crate) mod replica_roster;
 pub(crate) mod round_trip;
 
 use std::collections::BTreeMap;
 
-use kingbus_api::alert::{Alert, AlertStatus, Kind};
+use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::failover::FailoverStatus;
 use kingbus_api::report::{NodeReport, ReplicaReport, Report};
+use kingbus_api::schema::SchemaReport;
 use kingbus_api::states::{Commits, NodeRole};
 use kingbus_api::status::SourceStatus;
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
@@ -112,6 +114,9 @@ pub(crate) struct Health {
     growth: Growth,
     timings: PeerTimings,
     pub(crate) roster: ReplicaRoster,
+    /// The latest report of a leader's schema tracker.
+    pub(crate) schema: Option<Box<SchemaReport>>,
+    pub(crate) cdc: cdc::CdcHealth,
     /// Why archiving is failing, if this node is the leader.
     archive_error: Option<String>,
     /// The archived objects that are lost or corrupt.
@@ -212,6 +217,20 @@ impl Health {
         }
     }
 
+    /// On the leader, sends the report of a background task to the other nodes.
+    pub(crate) fn announce(
+        &self,
+        node: &NodeState,
+        consensus: &Consensus,
+        peers: &Peers,
+        out: &mut Effects,
+        message: &ControlMessage,
+    ) {
+        if consensus.is_leader() && node.applied.cluster_version >= Version::THIRD {
+            peers.send_control(node, consensus, out, message, self.reports.keys().copied());
+        }
+    }
+
     /// Starts and stops tracking nodes to match the membership. Returns whether this node exchanges
     /// reports: a non-member does not, and the first cluster version has none.
     pub(crate) fn track_members(&mut self, node: &NodeState, role: NodeRole) -> bool {
@@ -302,6 +321,14 @@ impl Health {
         id == node.config.id || last.is_some_and(|(at, report)| report.is_some() && recent(*at))
     }
 
+    /// Whether a member is reachable and can trust its log.
+    pub(crate) fn is_intact(&self, node: &NodeState, id: NodeId) -> bool {
+        self.is_reachable(node, id)
+            && self
+                .report_of(id)
+                .is_none_or(|report| report.role != NodeRole::Corrupt)
+    }
+
     /// Returns a member's latest report.
     pub(crate) fn report_of(&self, id: NodeId) -> Option<&Report> {
         self.reports.get(&id)?.1.as_ref()
@@ -370,7 +397,7 @@ impl Health {
     }
 
     /// Returns all alerts in the cluster: blocked commits first, and then by severity.
-    pub(crate) fn alerts(&self, node: &NodeState) -> Vec<AlertStatus> {
+    pub(crate) fn alerts(&self, node: &NodeState) -> Vec<Alert> {
         let mut all = self.own_alerts(node);
         for (id, (at, report)) in &self.reports {
             let for_ms = node.ms_since(*at);
@@ -404,7 +431,7 @@ impl Health {
         all.dedup_by(|a, b| {
             a.kind == b.kind && matches!(a.kind, Kind::NoLeader | Kind::CommitsBlocked)
         });
-        all.into_iter().map(AlertStatus::from).collect()
+        all
     }
 
     /// Returns the number of members whose reports are tracked.

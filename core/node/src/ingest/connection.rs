@@ -221,7 +221,8 @@ impl IngestHandler<'_> {
         }
     }
 
-    fn established(&mut self, facts: SourceFacts) {
+    fn established(&mut self, mut facts: SourceFacts) {
+        self.resolve(&mut facts);
         self.source_reached();
         self.ingest.answered_at = Some(self.node.now);
         self.ingest.server_uuid = Some(facts.server_uuid);
@@ -274,7 +275,7 @@ impl IngestHandler<'_> {
             // A file from a different source is a different file, even if it has the same name.
             let of_source = applied.file_source == Some(identity.server_uuid);
             let last = applied.last.filter(|last| {
-                let is_own = last.gtid.tsid.uuid == identity.server_uuid;
+                let is_own = last.gtid.tsid.uuid.server() == identity.server_uuid;
                 let is_there =
                     !self.ingest.source_purged.contains(&last.gtid) && !last_is_unavailable;
                 of_source && is_own && is_there
@@ -324,9 +325,23 @@ impl IngestHandler<'_> {
     fn probe_if_due(&mut self) {
         let is_first = self.ingest.probed_at == Tick(0);
         let due = is_first || self.ingest.probed_at.after_ms(PROBE_INTERVAL_MS) <= self.node.now;
-        if !due || self.node.applied.cluster_version < Version::SECOND {
-            return;
+        if due && self.node.applied.cluster_version >= Version::SECOND {
+            self.probe();
         }
+    }
+
+    /// Queries the source ahead of schedule, unless a query is outstanding: its answer would be taken
+    /// for that of the new one.
+    pub(crate) fn probe_early(&mut self) {
+        let answered = self.ingest.source_gtids().map(|(_, asked_at)| asked_at);
+        if matches!(self.ingest.state, State::Streaming(_))
+            && answered == Some(self.ingest.probed_at)
+        {
+            self.probe();
+        }
+    }
+
+    fn probe(&mut self) {
         self.ingest.probed_at = self.node.now;
         self.ingest.executed_at_probe = self.node.applied.executed.clone();
         if let Some(definition) = self.node.applied.catalog.source.clone() {
@@ -374,6 +389,9 @@ impl IngestHandler<'_> {
             | Command::Schemas { .. }
             | Command::SetRetention { .. }
             | Command::Consume { .. }
+            | Command::Cdc { .. }
+            | Command::Registry { .. }
+            | Command::Place(_)
             | Command::SetClusterVersion(_)
             | Command::Begin { .. }
             | Command::Identify(_)

@@ -256,15 +256,17 @@ impl IngestHandler<'_> {
             SourceInput::Established { epoch, facts } if self.ingest.is_current(epoch) => {
                 self.ingest.state = State::AwaitingApply(Box::new(facts));
             }
-            SourceInput::Probed { epoch, facts } if self.ingest.is_current(epoch) => {
+            SourceInput::Probed { epoch, mut facts } if self.ingest.is_current(epoch) => {
+                self.resolve(&mut facts);
                 let asked = self.ingest.probed_at;
                 self.record_latency((self.node.now.0 - asked.0) * TICK_MS);
                 self.probed(&facts);
             }
             SourceInput::Probed {
                 epoch: PROBE,
-                facts,
+                mut facts,
             } => {
+                self.resolve(&mut facts);
                 self.ingest.watch.probed(&facts);
                 self.probe_answered();
             }

@@ -106,6 +106,9 @@ fn affects_source_connection(command: &Command) -> bool {
         | Command::SetClusterVersion(_)
         | Command::Account { .. }
         | Command::Consume { .. }
+        | Command::Cdc { .. }
+        | Command::Registry { .. }
+        | Command::Place(_)
         | Command::Schemas { .. }
         | Command::SetRetention { .. } => false,
     }

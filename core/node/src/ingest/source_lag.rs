@@ -6,6 +6,7 @@
 
 use kingbus_api::alert::Kind;
 use kingbus_base::types::Tick;
+use kingbus_source::mariadb;
 
 use super::Ingest;
 use crate::health::Health;
@@ -85,6 +86,21 @@ impl Ingest {
                                 acknowledgements"
             );
             all.push((Kind::SourceDoesNotWait, text));
+        }
+        if let Some(source) = &node.applied.catalog.identity
+            && node.applied.catalog.flavor().is_mariadb()
+        {
+            let wait_point = mariadb::wait_point_warning(&source.variables)
+                .filter(|_| self.semi_sync && self.watch.is_enabled == Some(true));
+            if let Some(text) = mariadb::fragmentation_warning(&node.applied.executed)
+                .as_deref()
+                .or(wait_point)
+            {
+                all.push((
+                    Kind::SourceMisconfigured,
+                    format!("Source {address}: {text}"),
+                ));
+            }
         }
         if let Some(error) = &self.lease_error {
             let text = format!("Replicating from {address} without a lease: {error}");

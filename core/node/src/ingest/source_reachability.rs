@@ -37,6 +37,8 @@ const HIGH_LATENCY_MS: u64 = 60;
 const HIGH_LATENCY_PROBES: u32 = 3;
 const MEASURE_INTERVAL_MS: u64 = 60_000;
 
+/// Streams that share a thread also have slow probes while others are busy, which says nothing of distance.
+const HIGH_LATENCY_PROBES_SHARED: u32 = 120;
 /// Leadership moves to a voter only if its latency is lower by this factor.
 const LATENCY_FACTOR: u64 = 3;
 
@@ -61,9 +63,20 @@ pub(super) struct SourceReachability {
     slow_probes: u32,
     /// When the other voters were last asked to measure their latency.
     measure_requested_at: Option<Tick>,
+    /// The voter that was last offered leadership, and when.
+    offered: Option<(NodeId, Tick)>,
 }
 
 impl Ingest {
+    /// Whether a voter that has just been offered leadership is close enough to the source to keep it.
+    pub(crate) fn accepts_offer(&self, node: &NodeState, voter: NodeId, ms: u64) -> bool {
+        let SourceReachability {
+            offered, own_ms, ..
+        } = self.reachability;
+        offered.is_some_and(|(to, at)| to == voter && node.ms_since(at) <= REACHED_MS)
+            && ms < HIGH_LATENCY_MS.max(2 * own_ms)
+    }
+
     /// Whether no voter has reported that it can reach the source, although they have had time to.
     pub(crate) fn is_unreachable_from_all(&self, node: &NodeState) -> bool {
         let had_time = |asked: Tick| asked.after_ms(ANSWER_MS) <= node.now;
@@ -116,16 +129,35 @@ impl IngestHandler<'_> {
         );
     }
 
+    /// Asks a voter to probe the source before it is given leadership.
+    pub(crate) fn ask_for_latency(&mut self, voter: NodeId) {
+        self.ingest.reachability.offered = Some((voter, self.node.now));
+        self.peers.send_control(
+            self.node,
+            self.consensus,
+            self.out,
+            &ControlMessage::Measure,
+            [voter],
+        );
+    }
+
+    fn slow_probes_min(&self) -> u32 {
+        let catalog = &self.node.applied.catalog;
+        match catalog.placement.version > 0 || !catalog.registry.streams.is_empty() {
+            true => HIGH_LATENCY_PROBES_SHARED,
+            false => HIGH_LATENCY_PROBES,
+        }
+    }
+
     /// Records this leader's latency to the source.
     pub(super) fn record_latency(&mut self, ms: u64) {
+        let probes_min = self.slow_probes_min();
         let reach = &mut self.ingest.reachability;
         let is_slow = ms >= HIGH_LATENCY_MS;
         reach.own_ms = ms;
         reach.slow_probes = if is_slow { reach.slow_probes + 1 } else { 0 };
         let asked_lately = |at: Tick| at.after_ms(MEASURE_INTERVAL_MS) > self.node.now;
-        if reach.slow_probes < HIGH_LATENCY_PROBES
-            || reach.measure_requested_at.is_some_and(asked_lately)
-        {
+        if reach.slow_probes < probes_min || reach.measure_requested_at.is_some_and(asked_lately) {
             return;
         }
         reach.measure_requested_at = Some(self.node.now);
@@ -142,7 +174,7 @@ impl IngestHandler<'_> {
     /// Handles another voter's report of its latency to the source.
     pub(crate) fn voter_reported_latency(&mut self, voter: NodeId, ms: u64) {
         let is_nearer = ms * LATENCY_FACTOR < self.ingest.reachability.own_ms
-            && self.ingest.reachability.slow_probes >= HIGH_LATENCY_PROBES;
+            && self.ingest.reachability.slow_probes >= self.slow_probes_min();
         let is_free = !self.consensus.is_transferring() && !self.node.is_excluded_for_space(voter);
         if self.consensus.is_leader() && is_nearer && is_free && self.node.members().is_voter(voter)
         {

@@ -8,6 +8,7 @@
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::version::Version;
+use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::{Command, Identity, Refusal, Start};
@@ -35,7 +36,33 @@ impl Ingest {
 impl IngestHandler<'_> {
     fn source_start(&self) -> Start {
         let source = self.node.applied.catalog.source.as_ref();
-        source.map_or(Start::Earliest, |source| source.start.clone())
+        match source.map_or(Start::Earliest, |source| source.start.clone()) {
+            Start::After(position) => Start::After(self.node.applied.executed.through(&position)),
+            start => start,
+        }
+    }
+
+    /// Makes a MariaDB source's GTIDs comparable with those that the cluster has, or will start after.
+    pub(super) fn resolve(&self, facts: &mut SourceFacts) {
+        match (self.source_start(), &self.node.applied.file) {
+            (Start::After(start), None) => facts.resolve(&start),
+            _ => facts.resolve(&self.node.applied.executed),
+        }
+    }
+
+    fn check_flavor(&self, flavor: Flavor) -> Result<(), String> {
+        let applied = &self.node.applied;
+        let stored = applied.catalog.flavor();
+        if applied.file.is_some() && flavor != stored {
+            return Err(format!(
+                "the source is {flavor}, but the stored binlog is from {stored}. Use a {stored} server, or \
+                 run `kingbus stream create` for this one"
+            ));
+        }
+        if flavor.is_mariadb() && applied.cluster_version < Version::THIRD {
+            return Err("MariaDB requires cluster version 3. Upgrade all nodes first".to_owned());
+        }
+        Ok(())
     }
 
     /// Returns the GTIDs that precede the start of the stored binlog, if they still have to be
@@ -79,11 +106,22 @@ impl IngestHandler<'_> {
     /// purged and the cluster is missing may never have been in its binlog; the binlog files show
     /// whether they were.
     pub(super) fn validate(&self, facts: &SourceFacts) -> Result<(), Failure> {
+        self.check_flavor(facts.flavor())?;
         match (self.source_start(), &self.node.applied.file) {
             (_, Some(_)) if self.node.applied.cluster_version >= Version::SECOND => {
                 check_has_all(&self.node.applied.executed, facts)
             }
             (_, Some(_)) => check_can_resume(&self.node.applied.executed, facts),
+            (Start::After(set), None)
+                if facts.flavor().is_mariadb() && !facts.executed.contains_set(&set) =>
+            {
+                let (start, end) = (set.position(), facts.executed.position());
+                let text = format!(
+                    "the start position {start} is not in the history of this MariaDB source, \
+                     which is at {end}. Correct it with `kingbus source set --start`"
+                );
+                Err(text.into())
+            }
             (Start::After(set), None) => check_can_resume(&set, facts),
             (Start::Earliest | Start::Now, None) => Ok(()),
         }
@@ -109,14 +147,17 @@ impl IngestHandler<'_> {
         }
         let missing = facts.purged.minus(&self.node.applied.executed);
         if !missing.is_empty() && self.ingest.purged.is_none() {
-            self.ingest.purged = Some((self.node.now, missing));
+            self.ingest.purged = Some((self.node.now, missing.position()));
         }
         self.ingest.read_only = facts.read_only;
-        let mut has = facts.executed.of_uuid(facts.server_uuid);
+        let mut has = match facts.flavor() {
+            Flavor::MySql => facts.executed.of_uuid(facts.server_uuid),
+            Flavor::MariaDb => facts.executed.clone(),
+        };
         has.union(&facts.owned);
         self.ingest.source_gtids = Some((has, self.ingest.probed_at));
         if self.ingest.lagging.is_none() {
-            self.ingest.lagging = Some((self.ingest.probed_at, facts.executed.clone()));
+            self.ingest.lagging = Some((self.ingest.probed_at, facts.executed.position()));
             self.ingest.update_lag(self.node);
         }
         self.update_identity(facts);
@@ -218,9 +259,20 @@ fn check_has_all(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
     }
     let lost = errant.of_uuid(facts.server_uuid);
     if !lost.is_empty() {
+        let domains = facts.executed.domain_ends();
+        let is_deleted = lost.tsids().all(|tsid| {
+            tsid.domain()
+                .is_some_and(|domain| !domains.contains_key(&domain))
+        });
+        let hint = match is_deleted && !domains.is_empty() {
+            true => {
+                ". After DELETE_DOMAIN_ID, which is not supported, create a new stream with --start now"
+            }
+            false => "",
+        };
         return Err(Failure {
             mismatch: Some(HistoryMismatch::Lost(lost.clone())),
-            ..lost_text(&lost).into()
+            ..(lost_text(&lost) + hint).into()
         });
     }
     let text = format!(

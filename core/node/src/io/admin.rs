@@ -1,7 +1,9 @@
 //! Defines the admin requests and their responses.
 
+use kingbus_api::cdc::CdcReport;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::retention::Limits;
+use kingbus_api::schema::SchemaReport;
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_api::timeline::TimelineMessage;
@@ -10,10 +12,12 @@ use kingbus_failover::Request;
 use kingbus_log::RepairCopy;
 use kingbus_log::members::MemberChange;
 use kingbus_log::state::catalog::{Catalog, SourceDefinition, SourceUpdate};
+use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_log::state::failover_state::FailoverChange;
 use kingbus_log::state::index::{BinlogFile, ListedFile, Row};
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
+use kingbus_log::state::streams::{Placement, RegistryChange};
 use kingbus_protocol::accounts::AccountChange;
 use serde::{Deserialize, Serialize};
 
@@ -95,6 +99,8 @@ pub enum AdminInput {
     SetLimits { token: u64, limits: Option<Limits> },
     /// Get the location of the schema history.
     Schemas { token: u64 },
+    /// The schema tracker's report, for the status of all nodes.
+    SchemaReport(Box<SchemaReport>),
     /// Store this schema history.
     SetSchemas {
         token: u64,
@@ -136,6 +142,19 @@ pub enum AdminInput {
         to: Option<NodeId>,
         message: TimelineMessage,
     },
+    /// Change the query server, a snapshot or a sink.
+    ChangeCdc { token: u64, change: Box<CdcChange> },
+    /// A report for the status of all nodes. There is no response.
+    CdcReport(CdcReport),
+    /// Change the registry of streams.
+    ChangeRegistry {
+        token: u64,
+        change: Box<RegistryChange>,
+    },
+    /// Adopt a placement, and with the first one this source. There is no response.
+    Place(Placement, Option<Box<SourceDefinition>>),
+    /// Transfer leadership to this voter if it is about as close to the source. There is no response.
+    OfferLeadership(NodeId),
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.

@@ -5,8 +5,10 @@ use kingbus_api::input::time;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::timeline::{EventKind, NewEvent};
 use kingbus_failover::Request;
+use kingbus_log::state::cdc::{CdcChange, QueryServer, SinkChange};
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_log::state::failover_state::{FailoverChange, Policy};
+use kingbus_log::state::streams::{RegistryChange, StreamChange};
 
 use super::AdminInput;
 
@@ -83,6 +85,8 @@ impl Action {
                 ConsumerChange::Is(_) => return None,
                 ConsumerChange::Remove(name) => (REMOVE, format!("the consumer '{name}'")),
             },
+            AdminInput::ChangeCdc { change, .. } => cdc_change(change)?,
+            AdminInput::ChangeRegistry { change, .. } => registry_change(change)?,
             AdminInput::Rejoin { .. } => (START, "a rejoin under a new node ID".to_owned()),
             AdminInput::ForgetReplica { server_id, .. } => {
                 let replica = format!("the replica with server ID {server_id}");
@@ -97,6 +101,10 @@ impl Action {
             | AdminInput::StepDown { .. }
             | AdminInput::Archive { .. }
             | AdminInput::ArchiveCorruption(_)
+            | AdminInput::SchemaReport(_)
+            | AdminInput::CdcReport(_)
+            | AdminInput::Place(..)
+            | AdminInput::OfferLeadership(_)
             | AdminInput::ArchiveVerified { .. }
             | AdminInput::RepairCopies { .. }
             | AdminInput::Timeline { .. } => return None,
@@ -123,6 +131,66 @@ impl Action {
             ..NewEvent::new(EventKind::Operator, severity, text)
         }
     }
+}
+
+fn registry_change(change: &RegistryChange) -> Option<(Verb, String)> {
+    Some(match change {
+        RegistryChange::Create(stream) => (
+            ("create", "Created"),
+            format!("the stream '{}'", stream.name),
+        ),
+        RegistryChange::Stream(_, name, change) => match change {
+            StreamChange::Delete => (("delete", "Deleted"), format!("the stream '{name}'")),
+            StreamChange::Move { .. } => (START, format!("a move of the stream '{name}'")),
+            StreamChange::Set { .. } => (CHANGE, format!("the settings of the stream '{name}'")),
+            StreamChange::Rebuild(member) => (
+                START,
+                format!("a rebuild of member {member} of the stream '{name}'"),
+            ),
+            StreamChange::Progress { .. } => return None,
+        },
+        RegistryChange::Drain(node, true) => (START, format!("draining node {node}")),
+        RegistryChange::Drain(node, false) => (("undrain", "Undrained"), format!("node {node}")),
+        RegistryChange::Zone(..) | RegistryChange::Restore(_) => return None,
+    })
+}
+
+fn cdc_change(change: &CdcChange) -> Option<(Verb, String)> {
+    Some(match change {
+        CdcChange::SetQueryServer(server) => match server {
+            Some(QueryServer::Fixed(one)) => (SET, format!("the query server to {}", one.server())),
+            Some(QueryServer::Source { .. }) => (SET, "the query server to the source".to_owned()),
+            None => (REMOVE, "the query server".to_owned()),
+        },
+        CdcChange::SetIndexedTables(Some(tables)) => (SET, format!("the row index to {tables}")),
+        CdcChange::SetIndexedTables(None) => (REMOVE, "the row index".to_owned()),
+        CdcChange::SavePosition(..) => return None,
+        CdcChange::RequestSnapshot(name, Some(job)) => {
+            (START, format!("a snapshot of {} for '{name}'", job.tables))
+        }
+        CdcChange::RequestSnapshot(name, None) => (
+            ("cancel", "Cancelled"),
+            format!("the snapshots of '{name}'"),
+        ),
+        CdcChange::AddSink(name, sink, _) => (
+            ("add", "Added"),
+            format!("the sink '{name}' to {}", sink.destination),
+        ),
+        CdcChange::Sink(name, change) => {
+            let verb = match change {
+                SinkChange::Configure(_) => CHANGE,
+                SinkChange::Pause => ("pause", "Paused"),
+                SinkChange::Resume => ("resume", "Resumed"),
+                SinkChange::Reset(_) => ("reset", "Reset"),
+                SinkChange::Remove => REMOVE,
+                SinkChange::Claim { .. }
+                | SinkChange::Renew { .. }
+                | SinkChange::Release { .. }
+                | SinkChange::Rewind { .. } => return None,
+            };
+            (verb, format!("the sink '{name}'"))
+        }
+    })
 }
 
 fn failover_change(change: &FailoverChange) -> Option<(Verb, String)> {

@@ -263,6 +263,8 @@ pub enum DiskInput {
     Unindexed(usize),
     /// Reply to `Job`.
     Done(Done),
+    /// The length of new segments has changed.
+    SegmentBytes(u64),
 }
 
 /// Whether the node is serving clients. Reported at startup and on every change.

@@ -1,11 +1,12 @@
 //! Manages cluster membership: configuration changes, rejoining and the cluster version.
 
 mod cluster_version;
+mod placement;
 mod reconfigure;
 pub mod rejoin;
 
 use kingbus_api::states::NodeRole;
-use kingbus_base::types::Index;
+use kingbus_base::types::{Index, NodeId};
 use kingbus_log::members::Role;
 use serde::Serialize;
 
@@ -28,6 +29,8 @@ pub(crate) struct Membership {
     changed_at: Index,
     /// A leader reported that this node is not a member, and no leader has contacted it since.
     removed: bool,
+    /// The last leader that contacted this node, and its commit index.
+    leader_commit: (NodeId, Index),
     /// The request for the change in progress.
     pending: Option<PendingChange>,
     /// Whether an operator has asked this node to rejoin under a new node ID.
@@ -49,13 +52,30 @@ impl Membership {
         self.changed_at = index;
     }
 
+    /// On the leader, whether a quorum of voters knows that the last change is committed.
+    pub(crate) fn is_change_known_to_quorum(
+        &self,
+        node: &NodeState,
+        consensus: &Consensus,
+    ) -> bool {
+        let knows_commit = |id: &NodeId| {
+            *id == node.config.id
+                || consensus
+                    .progress(*id)
+                    .is_some_and(|p| p.committed >= self.changed_at)
+        };
+        let members = &node.applied.members;
+        members.is_quorum(&members.voters().filter(knows_commit).collect::<Vec<_>>())
+    }
+
     /// Whether a leader has reported that this node is not a member.
     pub(crate) fn is_removed(&self) -> bool {
         self.removed
     }
 
     /// Records contact with a leader, which contacts only its members.
-    pub(crate) fn confirm(&mut self) {
+    pub(crate) fn confirm(&mut self, leader: NodeId, commit: Index) {
+        self.leader_commit = (leader, commit);
         self.removed = false;
     }
 

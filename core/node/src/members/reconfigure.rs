@@ -24,7 +24,10 @@ pub(super) struct PendingChange {
 
 impl MembershipHandler<'_> {
     pub(crate) fn request_change(&mut self, token: u64, changes: &[MemberChange]) {
-        match self.propose_change(changes) {
+        match self
+            .check_streams(changes)
+            .and_then(|()| self.propose_change(changes))
+        {
             Ok(wanted) => {
                 let deadline = self.node.now.after_ms(REQUEST_MS_MAX);
                 self.membership.pending = Some(PendingChange {
@@ -256,20 +259,12 @@ impl MembershipHandler<'_> {
 
     fn is_commit_known_to_quorum(&self) -> bool {
         if !self.consensus.is_leader() {
-            return true;
+            // A leader that commits its own removal steps down, possibly before anybody else knows.
+            let (leader, commit) = self.membership.leader_commit;
+            return self.node.members().is_voter(leader) && commit >= self.membership.changed_at;
         }
-        let knows_commit = |id: &NodeId| {
-            let progress = self.consensus.progress(*id);
-            *id == self.node.config.id
-                || progress.is_some_and(|p| p.committed >= self.membership.changed_at)
-        };
-        let know: Vec<NodeId> = self
-            .node
-            .applied
-            .members
-            .voters()
-            .filter(knows_commit)
-            .collect();
-        self.node.applied.members.is_quorum(&know) && !self.replication.is_term_pending()
+        self.membership
+            .is_change_known_to_quorum(self.node, self.consensus)
+            && !self.replication.is_term_pending()
     }
 }

@@ -16,22 +16,21 @@ use std::collections::BTreeSet;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_base::types::{DiskId, Index, NodeId};
 use kingbus_log::members::{MemberChange, Role};
+pub use kingbus_log::members::{REJOIN_STEP, configured};
 
 use super::MembershipHandler;
 use crate::io::{AdminEffect, Effect};
 use crate::peers::control_message::ControlMessage;
 
-/// The amount added to a node ID on each rejoin.
-pub const REJOIN_STEP: u64 = 1_000;
-
-/// Returns the node ID as it appears in the node's configuration file.
-pub fn configured(id: NodeId) -> NodeId {
-    NodeId(id.0 % REJOIN_STEP)
-}
-
 impl MembershipHandler<'_> {
     /// Handles an admin request for this node to rejoin its cluster.
     pub(crate) fn request_rejoin(&mut self, token: u64) {
+        if self.node.applied.catalog.placement.version > 0 {
+            let text = "Use `kingbus stream rebuild` to replace a copy of a stream.";
+            return self
+                .request_handler()
+                .refuse(token, ErrorCode::Rejected, text);
+        }
         if self.node.applied.index > Index(0) {
             let text = "only a node with an empty data directory can rejoin. If this node's disk is \
                         corrupt and the other nodes have quorum, stop it, move its data directory aside, \

@@ -7,6 +7,7 @@ use kingbus_failover::{Request, Switchover};
 use super::Node;
 use crate::admin::LeaderRequest;
 use crate::io::{AdminEffect, AdminInput, Effect};
+use crate::peers::control_message::ControlMessage;
 
 impl Node {
     pub(super) fn admin_input(&mut self, input: AdminInput) {
@@ -102,6 +103,27 @@ impl Node {
                 self.request_handler().change_consumer(token, change)
             }
             AdminInput::Schemas { token } => self.request_handler().get_schemas(token),
+            AdminInput::SchemaReport(report) => {
+                self.announce(&ControlMessage::Schema(report.clone()));
+                self.health.schema = Some(report);
+            }
+            AdminInput::CdcReport(report) => {
+                self.announce(&ControlMessage::Cdc(report.clone()));
+                self.health.cdc.record(report);
+            }
+            AdminInput::ChangeCdc { token, change } => {
+                self.request_handler().change_cdc(token, change)
+            }
+            AdminInput::ChangeRegistry { token, change } => {
+                self.request_handler().change_registry(token, change)
+            }
+            AdminInput::Place(placement, source) => {
+                self.membership_handler().adopt(placement, source)
+            }
+            AdminInput::OfferLeadership(to) => match self.state.applied.catalog.source {
+                Some(_) => self.ingest_handler().ask_for_latency(to),
+                None => self.transfer_handler().rebalance(to),
+            },
             AdminInput::SetSchemas { token, new } => self.request_handler().set_schemas(token, new),
             AdminInput::ChangeFailover { token, change } => {
                 self.failover_handler().change_failover(token, change);
@@ -125,6 +147,16 @@ impl Node {
                 Request::Switchover(_) | Request::SkipHook => {}
             },
         }
+    }
+
+    fn announce(&mut self, message: &ControlMessage) {
+        self.health.announce(
+            &self.state,
+            &self.consensus,
+            &self.peers,
+            &mut self.out,
+            message,
+        );
     }
 
     /// Executes a leader-only request, or forwards it to the leader.

@@ -10,7 +10,7 @@ use kingbus_log::state::meta::Change;
 
 use super::Node;
 use crate::consensus::Confirmation;
-use crate::io::{DiskEffect, Effect};
+use crate::io::{DiskEffect, Effect, Event};
 
 impl Node {
     /// Processes Raft's ready states for as long as the disk can accept them.
@@ -47,6 +47,7 @@ impl Node {
         if injected(Bug::SnapshotForgetsPurged) {
             self.state.applied.purged = GtidSet::new();
         }
+        self.out.push_back(Effect::Event(Event::CdcChanged));
         self.ingest.forget_refusal();
         self.membership.changed_at(self.state.applied.index);
         self.dump_handler().end_purged_cursors();
@@ -93,15 +94,26 @@ impl Node {
         match command {
             Command::SetSource { by, number, .. }
             | Command::Follow { by, number, .. }
-            | Command::Schemas { by, number, .. }
             | Command::SetRetention { by, number, .. }
             | Command::Consume { by, number, .. }
             | Command::ChangeFailover { by, number, .. } => {
                 self.request_handler().complete(*by, *number)
             }
+            Command::Schemas { by, number, .. } => {
+                self.out
+                    .push_back(Effect::Event(Event::SchemaHistoryChanged));
+                self.request_handler().complete(*by, *number);
+            }
             Command::UpdateSource { by, number, update } => {
                 self.request_handler().source_updated(*by, *number, update)
             }
+            Command::Cdc { by, number, change } => {
+                self.request_handler().cdc_changed(*by, *number, change)
+            }
+            Command::Registry { by, number, .. } => {
+                self.request_handler().registry_changed(*by, *number)
+            }
+            Command::Place(_) => self.out.push_back(Effect::Event(Event::StreamsChanged)),
             Command::Purge { by, number, .. } => {
                 self.request_handler().complete(*by, *number);
                 self.purge_applied();

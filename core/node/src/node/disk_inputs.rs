@@ -20,6 +20,10 @@ impl Node {
                 self.written(seq);
             }
             DiskInput::Full(full) => self.state.disk.full = full,
+            DiskInput::SegmentBytes(bytes) => {
+                self.state.config.segment_bytes = bytes;
+                self.replication.set_segment_bytes(bytes);
+            }
             DiskInput::Free(bytes) => {
                 let reserved_bytes = self
                     .maintenance

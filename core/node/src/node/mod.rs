@@ -7,13 +7,14 @@ mod disk_inputs;
 mod handlers;
 mod peer_inputs;
 
+use kingbus_api::streams::CopyStatus;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::types::{Index, Tick};
 use kingbus_log::Recovered;
 use serde::Serialize;
 
 use crate::admin::{Accounts, Requests};
-use crate::config::{COMMIT_WRITE_TICKS, Config};
+use crate::config::{COMMIT_WRITE_TICKS, Config, URGENT_PROBE_TICKS};
 use crate::consensus::{Consensus, Replication};
 use crate::disk_reads::Reads;
 use crate::events::{Cause, Events, Observation, Standing};
@@ -133,6 +134,11 @@ impl Node {
         self.consensus.commit()
     }
 
+    /// Returns what the host of many streams needs to know. It is much cheaper than the full status.
+    pub fn copy_status(&self) -> CopyStatus {
+        self.reporter().copy_status()
+    }
+
     /// Returns a hash of the node's state, which is identical for identical inputs. A recording
     /// stores it, and the replay must reproduce it.
     pub fn fingerprint(&self) -> u64 {
@@ -152,6 +158,7 @@ impl Node {
         {
             self.consensus.tick();
         }
+        self.replication_handler().step_down_if_blocked();
         // Deferred commit notices are small and go out ahead of the learners' bulk traffic.
         self.replication_handler().announce_deferred();
         self.replication_handler().send_throttled();
@@ -175,7 +182,13 @@ impl Node {
         self.search_handler().expire();
         // Sampled once per tick, not per message: every envelope carries it to the leader.
         self.peers.set_own_needs(self.readers.replicas.needs());
+        self.replication_handler().report_pending_term();
         self.dump_handler().tick();
+        if self.state.now.0.is_multiple_of(URGENT_PROBE_TICKS)
+            && self.readers.replicas.is_any_ahead()
+        {
+            self.ingest_handler().probe_early();
+        }
         // Retention must not rely on what followers reported while this node led earlier.
         if !self.consensus.leads_with_all_applied() || self.state.disk.corrupt.is_some() {
             self.peers.forget_needs();
@@ -214,9 +227,10 @@ impl Node {
         );
         self.health
             .announce_roster(&self.state, &self.consensus, &self.peers, &mut self.out);
-        // Both need the set of tracked members to be current.
+        // These need the set of tracked members to be current.
         self.membership_handler().notify_unreachable();
         self.membership_handler().promote_caught_up();
+        self.membership_handler().approach_placement();
     }
 
     /// Makes all possible progress after an input.

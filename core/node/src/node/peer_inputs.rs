@@ -38,7 +38,8 @@ impl Node {
             .receive(envelope.from, envelope.message);
         // Raft has adopted the sender's term by now, if it is the newer one.
         if is_from_leader && term == self.consensus.term() {
-            self.membership.confirm();
+            self.membership
+                .confirm(envelope.from, envelope.leader_commit);
             self.readers
                 .freshness
                 .record_leader_contact(&self.state, envelope.leader_commit);
@@ -138,11 +139,29 @@ impl Node {
                     self.health.roster.adopt(entries);
                 }
             }
+            ControlMessage::Cdc(report) => {
+                if self.consensus.leader() == Some(from) {
+                    self.health.cdc.record(report);
+                }
+            }
+            ControlMessage::Schema(report) => {
+                if self.consensus.leader() == Some(from) {
+                    self.health.schema = Some(report);
+                }
+            }
             ControlMessage::Timeline(message) => self
                 .out
                 .push_back(Effect::Event(Event::Timeline { from, message })),
+            ControlMessage::AwaitingDisk => {
+                if self.consensus.is_leader() {
+                    self.peers.record_needs(&self.state, from, envelope.needs);
+                }
+            }
             ControlMessage::TryReach => self.ingest_handler().probe_for_leader(from, false),
             ControlMessage::Measure => self.ingest_handler().probe_for_leader(from, true),
+            ControlMessage::Measured(ms) if self.ingest.accepts_offer(&self.state, from, ms) => {
+                self.transfer_handler().rebalance(from)
+            }
             ControlMessage::Measured(ms) => self.ingest_handler().voter_reported_latency(from, ms),
             ControlMessage::Reached => self.ingest_handler().voter_reached_source(from),
             ControlMessage::SourceAnswered => self.ingest_handler().voter_heard_source(),

@@ -12,7 +12,9 @@
 //! case a forwarded request times out.
 
 use bytes::Bytes;
+use kingbus_api::cdc::CdcReport;
 use kingbus_api::report::Report;
+use kingbus_api::schema::SchemaReport;
 use kingbus_api::timeline::TimelineMessage;
 use kingbus_base::types::{DiskId, Index, NodeId};
 use kingbus_log::RepairCopy;
@@ -73,6 +75,12 @@ pub(crate) enum ControlMessage {
     DisconnectedReplicas(Vec<RosterEntry>),
     /// A message between the timelines, which the shells keep.
     Timeline(TimelineMessage),
+    /// The report of the leader's schema tracker.
+    Schema(Box<SchemaReport>),
+    /// The sender follows the receiver, but cannot respond until the term is on its disk.
+    AwaitingDisk,
+    /// The leader's report on the query server or the sinks.
+    Cdc(CdcReport),
 }
 
 impl ControlMessage {

@@ -21,7 +21,7 @@ impl Replicas {
         replicas_max: usize,
     ) -> Vec<ReplicaReport> {
         let view = View::new(node, consensus, ingest);
-        let cursors = self.cursors.values().take(replicas_max);
+        let cursors = self.clients().take(replicas_max);
         let reports = cursors.map(|cursor| ReplicaReport {
             client: cursor.request.client.clone(),
             server_id: cursor.request.server_id,
@@ -47,7 +47,7 @@ impl Replicas {
         ingest: &'a Ingest,
     ) -> impl Iterator<Item = (String, GtidSet)> {
         let view = View::new(node, consensus, ingest);
-        let cursors = self.cursors.values();
+        let cursors = self.clients();
         cursors.filter_map(move |cursor| {
             if cursor.remaining.is_empty() || !cursor.at_end(&view) {
                 return None;
@@ -64,7 +64,7 @@ impl Replicas {
         ingest: &Ingest,
     ) -> Vec<ReplicaStatus> {
         let view = View::new(node, consensus, ingest);
-        let status = self.cursors.values().map(|cursor| ReplicaStatus {
+        let status = self.clients().map(|cursor| ReplicaStatus {
             client: cursor.request.client.clone(),
             server_id: cursor.request.server_id,
             uuid: cursor.request.uuid.map(|uuid| uuid.to_string()),

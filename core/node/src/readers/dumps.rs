@@ -27,15 +27,27 @@ impl Replicas {
     /// Returns the first entry that any replica needs, or the maximum index if there are no
     /// replicas.
     pub(crate) fn needs(&self) -> Index {
-        let needs = self.cursors.values().map(Cursor::needs);
+        let needs = self.clients().map(Cursor::needs);
         needs.min().unwrap_or(Index(u64::MAX))
+    }
+
+    /// Whether a client waits because it has GTIDs of the source that this node does not.
+    pub(crate) fn is_any_ahead(&self) -> bool {
+        self.cursors.values().any(Cursor::is_ahead)
     }
 
     /// Returns the oldest entry needed and the client that needs it.
     pub(crate) fn slowest_client(&self) -> Option<(Index, &str)> {
-        let needs = self.cursors.values();
+        let needs = self.clients();
         let needs = needs.map(|cursor| (cursor.needs(), &*cursor.request.client));
         needs.min()
+    }
+
+    /// Returns the cursors of all dumps except background scans.
+    pub(crate) fn clients(&self) -> impl Iterator<Item = &Cursor> {
+        self.cursors
+            .values()
+            .filter(|cursor| !cursor.request.is_background)
     }
 
     /// Returns the number of dumps.
@@ -93,11 +105,14 @@ impl DumpHandler<'_> {
                 .out
                 .push_back(Effect::Replica(ReplicaEffect::Close { replica }));
         }
-        request.skip_beyond_limit(&self.node.applied.executed);
-        let missing = self.node.applied.purged.minus(&request.executed);
-        if request.place.is_none() && !missing.is_empty() {
-            let text = purged_text(&request.executed, &missing);
-            return self.refuse(replica, DumpError::Purged, text);
+        // A GTID position has to be resolved first.
+        if !request.is_by_gtid_position() {
+            request.skip_beyond_limit(&self.node.applied.executed);
+            let missing = self.node.applied.purged.minus(&request.executed);
+            if request.place.is_none() && !missing.is_empty() {
+                let text = purged_text(&request.executed, &missing);
+                return self.refuse(replica, DumpError::Purged, text);
+            }
         }
         self.end_superseded_dump(&request);
         let cursor = Cursor::new(request, &self.cursor_view());

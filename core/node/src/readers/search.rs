@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kingbus_api::gtid_position::resolve;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_base::types::{Index, Span, Tick};
@@ -227,6 +228,9 @@ impl SearchHandler<'_> {
             let text =
                 format!("{gtid} was purged or never stored; the stored binlog starts with {first}");
             return Some(Refusal::new(ErrorCode::Purged, text));
+        }
+        if let Err(error) = resolve(&GtidSet::of(*gtid), &applied.executed) {
+            return Some(error.into());
         }
         let text = format!("{gtid} has not been received from the source");
         (!applied.executed.contains(gtid)).then(|| Refusal::new(ErrorCode::NotReceived, text))

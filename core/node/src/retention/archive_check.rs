@@ -30,7 +30,7 @@ pub(super) struct ArchiveCheck {
 
 impl RetentionHandler<'_> {
     /// Purges everything before `file`, once the files that are recorded as archived are verified.
-    pub(super) fn purge_before(&mut self, request: PurgeRequest, file: BinlogFile) {
+    pub(super) fn verify_and_purge(&mut self, request: PurgeRequest, file: BinlogFile) {
         let before = self.archived_before().min(file.first);
         let is_needed = self.node.config.options.has_archive && before > self.node.applied.first();
         if !is_needed || injected(Bug::ArchiveNotVerified) {

@@ -11,6 +11,7 @@ mod age;
 mod archive_check;
 mod pins;
 pub(crate) mod purge;
+mod schema_wait;
 mod size;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use serde::Serialize;
 
 use self::age::AgeSearch;
 use self::archive_check::ArchiveCheck;
+use self::schema_wait::SchemaWait;
 use crate::admin::{RequestHandler, Requests};
 use crate::config::{FILES_READ_MAX, REQUEST_MS_MAX, RETENTION_TICKS};
 use crate::consensus::Consensus;
@@ -64,6 +66,8 @@ enum Stage {
     Files { token: u64, request: PurgeRequest },
     /// Reading a file's header, which contains its start time.
     AgeSearch(Box<AgeSearch>),
+    /// Waiting for the shell to rewrite the schema history.
+    SchemaWait(Box<SchemaWait>),
     /// Waiting for the shell to verify the archived copies.
     ArchiveCheck(Box<ArchiveCheck>),
     /// Reading the state before a file from the index.
@@ -153,6 +157,7 @@ impl RetentionHandler<'_> {
             return;
         }
         self.end_purge();
+        self.end_schema_wait();
         self.expire_archive_check();
         let idle = matches!(self.retention.stage, Stage::Idle);
         if !idle || !self.node.now.0.is_multiple_of(RETENTION_TICKS) {
@@ -255,6 +260,7 @@ impl RetentionHandler<'_> {
             Stage::Idle => self.read_files(self.node.applied.first().next(), request),
             Stage::Files { .. }
             | Stage::AgeSearch(_)
+            | Stage::SchemaWait(_)
             | Stage::ArchiveCheck(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => {
@@ -284,6 +290,7 @@ impl RetentionHandler<'_> {
             Stage::Files { request, .. } | Stage::State { request, .. } => {
                 self.fail(request, code, why)
             }
+            Stage::SchemaWait(wait) => self.fail(wait.request, code, why),
             Stage::ArchiveCheck(check) => self.fail(check.request, code, why),
             Stage::AgeSearch(ages) => {
                 self.reads.forget_retention();
@@ -310,6 +317,7 @@ impl RetentionHandler<'_> {
             Stage::Idle
             | Stage::Files { .. }
             | Stage::AgeSearch(_)
+            | Stage::SchemaWait(_)
             | Stage::ArchiveCheck(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => return,
@@ -385,6 +393,7 @@ impl RetentionHandler<'_> {
             Stage::Idle
             | Stage::Files { .. }
             | Stage::AgeSearch(_)
+            | Stage::SchemaWait(_)
             | Stage::ArchiveCheck(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => return None,

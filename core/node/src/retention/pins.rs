@@ -3,6 +3,7 @@
 use kingbus_api::states::NodeRole;
 use kingbus_base::types::{Index, NodeId};
 use kingbus_log::state::consumers::ARCHIVE;
+use kingbus_log::state::schemas::Tracking;
 
 use super::{Limit, RetentionHandler};
 use crate::config::CONTACT_LOST_MS;
@@ -109,6 +110,7 @@ impl RetentionHandler<'_> {
             .node
             .applied
             .schemas
+            .filter(|_| self.node.applied.schema_tracking == Tracking::Manual)
             .filter(|kept| kept.needs >= self.node.applied.first());
         let schemas = schemas.map(|kept| {
             (

@@ -118,6 +118,15 @@ impl NodeState {
         self.applied.log_bytes - base.map_or(0, |base| base.applied.log_bytes)
     }
 
+    /// Returns the stream's quota if it is used up.
+    pub(crate) fn exceeded_quota(&self) -> Option<u64> {
+        self.applied
+            .catalog
+            .placement
+            .quota_bytes
+            .filter(|quota| self.retained_bytes() >= *quota)
+    }
+
     /// Prefixes `text` with the source's address.
     pub(crate) fn with_source_address(&self, text: &str) -> String {
         match &self.applied.catalog.source {

@@ -1,6 +1,7 @@
 //! Evaluates this node's alert conditions.
 
 use kingbus_api::alert::Kind;
+use kingbus_api::input::size;
 use kingbus_api::states::{NodeRole, SourceState};
 
 use super::Reporter;
@@ -87,6 +88,15 @@ impl Reporter<'_> {
             for (kind, text) in self.source_alerts() {
                 add(kind, text);
             }
+            if let Some(quota) = self.node.exceeded_quota() {
+                add(
+                    Kind::OverQuota,
+                    format!(
+                        "The retained binlog has reached the quota of {}",
+                        size::exact(quota)
+                    ),
+                );
+            }
             if let Some(text) = self.older_members() {
                 add(Kind::OlderVersion, text);
             }
@@ -97,6 +107,7 @@ impl Reporter<'_> {
                 add(Kind::NotArchived, text.to_owned());
             }
             all.extend(self.failover.alerts(self.node, self.ingest));
+            all.extend(self.health.cdc.alerts(&self.node.applied));
         }
         all.extend(self.errant_gtid_alerts());
         all

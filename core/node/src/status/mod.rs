@@ -1,13 +1,17 @@
 //! Builds the node's status and its health report.
 
 mod alerts;
+mod copy;
 
 use kingbus_api::failover::FailoverStatus;
 use kingbus_api::report::Report;
+use kingbus_api::schema::{NameOrigin, SchemaStatus};
 use kingbus_api::states::{DiskState, SourceState};
 use kingbus_api::status::{ConsumerStatus, DiskStatus, MemberStatus, SourceStatus, Status};
 use kingbus_base::types::{Coordinate, NodeId, TICK_MS, Tick};
+use kingbus_log::state::cdc::ConsumerState;
 use kingbus_log::state::intents::Stage;
+use kingbus_log::state::schemas::Tracking;
 
 use crate::config::CONTACT_LOST_MS;
 use crate::consensus::{Consensus, Replication};
@@ -85,14 +89,39 @@ impl Reporter<'_> {
             replicas: self.replicas.status(self.node, self.consensus, self.ingest),
             disconnected_replicas: self.health.roster.disconnected(),
             consumers: self.consumer_status(),
+            schema: self.schema_status(),
+            query_server: self.health.cdc.query_server(&self.node.applied),
+            sinks: self.health.cdc.sinks(&self.node.applied),
             disk: self.disk_status(),
             retention: self.node.limits(),
             retention_agreed: self.node.applied.catalog.limits.is_some(),
-            alerts: self.health.alerts(self.node),
+            alerts: self
+                .health
+                .alerts(self.node)
+                .into_iter()
+                .map(Into::into)
+                .collect(),
             nodes: self.health.node_reports(self.node, self.report()),
             cluster_version: self.node.applied.cluster_version.0,
             supported_version: self.node.config.supported_version.0,
         }
+    }
+
+    fn schema_status(&self) -> Option<SchemaStatus> {
+        let applied = &self.node.applied;
+        let variables = &applied.catalog.identity.as_ref()?.variables;
+        let metadata = variables.get("binlog_row_metadata").map(String::as_str);
+        let stopped = applied.schema_tracking == Tracking::Stopped;
+        let report = self.health.schema.as_deref().filter(|_| !stopped);
+        Some(SchemaStatus {
+            names: match (metadata, applied.schemas) {
+                (Some("FULL"), _) => NameOrigin::Binlog,
+                (_, Some(kept)) if kept.needs >= applied.first() => NameOrigin::History,
+                _ => NameOrigin::None,
+            },
+            stopped,
+            report: report.cloned().unwrap_or_default(),
+        })
     }
 
     /// Builds the health report that is sent to the other nodes.
@@ -225,9 +254,13 @@ impl Reporter<'_> {
     fn consumer_status(&self) -> Vec<ConsumerStatus> {
         let last = self.node.applied.transactions();
         let consumers = self.node.applied.catalog.consumers.iter();
+        let snapshots = &self.node.applied.catalog.cdc.consumers;
         let status = consumers.map(|consumer| ConsumerStatus {
             name: consumer.name.clone(),
             scn: consumer.scn,
+            snapshot: snapshots
+                .get(&consumer.name)
+                .and_then(ConsumerState::snapshot_text),
             behind: last.saturating_sub(consumer.scn.number()),
             silent_s: self
                 .node

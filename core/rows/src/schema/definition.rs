@@ -1,364 +1,284 @@
-//! Derives a table's columns and primary key from CREATE TABLE and ALTER TABLE. Anything that is
-//! not understood yields `None`. These types are persisted: see
-//! [`History::encode`](super::History).
-
-use std::collections::BTreeSet;
+//! Applies DDL to a table's definition as the server does. `None` means that the result cannot be
+//! determined. A definition is [stored](super::stored).
 
 use serde::{Deserialize, Serialize};
 
-use super::tokens::{Cursor, Token};
+use super::charsets::is_same_name;
+use super::column::{Column, Family, StringType, position};
+use super::foreign_keys::ForeignKeys;
+use super::grammar::{Alteration, ColumnClause, Position, ROW_END};
+use super::indexes::Indexes;
+use super::statement::sql_mode::ANSI;
+use super::statement::{Author, Statement};
 
-/// Keywords that start a table element other than a column. All are reserved words.
-const NON_COLUMN_KEYWORDS: [&str; 10] = [
-    "CONSTRAINT",
-    "PRIMARY",
-    "UNIQUE",
-    "KEY",
-    "INDEX",
-    "FULLTEXT",
-    "SPATIAL",
-    "FOREIGN",
-    "CHECK",
-    "PARTITION",
-];
+/// MySQL's limit on columns per table.
+const COLUMNS_MAX: usize = 4_096;
+
+/// The column of a generated invisible primary key, and the first version that has them.
+const GENERATED_KEY: &str = "my_row_id";
+const GENERATED_KEY_SINCE: u32 = 80_030;
 
 /// The metadata of a table that a table map omits with MINIMAL row metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Definition {
     pub(crate) columns: Vec<Column>,
     /// The default for columns without their own.
-    charset: Option<String>,
+    pub(super) charset: Option<String>,
+    pub(super) indexes: Indexes,
+    pub(super) foreign_keys: ForeignKeys,
+    /// A storage engine other than InnoDB was named.
+    pub(super) has_other_engine: bool,
+    pub(super) is_partitioned: bool,
+    /// It derives from the first stored form, which has no attributes and no secondary indexes.
+    pub(super) is_partial: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Column {
-    pub(crate) name: String,
-    pub(crate) family: Family,
-    pub(crate) unsigned: bool,
-    pub(crate) charset: Option<String>,
-    /// The members of an ENUM or SET; empty if unknown.
-    pub(crate) values: Vec<String>,
-    /// Its position in the primary key.
-    pub(crate) key: Option<u16>,
+/// What the result of DDL depends on, apart from the table's definition.
+pub(super) struct Scope<'a> {
+    pub(super) statement: &'a Statement<'a>,
+    pub(super) table: &'a str,
+    /// The character set of the table's database.
+    pub(super) database_charset: Option<&'a str>,
+    /// `@@character_set_database`.
+    pub(super) session_charset: Option<&'a str>,
 }
 
-/// A column type, at the granularity that a table map can confirm.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Family {
-    /// An integer of this many bytes.
-    Int(u8),
-    Real,
-    Decimal,
-    Bit,
-    Temporal,
-    Text,
-    Enum,
-    Set,
-    Json,
-    Geometry,
-    Vector,
-}
-
-/// Where ALTER TABLE puts a column.
-enum Position<'a> {
-    First,
-    After(&'a str),
-}
-
-/// A column that ALTER TABLE adds, or that replaces `old`.
-struct Clause<'a> {
-    old: Option<&'a str>,
-    column: Column,
-    position: Option<Position<'a>>,
-}
-
-/// The clauses of an ALTER TABLE. They all refer to columns by their names before the statement.
-#[derive(Default)]
-struct Alteration<'a> {
-    columns: Vec<Clause<'a>>,
-    dropped: Vec<&'a str>,
-    drops_key: bool,
-    key: Vec<&'a str>,
-    charset: Option<String>,
-    /// The character set of CONVERT TO, applied to all text columns.
-    converts: Option<String>,
-}
+/// A column of the altered table, with its name before the statement if it existed.
+type Slot<'a> = (&'a str, Column);
 
 impl Definition {
-    /// Parses the part of CREATE TABLE after the name. `charset` is the database's default.
-    pub(super) fn create(mut body: Cursor<'_>, charset: Option<&str>) -> Option<Definition> {
-        let parts = body.group()?;
-        // A query can add columns.
-        if body
-            .0
-            .iter()
-            .chain(parts.0)
-            .any(|token| token.is("SELECT") || token.is("TABLE"))
-        {
-            return None;
-        }
-        let mut alteration = Alteration {
-            charset: body.charset_option(),
-            ..Alteration::default()
-        };
-        parts.list().try_for_each(|part| alteration.add(part))?;
+    /// Returns the columns of the primary key in key order. As in a table map, it may be a unique
+    /// key that the server uses in place of a declared one.
+    pub(crate) fn key(&self) -> Vec<usize> {
+        self.known_key().unwrap_or_default()
+    }
+
+    pub(crate) fn unique_keys(&self) -> usize {
+        self.indexes.unique_count()
+    }
+
+    /// Whether a foreign key of this table has the action CASCADE or SET NULL.
+    pub(crate) fn has_cascade(&self) -> bool {
+        self.foreign_keys.has_cascade()
+    }
+
+    pub(super) fn create(alteration: &Alteration<'_>, scope: &Scope<'_>) -> Option<Definition> {
+        let Statement {
+            author, sql_mode, ..
+        } = *scope.statement;
+        // The server's text lacks the character set in ANSI mode, and for a copy of a temporary table.
+        let may_omit_options = author != Author::Client && sql_mode & ANSI != 0
+            || author == Author::Either && scope.statement.may_use_temporary_table;
+        let charset = scope.database_charset.filter(|_| !may_omit_options);
         let empty = Definition {
-            columns: Vec::new(),
             charset: charset.map(str::to_owned),
+            ..Definition::default()
         };
-        empty.with(alteration, charset)
+        empty.alter(alteration, scope)
     }
 
-    /// Returns the definition after these ALTER TABLE clauses.
-    pub(super) fn alter(&self, clauses: Cursor<'_>, charset: Option<&str>) -> Option<Definition> {
-        let mut alteration = Alteration::default();
-        clauses
-            .list()
-            .try_for_each(|clause| alteration.clause(clause, self))?;
-        self.with(alteration, charset)
+    /// Returns the result of `CREATE TABLE ... LIKE`.
+    pub(super) fn like(&self) -> Definition {
+        Definition {
+            foreign_keys: ForeignKeys::default(),
+            ..self.clone()
+        }
     }
 
-    pub(super) fn without_key(&self) -> Option<Definition> {
-        self.with(
-            Alteration {
-                drops_key: true,
-                ..Alteration::default()
+    pub(super) fn alter(
+        &self,
+        alteration: &Alteration<'_>,
+        scope: &Scope<'_>,
+    ) -> Option<Definition> {
+        (alteration.columns.len() <= COLUMNS_MAX).then_some(())?;
+        // MariaDB rearranges the implicit columns of a system-versioned table.
+        let is_implicit = |last: &Column| last.name == ROW_END && last.attributes.is_invisible;
+        (!self.columns.last().is_some_and(is_implicit)).then_some(())?;
+        let converts = alteration
+            .converts
+            .as_ref()
+            .map(|to| to.resolve(scope.session_charset));
+        let charset = alteration
+            .charset
+            .as_ref()
+            .map(|to| to.resolve(scope.database_charset));
+        let is_other_engine =
+            |name| !is_same_name(name, "InnoDB") && !is_same_name(name, "innobase");
+        let mut new = Definition {
+            columns: Vec::new(),
+            charset: match (charset, converts) {
+                (Some(one), Some(other)) if one != other => return None,
+                (charset, converts) => charset.or(converts).unwrap_or_else(|| self.charset.clone()),
             },
-            None,
-        )
-    }
-
-    /// Applies an alteration as the server does: existing columns are dropped or changed in place,
-    /// then new and moved columns are positioned in clause order.
-    fn with(&self, alteration: Alteration<'_>, of_database: Option<&str>) -> Option<Definition> {
-        let named = |charset: String| match charset.as_str() {
-            "default" => of_database.map(str::to_owned),
-            _ => Some(charset),
+            indexes: self.indexes.clone(),
+            foreign_keys: self.foreign_keys.clone(),
+            has_other_engine: alteration
+                .engine
+                .map_or(self.has_other_engine, is_other_engine),
+            is_partitioned: alteration.is_partitioned.unwrap_or(self.is_partitioned),
+            is_partial: self.is_partial,
         };
-        let converts = alteration.converts.map(named);
-        let charset = alteration.charset.map(named).or(converts.clone());
-        let charset = charset.unwrap_or_else(|| self.charset.clone());
-        let stays = |old: &Column| Column {
-            key: old.key.filter(|_| !alteration.drops_key),
-            ..old.clone()
-        };
-        let mut kept: Vec<Option<Column>> = self.columns.iter().map(stays).map(Some).collect();
-        for name in alteration.dropped {
-            kept[place(&self.columns, name)?] = None;
-        }
-        let mut placed = Vec::new();
-        for Clause {
-            old,
-            mut column,
-            position,
-        } in alteration.columns
-        {
-            if column.family == Family::Text {
-                column.charset = column.charset.or_else(|| charset.clone());
-            }
-            if let Some(old) = old {
-                let slot = &mut kept[place(&self.columns, old)?];
-                column.key = column.key.or(slot.as_ref()?.key);
-                *slot = Some(column.clone());
-            } else if let Some(namesake) = place(&self.columns, &column.name) {
-                column.key = column.key.or(stays(&self.columns[namesake]).key);
-            }
-            if old.is_none() || position.is_some() {
-                placed.push(Clause {
-                    old,
-                    column,
-                    position,
-                });
-            }
-        }
-        let mut columns: Vec<Column> = kept.into_iter().flatten().collect();
-        placed
-            .into_iter()
-            .try_for_each(|clause| clause.place_among(&mut columns))?;
-        // The key refers to the old names. If a renamed column and a new one with its old name both
-        // match, the first wins.
-        let mut taken = BTreeSet::new();
-        for column in &mut columns {
-            column.key = column.key.filter(|nth| taken.insert(*nth));
-        }
-        for (name, nth) in alteration.key.into_iter().zip(0..u16::MAX) {
-            let at = place(&columns, name)?;
-            columns[at].key = Some(nth);
-        }
-        if let Some(charset) = converts {
-            let texts = columns
-                .iter_mut()
-                .filter(|column| column.family == Family::Text);
-            for column in texts.filter(|column| column.charset.as_deref() != Some("binary")) {
-                column.charset.clone_from(&charset);
-            }
-        }
-        Some(Definition { columns, charset })
-    }
-}
-
-impl Clause<'_> {
-    fn place_among(self, columns: &mut Vec<Column>) -> Option<()> {
-        if self.old.is_some() {
-            columns.remove(place(columns, &self.column.name)?);
-        }
-        let at = match self.position {
-            Some(Position::First) => 0,
-            Some(Position::After(name)) => place(columns, name)? + 1,
-            None => columns.len(),
-        };
-        columns.insert(at, self.column);
-        Some(())
-    }
-}
-
-fn place(columns: &[Column], name: &str) -> Option<usize> {
-    let name = name.to_lowercase();
-    columns
-        .iter()
-        .position(|column| column.name.to_lowercase() == name)
-}
-
-impl<'a> Alteration<'a> {
-    fn clause(&mut self, mut at: Cursor<'a>, before: &Definition) -> Option<()> {
-        if at.take_any(&["ADD COLUMN", "ADD"]) {
-            return at
-                .group()
-                .unwrap_or(at)
-                .list()
-                .try_for_each(|part| self.add(part));
-        } else if at.take("DROP PRIMARY KEY") {
-            self.drops_key = true;
-        } else if at.take_any(&["DROP COLUMN", "DROP"]) {
-            if !at.take_any(&NON_COLUMN_KEYWORDS) {
-                self.dropped.push(at.name()?);
-            }
-        } else if at.take_any(&["CHANGE COLUMN", "CHANGE"]) {
-            let old = at.name()?;
-            self.columns.push(column(Some(old), at)?);
-        } else if at.take_any(&["MODIFY COLUMN", "MODIFY"]) {
-            self.columns.push(column(Some(at.0.first()?.name()?), at)?);
-        } else if at.take("RENAME COLUMN") {
-            let old = at.name()?;
-            at.take("TO");
-            let column = Column {
-                name: at.name()?.to_owned(),
-                key: None,
-                ..before.columns[place(&before.columns, old)?].clone()
-            };
-            self.columns.push(Clause {
-                old: Some(old),
-                column,
-                position: None,
-            });
-        } else if at.take("CONVERT TO") {
-            self.converts = Some(at.charset()?);
-        } else if !at.take_any(&["ALTER", "RENAME", "ORDER BY"]) {
-            self.charset = at.charset_option().or(self.charset.take());
-        }
-        Some(())
-    }
-
-    /// Adds a column, an index or a constraint.
-    fn add(&mut self, mut at: Cursor<'a>) -> Option<()> {
-        if !NON_COLUMN_KEYWORDS
+        let mut slots =
+            self.altered_columns(alteration, new.charset.as_deref(), scope.statement)?;
+        let is_dropped = alteration
+            .dropped_columns
             .iter()
-            .any(|word| at.0.first().is_some_and(|first| first.is(word)))
+            .any(|name| is_same_name(name, GENERATED_KEY));
+        if let Some(at @ 1..) = slots
+            .iter()
+            .position(|(origin, _)| is_same_name(origin, GENERATED_KEY))
+            && !is_dropped
+            && self.keeps_generated_key_first(&new, scope.statement)?
         {
-            self.columns.push(column(None, at)?);
-        } else if at.seek("PRIMARY KEY") {
-            while at.name().is_some() {}
-            self.key = at
-                .group()?
-                .list()
-                .map(|mut part| part.name())
-                .collect::<Option<_>>()?;
+            slots[..=at].rotate_right(1);
         }
-        Some(())
+        for clause in alteration
+            .columns
+            .iter()
+            .filter(|clause| self.may_shorten_indexes(clause))
+        {
+            new.indexes.doubt_column(clause.old.unwrap_or(clause.name));
+        }
+        let origins: Vec<&str>;
+        (origins, new.columns) = slots.into_iter().unzip();
+        new.indexes.alter(
+            alteration,
+            &origins,
+            &mut new.columns,
+            scope.statement.flavor,
+        )?;
+        // Other engines parse foreign keys and ignore them.
+        if !new.has_other_engine {
+            new.foreign_keys.alter(alteration, scope.table)?;
+        }
+        new.known_key()?;
+        (1..=COLUMNS_MAX)
+            .contains(&new.columns.len())
+            .then_some(new)
+    }
+
+    /// Existing columns are dropped or changed in place. Then new and moved columns are positioned
+    /// in clause order.
+    fn altered_columns<'a>(
+        &'a self,
+        alteration: &Alteration<'a>,
+        charset: Option<&str>,
+        statement: &Statement<'_>,
+    ) -> Option<Vec<Slot<'a>>> {
+        let converts = alteration.converts.is_some();
+        let mut kept: Vec<_> = self.columns.iter().cloned().map(Some).collect();
+        for name in &alteration.dropped_columns {
+            kept[position(&self.columns, name)?].take()?;
+        }
+        for (old, new) in &alteration.renamed_columns {
+            kept[position(&self.columns, old)?].as_mut()?.name = (*new).to_owned();
+        }
+        for (name, is_invisible) in &alteration.visibility {
+            kept[position(&self.columns, name)?]
+                .as_mut()?
+                .attributes
+                .is_invisible = *is_invisible;
+        }
+        if converts {
+            kept.iter_mut()
+                .flatten()
+                .for_each(|column| column.convert(charset));
+        }
+        for clause in &alteration.columns {
+            if let Some(old) = clause.old {
+                *kept[position(&self.columns, old)?].as_mut()? =
+                    declared(clause, charset, converts, statement);
+            }
+        }
+        let slots = self.columns.iter().zip(kept);
+        let mut slots: Vec<_> = slots
+            .filter_map(|(old, new)| Some((&*old.name, new?)))
+            .collect();
+        let find = |slots: &[Slot<'_>], name| {
+            slots
+                .iter()
+                .position(|(_, column)| is_same_name(&column.name, name))
+        };
+        for clause in &alteration.columns {
+            let slot = match (clause.old, clause.position) {
+                (Some(_), None) => continue,
+                (Some(_), Some(_)) => slots.remove(find(&slots, clause.name)?),
+                // A new column inherits the indexes of a dropped one with the same name.
+                (None, _) => (clause.name, declared(clause, charset, converts, statement)),
+            };
+            // MariaDB skips an `ADD IF NOT EXISTS` of a name that an earlier clause has added.
+            (!statement.flavor.is_mariadb() || find(&slots, clause.name).is_none()).then_some(())?;
+            let at = match clause.position {
+                Some(Position::First) => 0,
+                Some(Position::After(name)) => find(&slots, name)? + 1,
+                None => slots.len(),
+            };
+            slots.insert(at, slot);
+        }
+        Some(slots)
+    }
+
+    /// Whether the server keeps the first column in place despite a `FIRST`. It recognizes a
+    /// generated invisible primary key by its looks, even if a client declared it.
+    fn keeps_generated_key_first(
+        &self,
+        new: &Definition,
+        statement: &Statement<'_>,
+    ) -> Option<bool> {
+        let Some(first) = self.columns.first() else {
+            return Some(false);
+        };
+        let may_be_generated = is_same_name(&first.name, GENERATED_KEY)
+            && (first.family, first.unsigned) == (Family::Int(8), true)
+            && (first.attributes.is_invisible || self.is_partial)
+            && self.key().first() == Some(&0)
+            && !statement.is_before(GENERATED_KEY_SINCE);
+        let is_ordinary = |table: &Definition| {
+            !(table.has_other_engine || table.is_partitioned || table.is_partial)
+        };
+        let is_generated = first.attributes.is_auto_increment
+            && self.indexes.declared_key(&self.columns) == Some(vec![0])
+            && is_ordinary(self)
+            && is_ordinary(new);
+        (!may_be_generated || is_generated).then_some(may_be_generated)
+    }
+
+    /// Whether the server may keep the old key length as a prefix: if a string column replaces an ENUM
+    /// or SET, or inherits the indexes of a dropped column.
+    fn may_shorten_indexes(&self, clause: &ColumnClause<'_>) -> bool {
+        let has_members = |at: usize| matches!(self.columns[at].family, Family::Enum | Family::Set);
+        clause.data_type.family == Family::Text
+            && clause
+                .old
+                .and_then(|old| position(&self.columns, old))
+                .is_none_or(has_members)
+    }
+
+    fn known_key(&self) -> Option<Vec<usize>> {
+        match self.indexes.declared_key(&self.columns) {
+            Some(key) => Some(key),
+            None if self.is_partial => Some(Vec::new()),
+            None => self.indexes.promoted_key(&self.columns),
+        }
     }
 }
 
-/// Parses a column's name, type and attributes.
-fn column<'a>(old: Option<&'a str>, mut at: Cursor<'a>) -> Option<Clause<'a>> {
-    let name = at.name()?.to_owned();
-    let _ = at.0.get(1).is_some_and(|second| second.is("VARBINARY")) && at.take("LONG");
-    let kind = at.name()?.to_ascii_uppercase();
-    let (family, charset) = family(&kind)?;
-    let choices = at
-        .group()
-        .filter(|_| matches!(family, Family::Enum | Family::Set));
-    let mut column = Column {
-        name,
-        family,
-        unsigned: kind == "SERIAL",
-        charset: charset.map(str::to_owned),
-        values: choices.and_then(values).unwrap_or_default(),
-        key: None,
-    };
-    let mut position = None;
-    loop {
-        if let Some(charset) = at.charset() {
-            column.charset.get_or_insert(charset);
-        } else if at.take_any(&["UNSIGNED", "ZEROFILL"]) {
-            column.unsigned = true;
-        } else if at.take("KEY") {
-            column.key = Some(0);
-        } else if at.take("FIRST") {
-            position = Some(Position::First);
-        } else if at.take("AFTER") {
-            position = Some(Position::After(at.name()?));
-        } else if at.take_any(&["REFERENCES", "CONSTRAINT"]) || at.symbol('.') {
-            // A name follows, which may look like a keyword.
-            at.pass();
-        } else if let Some((_, charset)) = SHORT_CHARSETS.iter().find(|(word, _)| at.take(word)) {
-            column.charset = Some((*charset).to_owned());
-        } else if !at.take_any(&["UNIQUE KEY", "BY KEY", "LINEAR KEY"]) && !at.pass() {
-            return Some(Clause {
-                old,
-                column,
-                position,
-            });
-        }
+/// Builds the column of a clause. CONVERT TO overrides its own character set, unless that is binary.
+fn declared(
+    clause: &ColumnClause<'_>,
+    table_charset: Option<&str>,
+    converts: bool,
+    statement: &Statement<'_>,
+) -> Column {
+    let own = clause
+        .data_type
+        .charset
+        .as_deref()
+        .filter(|own| !converts || *own == "binary");
+    let mut column = Column::new(clause, own.or(table_charset), statement);
+    // Whether the conversion also enlarges a redefined TEXT column depends on the server's version.
+    if converts && clause.old.is_some() && matches!(column.string_type, Some(StringType::Text(_))) {
+        column.set_string_type(None);
     }
-}
-
-/// Attributes that stand for a character set.
-const SHORT_CHARSETS: [(&str, &str); 3] =
-    [("ASCII", "latin1"), ("UNICODE", "ucs2"), ("BYTE", "binary")];
-
-fn values(list: Cursor<'_>) -> Option<Vec<String>> {
-    let value = |one: Cursor<'_>| match one.0 {
-        [Token::Text(value)] => Some(value.trim_end_matches(' ').to_owned()),
-        _ => None,
-    };
-    list.list().map(value).collect()
-}
-
-/// Returns the family of a type keyword, and the character set that it implies.
-fn family(kind: &str) -> Option<(Family, Option<&'static str>)> {
-    let family = match kind {
-        "TINYINT" | "INT1" | "BOOL" | "BOOLEAN" => Family::Int(1),
-        "SMALLINT" | "INT2" => Family::Int(2),
-        "MEDIUMINT" | "INT3" | "MIDDLEINT" => Family::Int(3),
-        "INT" | "INT4" | "INTEGER" => Family::Int(4),
-        "BIGINT" | "INT8" | "SERIAL" => Family::Int(8),
-        "FLOAT" | "FLOAT4" | "FLOAT8" | "DOUBLE" | "REAL" => Family::Real,
-        "DECIMAL" | "DEC" | "NUMERIC" | "FIXED" => Family::Decimal,
-        "BIT" => Family::Bit,
-        "DATE" | "TIME" | "DATETIME" | "TIMESTAMP" | "YEAR" => Family::Temporal,
-        "CHAR" | "CHARACTER" | "VARCHAR" | "VARCHARACTER" | "LONG" => Family::Text,
-        "TINYTEXT" | "TEXT" | "MEDIUMTEXT" | "LONGTEXT" => Family::Text,
-        "NATIONAL" | "NCHAR" | "NVARCHAR" => return Some((Family::Text, Some("utf8"))),
-        "BINARY" | "VARBINARY" | "TINYBLOB" | "BLOB" | "MEDIUMBLOB" | "LONGBLOB" => {
-            return Some((Family::Text, Some("binary")));
-        }
-        "ENUM" => Family::Enum,
-        "SET" => Family::Set,
-        "JSON" => Family::Json,
-        "VECTOR" => Family::Vector,
-        "GEOMETRY" | "POINT" | "LINESTRING" | "POLYGON" | "MULTIPOINT" | "MULTILINESTRING"
-        | "MULTIPOLYGON" | "GEOMETRYCOLLECTION" | "GEOMCOLLECTION" => Family::Geometry,
-        _ => return None,
-    };
-    Some((family, None))
+    column
 }

@@ -1,24 +1,25 @@
 //! Tracks the definitions of all tables over time. Time is the transaction number: the SCN without
 //! its generation.
 
-use std::collections::BTreeMap;
-use std::io::Read;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kingbus_base::buffers::CHUNK_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
-use super::ddl::{Ddl, Name, Statement};
-use super::definition::Definition;
-
-/// The format version, stored as the first byte.
-const FORM: u8 = 1;
-
-/// Size limit of the stored format before compression.
-const PLAIN_BYTES_MAX: usize = 32 << 20;
+use super::charsets::fold_case;
+use super::column::position;
+use super::coverage::Coverage;
+use super::cursor::Cursor;
+use super::ddl::{Ddl, Name};
+use super::definition::{Definition, Scope};
+use super::grammar::{Alteration, CharsetOption, SEQUENCE, database_charset};
+use super::statement::{Author, Statement};
 
 /// Maximum number of tracked tables; any others are unknown.
 const TABLES_MAX: usize = 100_000;
+
+/// Maximum number of databases whose completeness is tracked individually.
+const COMPLETE_DATABASES_MAX: usize = 10_000;
 
 /// Maximum versions per table; the oldest are dropped first.
 const VERSIONS_MAX: usize = 1_000;
@@ -33,29 +34,35 @@ pub struct History {
     #[serde(skip)]
     pub replaced_after: Option<u64>,
     /// `lower_case_table_names` is not 0.
-    folds_case: bool,
+    pub(super) folds_case: bool,
     /// Whether unlisted tables are known not to exist. Otherwise `IF NOT EXISTS` may have had no
     /// effect.
-    is_complete: bool,
+    pub(super) is_complete: bool,
+    /// The databases for which that is known even without `is_complete`. One that is not in
+    /// `databases` does not exist.
+    pub(super) complete_databases: Arc<BTreeSet<String>>,
+    /// The source has logged a temporary table, which it does only in statement format.
+    pub(super) logs_temporary_tables: bool,
     /// Databases and their character sets, as of `until`.
-    databases: Arc<BTreeMap<String, Option<String>>>,
+    pub(super) databases: Arc<BTreeMap<String, Option<String>>>,
     /// Each table's states in ascending order, with the transaction from which each applies.
-    tables: Arc<BTreeMap<Name, Vec<(u64, State)>>>,
+    pub(super) tables: Arc<BTreeMap<Name, Vec<(u64, State)>>>,
+    pub(super) coverage: Coverage,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum State {
+pub(super) enum State {
     Absent,
     Unknown,
     Known(Arc<Definition>),
 }
 
 impl State {
-    fn of(definition: Option<Definition>) -> State {
+    pub(super) fn of(definition: Option<Definition>) -> State {
         definition.map_or(State::Unknown, |known| State::Known(Arc::new(known)))
     }
 
-    fn known(&self) -> Option<&Definition> {
+    pub(super) fn known(&self) -> Option<&Definition> {
         match self {
             State::Known(definition) => Some(definition),
             State::Absent | State::Unknown => None,
@@ -75,9 +82,9 @@ impl History {
         let number = self.until + 1;
         self.folds_case = folds_case;
         // An account that can see this table can see all tables.
-        let is_complete = tables
-            .iter()
-            .any(|((database, table), _)| database == "mysql" && table == "user");
+        let is_complete = tables.iter().any(|((database, table), _)| {
+            database == "mysql" && matches!(&**table, "user" | "global_priv")
+        });
         self.set_all(
             number,
             None,
@@ -88,6 +95,7 @@ impl History {
             },
         );
         self.is_complete = is_complete;
+        self.complete_databases = Arc::default();
         let databases = databases
             .iter()
             .map(|(name, charset)| (self.fold(name), Some(charset.clone())));
@@ -95,18 +103,13 @@ impl History {
         for (name, text) in tables {
             let statement = Statement {
                 text: text.into(),
+                author: Author::Server,
                 ..Statement::default()
             };
-            let mut definition = match Ddl::parse(&statement.tokens(), &name.0) {
-                Ddl::Create { body, .. } => Definition::create(body, None),
+            let definition = match Ddl::parse(&statement.tokens(), &name.0) {
+                Ddl::Create { body, .. } => self.created(name, body, &statement),
                 _ => None,
             };
-            // The server shows four-byte characters as `?`.
-            for column in definition.iter_mut().flat_map(|known| &mut known.columns) {
-                if column.values.iter().any(|value| value.contains('?')) {
-                    column.values.clear();
-                }
-            }
             self.set(number, name, State::of(definition));
         }
     }
@@ -115,9 +118,20 @@ impl History {
     pub fn follow(&mut self, number: u64, statement: &Statement<'_>) {
         let tokens = statement.tokens();
         let ddl = Ddl::parse(&tokens, &statement.database);
+        let may_be_temporary = self.logs_temporary_tables
+            && statement.may_use_temporary_table
+            && !matches!(ddl, Ddl::Drop(_) | Ddl::Create { like: None, .. });
         match &ddl {
-            Ddl::Other | Ddl::Keep(_) => {}
+            Ddl::Other | Ddl::Rows(..) => {}
             Ddl::Unreadable => self.forget_all(number),
+            Ddl::Shadow(tables) => {
+                self.logs_temporary_tables |= statement.may_use_temporary_table;
+                for table in tables {
+                    if self.now(table).known().is_some() {
+                        self.set(number, table, State::Unknown);
+                    }
+                }
+            }
             Ddl::Database { name, .. } if statement.is_uncertain => {
                 self.set_database(self.fold(name), None);
             }
@@ -125,28 +139,35 @@ impl History {
                 self.set_database(self.fold(name), None);
                 self.set_all(number, Some(name), &State::Unknown);
             }
-            _ if statement.is_uncertain => {
-                for table in ddl.tables() {
-                    self.set(number, table, State::Unknown);
+            _ if statement.is_uncertain || may_be_temporary && ddl.database_kind().is_none() => {
+                for effect in ddl.effects() {
+                    self.set(number, &effect.table, State::Unknown);
                 }
             }
             Ddl::Database {
                 name,
-                charset,
-                is_new,
-                if_missing,
+                if_missing: true,
+                ..
+            } if self.may_have_database(name) => {}
+            Ddl::Database {
+                name, is_new, body, ..
             } => {
-                let name = self.fold(name);
-                let may_exist = self.databases.contains_key(&name) || !self.is_complete;
-                if *is_new && !(*if_missing && may_exist) || !is_new && charset.is_some() {
-                    let named = charset.as_deref().filter(|charset| *charset != "default");
-                    self.set_database(name, named.or(statement.server_charset).map(str::to_owned));
+                if *is_new {
+                    self.empty_database(number, name);
                 }
+                let charset = match database_charset(*body) {
+                    Some(None) if !is_new => return,
+                    Some(option) => option
+                        .unwrap_or(CharsetOption::Default)
+                        .resolve(statement.server_charset),
+                    None => None,
+                };
+                self.set_database(self.fold(name), charset);
             }
             Ddl::DropDatabase(name) => {
                 let key = self.fold(name);
                 Arc::make_mut(&mut self.databases).remove(&key);
-                self.set_all(number, Some(name), &State::Absent);
+                self.empty_database(number, name);
             }
             Ddl::Create {
                 table,
@@ -155,35 +176,53 @@ impl History {
             } if self.now(table) != State::Absent => {}
             Ddl::Create {
                 table,
-                like: Some(like),
+                is_sequence: true,
                 ..
             } => {
-                self.set(number, table, State::of(self.now(like).known().cloned()));
-            }
-            Ddl::Create { table, body, .. } => {
+                let columns = Statement {
+                    text: SEQUENCE.into(),
+                    ..Statement::default()
+                };
                 self.set(
                     number,
                     table,
-                    State::of(Definition::create(*body, self.charset(table))),
+                    State::of(self.created(table, Cursor(&columns.tokens()), statement)),
                 );
             }
-            Ddl::Shadow(table) => self.set(number, table, State::Unknown),
+            Ddl::Create {
+                table, like, body, ..
+            } => {
+                let created = match like {
+                    Some(like) => self.now(like).known().map(Definition::like),
+                    None => self.created(table, *body, statement),
+                };
+                self.set(number, table, State::of(created));
+            }
             Ddl::Alter {
                 table,
                 renamed,
                 clauses,
             } => {
-                let alter = |known: &Definition| known.alter(*clauses, self.charset(table));
-                let altered = State::of(self.now(table).known().and_then(alter));
+                let before = self.now(table);
+                let has_column = |name: &str| {
+                    before
+                        .known()
+                        .is_some_and(|known| position(&known.columns, name).is_some())
+                };
+                let altered = self.altered(
+                    table,
+                    Alteration::alter_table(*clauses, statement, &has_column),
+                    statement,
+                );
                 self.set(number, table, State::Absent);
                 self.set(number, renamed.as_ref().unwrap_or(table), altered);
             }
-            Ddl::DropKey(table) => {
-                self.set(
-                    number,
-                    table,
-                    State::of(self.now(table).known().and_then(Definition::without_key)),
-                );
+            Ddl::Index {
+                table,
+                statement: at,
+            } => {
+                let altered = self.altered(table, Alteration::index_statement(*at), statement);
+                self.set(number, table, altered);
             }
             Ddl::Drop(tables) => tables
                 .iter()
@@ -200,7 +239,7 @@ impl History {
 
     /// Marks all tables unknown, because statements before this transaction may have been missed.
     pub(crate) fn forget_all(&mut self, number: u64) {
-        self.is_complete = false;
+        self.set_incomplete();
         self.databases = Arc::default();
         self.set_all(number, None, &State::Unknown);
     }
@@ -239,6 +278,9 @@ impl History {
     pub fn rebase(&mut self, last: u64, renumbered: u64) {
         // The log will continue with transactions other than those that the history has seen.
         let is_ahead = self.until > last;
+        if is_ahead {
+            self.complete_databases = Arc::default();
+        }
         Arc::make_mut(&mut self.tables).retain(|_, states| {
             states.retain(|(from, _)| !is_ahead || *from <= last);
             for (from, _) in states.iter_mut() {
@@ -248,6 +290,7 @@ impl History {
             !states.is_empty()
         });
         self.until = renumbered;
+        self.coverage = Coverage::after(Some(0), renumbered);
     }
 
     /// Returns the table's definition at a transaction, and the first transaction at which it
@@ -273,65 +316,102 @@ impl History {
         })
     }
 
-    /// Encodes the history for a Raft log entry: a format byte, then zstd-compressed postcard.
-    /// Returns None if it is too large for one entry.
-    pub fn encode(&self) -> Option<Vec<u8>> {
-        let plain = postcard::to_stdvec(self).expect("it has no type that cannot be encoded");
-        let mut bytes = vec![FORM];
-        zstd::stream::copy_encode(&plain[..], &mut bytes, 0)
-            .expect("writing to a vector cannot fail");
-        (plain.len() <= PLAIN_BYTES_MAX && bytes.len() <= CHUNK_BYTES_MAX).then_some(bytes)
+    fn created(
+        &self,
+        table: &Name,
+        body: Cursor<'_>,
+        statement: &Statement<'_>,
+    ) -> Option<Definition> {
+        Definition::create(
+            &Alteration::create_table(body, statement)?,
+            &self.scope(table, statement),
+        )
     }
 
-    /// Decodes the output of [`encode`](Self::encode).
-    pub fn decode(bytes: &[u8]) -> Option<History> {
-        let packed = zstd::Decoder::new(bytes.strip_prefix(&[FORM])?).ok()?;
-        let mut plain = Vec::new();
-        packed
-            .take(PLAIN_BYTES_MAX as u64)
-            .read_to_end(&mut plain)
-            .ok()?;
-        postcard::from_bytes(&plain).ok()
+    fn altered(
+        &self,
+        table: &Name,
+        alteration: Option<Alteration<'_>>,
+        statement: &Statement<'_>,
+    ) -> State {
+        let scope = self.scope(table, statement);
+        State::of(
+            alteration.and_then(|alteration| self.now(table).known()?.alter(&alteration, &scope)),
+        )
+    }
+
+    fn scope<'a>(&'a self, (database, table): &'a Name, statement: &'a Statement<'_>) -> Scope<'a> {
+        let charset = |database| self.databases.get(&self.fold(database))?.as_deref();
+        Scope {
+            statement,
+            table,
+            database_charset: charset(database),
+            session_charset: statement.database_charset.or(match &*statement.database {
+                "" => statement.server_charset,
+                default => charset(default),
+            }),
+        }
     }
 
     fn fold(&self, name: &str) -> String {
         match self.folds_case {
-            true => name.to_lowercase(),
+            true => fold_case(name),
             false => name.to_owned(),
         }
     }
 
-    fn key(&self, (database, table): &Name) -> Name {
+    pub(super) fn key(&self, (database, table): &Name) -> Name {
         (self.fold(database), self.fold(table))
     }
 
-    fn charset(&self, (database, _): &Name) -> Option<&str> {
-        self.databases.get(&self.fold(database))?.as_deref()
+    fn knows_all_of(&self, database: &str) -> bool {
+        self.is_complete || self.complete_databases.contains(&self.fold(database))
     }
 
-    fn now(&self, name: &Name) -> State {
+    fn may_have_database(&self, name: &str) -> bool {
+        self.databases.contains_key(&self.fold(name)) || !self.knows_all_of(name)
+    }
+
+    /// Records that a database has no tables.
+    fn empty_database(&mut self, number: u64, name: &str) {
+        self.set_all(number, Some(name), &State::Absent);
+        self.set_complete(name);
+    }
+
+    /// Records that all tables of a database are listed.
+    pub(super) fn set_complete(&mut self, name: &str) {
+        if !self.is_complete && self.complete_databases.len() < COMPLETE_DATABASES_MAX {
+            let key = self.fold(name);
+            Arc::make_mut(&mut self.complete_databases).insert(key);
+        }
+    }
+
+    fn set_incomplete(&mut self) {
+        (self.is_complete, self.complete_databases) = (false, Arc::default());
+    }
+
+    pub(super) fn now(&self, name: &Name) -> State {
         match self
             .tables
             .get(&self.key(name))
             .and_then(|states| states.last())
         {
             Some((_, state)) => state.clone(),
-            None if self.is_complete => State::Absent,
+            None if self.knows_all_of(&name.0) => State::Absent,
             None => State::Unknown,
         }
     }
 
-    fn set(&mut self, number: u64, name: &Name, state: State) {
+    pub(super) fn set(&mut self, number: u64, name: &Name, state: State) {
         let key = self.key(name);
         if self.tables.len() >= TABLES_MAX && !self.tables.contains_key(&key) {
-            self.is_complete = false;
-            return;
+            return self.set_incomplete();
         }
         let tables = Arc::make_mut(&mut self.tables);
         push(tables.entry(key).or_default(), number, state);
     }
 
-    fn set_database(&mut self, key: String, charset: Option<String>) {
+    pub(super) fn set_database(&mut self, key: String, charset: Option<String>) {
         Arc::make_mut(&mut self.databases).insert(key, charset);
     }
 
@@ -346,7 +426,7 @@ impl History {
     }
 }
 
-fn push(states: &mut Vec<(u64, State)>, number: u64, state: State) {
+pub(super) fn push(states: &mut Vec<(u64, State)>, number: u64, state: State) {
     states.pop_if(|(from, _)| *from >= number);
     if states.last().is_none_or(|(_, last)| *last != state) {
         states.push((number, state));
@@ -358,72 +438,6 @@ fn push(states: &mut Vec<(u64, State)>, number: u64, state: State) {
 mod tests {
     use super::*;
 
-    /// Returns the definition of `d.t` after these statements.
-    fn after(texts: &[&str], is_uncertain: bool) -> Option<Definition> {
-        let mut history = History::default();
-        for (number, text) in (1..).zip(texts) {
-            let (database, text, is_uncertain) =
-                ("d".into(), (*text).into(), is_uncertain && number > 1);
-            history.follow(
-                number,
-                &Statement {
-                    database,
-                    text,
-                    is_uncertain,
-                    ..Statement::default()
-                },
-            );
-        }
-        history
-            .at(&("d".to_owned(), "t".to_owned()), u64::MAX)
-            .0
-            .cloned()
-    }
-
-    #[test]
-    fn an_altered_table_is_one_that_was_made_so_unless_in_doubt() {
-        for (text, columns) in [
-            (
-                "ALTER TABLE t ADD c INT NOT NULL UNIQUE KEY FIRST",
-                "c INT, a INT KEY, b TEXT",
-            ),
-            (
-                "ALTER TABLE t ADD (c DATE, INDEX (c)), DROP b",
-                "a INT KEY, c DATE",
-            ),
-            (
-                "ALTER TABLE t CHANGE a z BIGINT ZEROFILL AFTER b",
-                "b TEXT, z SERIAL KEY",
-            ),
-            (
-                "ALTER TABLE t RENAME COLUMN b TO a, RENAME COLUMN a TO b",
-                "b INT KEY, a TEXT",
-            ),
-            (
-                "ALTER TABLE t MODIFY b TEXT ASCII",
-                "a INT KEY, b TEXT CHARACTER SET latin1",
-            ),
-            (
-                "ALTER TABLE t DROP PRIMARY KEY, ADD PRIMARY KEY (b(3))",
-                "a INT, b TEXT KEY",
-            ),
-            ("DROP INDEX `PRIMARY` ON t", "a INT, b TEXT"),
-            ("RENAME TABLE t TO u, u TO t", "a INT KEY, b TEXT"),
-            ("ALTER TABLE t RENAME TO u", ""),
-            ("DROP TABLE IF EXISTS u, d.t", ""),
-            ("DROP DATABASE d", ""),
-        ] {
-            let texts = ["CREATE TABLE t (a INT, b TEXT, PRIMARY KEY (a))", text];
-            let made = || after(&[&format!("CREATE TABLE t ({columns})")], false).expect(columns);
-            assert_eq!(
-                after(&texts, false),
-                (!columns.is_empty()).then(made),
-                "{text}"
-            );
-            assert_eq!(after(&texts, true), None, "{text}");
-        }
-    }
-
     /// Builds a history from a source's schema and later statements. `mysql.user` marks the schema
     /// as complete.
     fn read(sees_all: bool, texts: &[&str]) -> History {
@@ -431,7 +445,11 @@ mod tests {
             let name = (database.to_owned(), name.to_owned());
             (name, format!("CREATE TABLE `t` ({columns})"))
         };
-        let mut tables = vec![table("D", "Old", "a ENUM('x', 'y'), b ENUM('x', '?')")];
+        let mut tables = vec![table(
+            "D",
+            "Old",
+            "a ENUM('x', 'y'), b ENUM('x', '?') CHARSET utf8mb4",
+        )];
         tables.extend(sees_all.then(|| table("mysql", "user", "a INT")));
         let mut history = History::default();
         history.read(true, &[("D".to_owned(), "latin1".to_owned())], &tables);
@@ -463,7 +481,7 @@ mod tests {
             ],
         );
         let old = now(&history, "d", "OLD").expect("names are folded");
-        assert!(old.columns[0].values == ["x", "y"] && old.columns[1].values.is_empty());
+        assert!(old.columns[0].values == ["x", "y"] && !old.columns[1].has_all_members());
         let listed = history
             .tables()
             .map(|((_, name), columns)| (&**name, columns));
@@ -516,7 +534,7 @@ mod tests {
                 Some("utf8mb4"),
             ),
             (true, &recreate, Some("sjis")),
-            (false, &recreate, None),
+            (false, &recreate, Some("sjis")),
             (true, &[makes, "ALTER TABLE t CHARSET sjis"], Some("latin1")),
             (
                 true,

@@ -1,7 +1,7 @@
 //! Tracks table schemas for sources that do not write full column metadata to the binlog.
 //!
 //! ```text
-//! SHOW CREATE TABLE, once ──┐
+//! SHOW CREATE TABLE ────────┐
 //!                           ├──> tokens ──> Ddl ──> History: each table's definitions, by transaction
 //! DDL in the binlog ────────┘
 //! ```
@@ -9,17 +9,46 @@
 //! Nothing is guessed. A statement that is not understood makes its tables unknown, and their
 //! columns are identified by position until the source's schema is read again.
 
+mod access;
+mod charsets;
+mod column;
+mod coverage;
+mod cursor;
 mod ddl;
 mod definition;
+mod description;
+mod effects;
+mod follower;
+mod foreign_keys;
+mod grammar;
 mod history;
+mod indexes;
+mod members;
+mod merge;
+mod schedule;
 mod snapshot;
+mod source_traits;
+mod statement;
+mod stored;
+#[cfg(test)]
+mod tests;
 mod tokens;
 mod tracker;
 
+pub use access::Access;
+pub(crate) use access::is_system_database;
+pub(crate) use charsets::{fold_case, is_utf8};
+pub(crate) use column::{Column, Family};
 pub(crate) use ddl::Ddl;
-pub use ddl::{Name, Statement};
-pub(crate) use definition::{Definition, Family};
+pub use ddl::Name;
+pub(crate) use definition::Definition;
+pub(crate) use effects::{DdlKind, TableEffect};
+pub(crate) use follower::SchemaFollower;
 pub use history::History;
-pub use snapshot::{Snapshot, SnapshotError};
-pub(crate) use tokens::tokens;
+pub use schedule::{Conditions, Outcome, Read, Schedule, definition_wait_ms};
+pub use snapshot::{Reply, Scope, Snapshot, SnapshotError};
+pub use source_traits::SourceTraits;
+pub(crate) use statement::sql_mode;
+pub use statement::{Author, Statement};
+pub(crate) use tokens::{Token, string_literals};
 pub use tracker::{CatchUp, Draft, Lookup, Tracker, Update};

@@ -1,126 +1,193 @@
-//! Reads the source's table definitions: produces the statements to run and parses their results.
+//! Reads the source's table definitions: produces the statements to run and parses their replies.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
-use super::{History, Name};
+use super::{Access, History, Name};
 
-/// Maximum number of tables read on one connection.
-const BATCH_TABLES_MAX: usize = 500;
+/// Limit on the text of all definitions.
+const TEXT_BYTES_MAX: usize = 128 << 20;
 
-/// The first statements.
-const LISTS: [&str; 3] = [
-    "SELECT @@lower_case_table_names",
-    "SELECT schema_name, default_character_set_name FROM information_schema.schemata",
-    "SELECT table_schema, table_name FROM information_schema.tables \
-     WHERE table_type = 'BASE TABLE' AND table_schema <> 'performance_schema'",
-];
+/// Errors that say nothing about the table: a shutdown, a lock wait timeout, a deadlock and a
+/// killed query.
+const TRANSIENT_ERRORS: [u16; 4] = [1053, 1205, 1213, 1317];
 
-/// The rows of one result set.
-type Rows = Vec<Vec<String>>;
+const PREPARE: &str = "SET SESSION sql_mode = '', sql_quote_show_create = ON, lock_wait_timeout = 5, \
+                       autocommit = ON /*!80030 , show_gipk_in_create_table_and_information_schema = ON */";
+const DATABASES: &str =
+    "SELECT schema_name, default_character_set_name FROM information_schema.schemata";
+const TABLES: &str = "SELECT table_schema, table_name FROM information_schema.tables \
+                      WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED', 'SEQUENCE') \
+                      AND table_schema <> 'performance_schema'";
 
-/// A read of the source's schema. Run [`statements`](Self::statements) and pass the results to
-/// [`take`](Self::take) until there are none left.
-#[derive(Debug)]
-pub struct Snapshot {
-    /// The account on the source.
-    user: String,
-    folds_case: bool,
-    databases: Vec<(String, String)>,
-    /// All tables. Empty until they have been listed.
-    names: Vec<Name>,
-    /// The tables read so far, in the order of `names`, each with its DDL.
-    tables: Vec<(Name, String)>,
+/// The rows that a statement returned, or [`SnapshotError::Server`].
+pub type Reply = Result<Vec<Vec<String>>, SnapshotError>;
+
+/// The tables that a snapshot reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope {
+    All,
+    /// A part of a full read that is stored ahead of the rest.
+    Urgent(BTreeSet<Name>),
+    /// Those that the history does not know, and the named ones.
+    Missing(Arc<History>, BTreeSet<Name>),
 }
 
-/// Why the source's schema could not be read.
+/// A read of the source's schema. Run each [`statement`](Self::statement) on one connection, and
+/// pass its reply to [`take`](Self::take).
+#[derive(Debug)]
+pub struct Snapshot {
+    pub(super) access: Access,
+    pub(super) scope: Scope,
+    step: Step,
+    pub(super) databases: Vec<(String, String)>,
+    /// All tables that the account can see.
+    pub(super) listed: Vec<Name>,
+    unread: Vec<Name>,
+    /// The tables read so far, each with its DDL.
+    pub(super) tables: Vec<(Name, String)>,
+    text_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Prepare,
+    Databases,
+    Tables,
+    Definitions,
+}
+
+/// Why a snapshot failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotError {
-    /// The source did not return the lists of databases and tables.
-    NotListed,
-    /// This account has no privilege on any table.
-    NoTables(String),
-    /// A listed table is no longer a base table.
-    TablesReplaced,
+    /// The account has no privilege on any table.
+    Denied,
+    /// The source is another kingbus.
+    Relay,
+    TooLarge,
+    /// The node is missing transactions that the source has committed.
+    Lagging,
+    /// The stored binlog is from another server than the one that answered.
+    SourceChanged,
+    Malformed,
+    /// The source's error code and message.
+    Server(u16, String),
+    /// A connection or the node failed.
+    Unavailable(String),
 }
 
 impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            SnapshotError::Denied => "the account cannot see any table",
+            SnapshotError::Relay => {
+                "the source is another kingbus, so column names need binlog_row_metadata = FULL on MySQL"
+            }
+            SnapshotError::TooLarge => {
+                "the compressed schema exceeds 1 MiB. With MySQL 8.0 or later, set binlog_row_metadata = \
+                 FULL on the source, and run `kingbus schema remove`"
+            }
+            SnapshotError::Lagging => {
+                "this node is lagging behind the source. Wait until `kingbus status` shows that it has \
+                 caught up"
+            }
+            SnapshotError::SourceChanged => {
+                "the newest binlog is from another server. Wait until kingbus replicates from this source"
+            }
+            SnapshotError::Malformed => "the source returned an unexpected result",
+            SnapshotError::Server(code, message) => {
+                return write!(f, "the source returned error {code}: {message}");
+            }
+            SnapshotError::Unavailable(text) => text,
+        })
+    }
+}
+
+impl From<String> for SnapshotError {
+    fn from(text: String) -> SnapshotError {
+        SnapshotError::Unavailable(text)
+    }
+}
+
+impl Snapshot {
+    pub fn new(access: Access, scope: Scope) -> Snapshot {
+        Snapshot {
+            access,
+            scope,
+            step: Step::Prepare,
+            databases: Vec::new(),
+            listed: Vec::new(),
+            unread: Vec::new(),
+            tables: Vec::new(),
+            text_bytes: 0,
+        }
+    }
+
+    /// Returns the next statement, or `None` once all tables are read.
+    pub fn statement(&self) -> Option<String> {
+        let quoted = |name: &str| name.replace('`', "``");
+        Some(match self.step {
+            Step::Prepare => PREPARE.to_owned(),
+            Step::Databases => DATABASES.to_owned(),
+            Step::Tables => TABLES.to_owned(),
+            Step::Definitions => {
+                let (database, table) = self.unread.last()?;
+                format!(
+                    "SHOW CREATE TABLE `{}`.`{}`",
+                    quoted(database),
+                    quoted(table)
+                )
+            }
+        })
+    }
+
+    /// Takes the reply to the last statement.
+    pub fn take(&mut self, reply: Reply) -> Result<(), SnapshotError> {
+        match self.step {
+            Step::Prepare => self.step = reply.map(|_| Step::Databases)?,
+            Step::Databases => (self.databases, self.step) = (pairs(reply?), Step::Tables),
+            Step::Tables => {
+                (self.listed, self.step) = (pairs(reply?), Step::Definitions);
+                let wanted = self.listed.iter().filter(|name| self.scope.includes(name));
+                self.unread = wanted.cloned().collect();
+            }
+            Step::Definitions => self.take_definition(reply)?,
+        }
+        Ok(())
+    }
+
+    /// Skips a table that has been dropped or replaced by a view, or that cannot be opened.
+    fn take_definition(&mut self, reply: Reply) -> Result<(), SnapshotError> {
+        let rows = match reply {
+            Err(SnapshotError::Server(code, _)) if !TRANSIENT_ERRORS.contains(&code) => Vec::new(),
+            other => other?,
+        };
+        if let (Some(name), Some((_, text))) = (self.unread.pop(), pairs(rows).pop()) {
+            self.text_bytes += text.len();
+            self.tables.push((name, text));
+        }
+        match self.text_bytes > TEXT_BYTES_MAX {
+            true => Err(SnapshotError::TooLarge),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Scope {
+    fn includes(&self, name: &Name) -> bool {
         match self {
-            SnapshotError::NotListed => f.write_str("the source returned no list of tables"),
-            SnapshotError::NoTables(user) => write!(
-                f,
-                "the account cannot see any table. Run this on the source: GRANT REFERENCES ON *.* TO \
-                 '{user}'@'%'"
-            ),
-            SnapshotError::TablesReplaced => {
-                f.write_str("tables changed while the schema was being read; try again")
+            Scope::All => true,
+            Scope::Urgent(named) => named.contains(name),
+            Scope::Missing(history, named) => {
+                history.at(name, u64::MAX).0.is_none() || named.contains(name)
             }
         }
     }
 }
 
-impl Snapshot {
-    /// Starts a read as the account `user`.
-    pub fn new(user: &str) -> Snapshot {
-        Snapshot {
-            user: user.to_owned(),
-            folds_case: false,
-            databases: Vec::new(),
-            names: Vec::new(),
-            tables: Vec::new(),
-        }
-    }
-
-    /// Returns the statements for the next connection, or `None` once all tables are read.
-    pub fn statements(&self) -> Option<Vec<String>> {
-        if self.names.is_empty() {
-            return Some(LISTS.map(str::to_owned).into());
-        }
-        let quoted = |name: &str| name.replace('`', "``");
-        let shows = self.batch().iter().map(|(database, table)| {
-            format!(
-                "SHOW CREATE TABLE `{}`.`{}`",
-                quoted(database),
-                quoted(table)
-            )
-        });
-        let plain = "SET SESSION sql_mode = ''".to_owned();
-        (!self.batch().is_empty()).then(|| [plain].into_iter().chain(shows).collect())
-    }
-
-    /// Takes the result sets of the last statements.
-    pub fn take(&mut self, results: Vec<Rows>) -> Result<(), SnapshotError> {
-        if self.names.is_empty() {
-            let [case, databases, names] =
-                <[Rows; 3]>::try_from(results).map_err(|_| SnapshotError::NotListed)?;
-            self.folds_case = case.concat() != ["0"];
-            (self.databases, self.names) = (pairs(databases), pairs(names));
-            return match self.names.is_empty() {
-                true => Err(SnapshotError::NoTables(self.user.clone())),
-                false => Ok(()),
-            };
-        }
-        let (batch, shown) = (self.batch().to_vec(), pairs(results.concat()));
-        if shown.len() != batch.len() {
-            return Err(SnapshotError::TablesReplaced);
-        }
-        self.tables
-            .extend(batch.into_iter().zip(shown.into_iter().map(|(_, ddl)| ddl)));
-        Ok(())
-    }
-
-    pub(super) fn add_to(&self, history: &mut History) {
-        history.read(self.folds_case, &self.databases, &self.tables);
-    }
-
-    fn batch(&self) -> &[Name] {
-        let rest = &self.names[self.tables.len()..];
-        &rest[..rest.len().min(BATCH_TABLES_MAX)]
-    }
-}
-
 /// Returns the rows that have exactly two columns.
-fn pairs(rows: Rows) -> Vec<(String, String)> {
+fn pairs(rows: Vec<Vec<String>>) -> Vec<(String, String)> {
     let rows = rows
         .into_iter()
         .filter_map(|row| <[String; 2]>::try_from(row).ok());
@@ -130,66 +197,45 @@ fn pairs(rows: Rows) -> Vec<(String, String)> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::schema::access::tests::access;
 
-    fn row(columns: &[&str]) -> Vec<String> {
-        columns.iter().map(|&column| column.to_owned()).collect()
+    fn row(one: &str, other: &str) -> Vec<String> {
+        vec![one.to_owned(), other.to_owned()]
     }
 
-    fn lists(tables: usize) -> Vec<Rows> {
-        let names = (0..tables).map(|n| row(&["d`b", &format!("t{n}")]));
-        vec![
-            vec![row(&["0"])],
-            vec![row(&["d`b", "utf8mb4"])],
-            names.collect(),
-        ]
-    }
-
-    /// Reads a source with this many tables. Also returns the size of each batch of statements.
-    pub(crate) fn read(tables: usize) -> (Snapshot, Vec<usize>) {
-        let (mut snapshot, mut batches) = (Snapshot::new("repl"), Vec::new());
-        snapshot.take(lists(tables)).expect("listed");
-        while let Some(statements) = snapshot.statements() {
-            batches.push(statements.len());
-            let shown = vec![row(&["t", "CREATE TABLE `t` (`id` int)"])];
-            snapshot
-                .take(vec![shown; statements.len() - 1])
-                .expect("shown");
+    fn listed(on: &str, scope: Scope, tables: &[(&str, &str)]) -> Snapshot {
+        let mut snapshot =
+            Snapshot::new(access(&[&format!("GRANT REFERENCES ON {on} TO a")]), scope);
+        let tables = tables.iter().map(|(name, _)| row("d", name)).collect();
+        for rows in [Vec::new(), vec![row("d", "utf8mb4")], tables] {
+            snapshot.take(Ok(rows)).expect("accepted");
         }
-        (snapshot, batches)
+        snapshot
+    }
+
+    /// Reads database `d`, given the object of the account's privilege and each table's columns.
+    pub(crate) fn read(on: &str, scope: Scope, tables: &[(&str, &str)]) -> Snapshot {
+        let mut snapshot = listed(on, scope, tables);
+        while let Some((_, next)) = snapshot.unread.last() {
+            let (name, columns) = tables
+                .iter()
+                .find(|(name, _)| name == next)
+                .expect("listed");
+            let shown = row(name, &format!("CREATE TABLE `{name}` ({columns})"));
+            snapshot.take(Ok(vec![shown])).expect("accepted");
+        }
+        snapshot
     }
 
     #[test]
-    fn tables_are_read_in_batches() {
-        let (snapshot, batches) = read(BATCH_TABLES_MAX + 2);
-        assert_eq!(batches, [BATCH_TABLES_MAX + 1, 3]);
-        let mut history = History::default();
-        snapshot.add_to(&mut history);
-        assert_eq!(history.tables().count(), BATCH_TABLES_MAX + 2);
-    }
-
-    #[test]
-    fn names_are_quoted() {
-        let mut snapshot = Snapshot::new("repl");
-        snapshot.take(lists(1)).expect("listed");
+    fn dropped_table_is_skipped_but_a_locked_one_fails_the_read() {
+        let mut snapshot = listed("*.*", Scope::All, &[("a`b", ""), ("gone", "")]);
+        let error = |code| SnapshotError::Server(code, String::new());
+        assert_eq!(snapshot.take(Err(error(1146))), Ok(()));
         assert_eq!(
-            snapshot.statements().expect("a batch")[1],
-            "SHOW CREATE TABLE `d``b`.`t0`"
+            snapshot.statement().as_deref(),
+            Some("SHOW CREATE TABLE `d`.`a``b`")
         );
-    }
-
-    #[test]
-    fn incomplete_results_fail_the_read() {
-        let mut snapshot = Snapshot::new("repl");
-        assert_eq!(snapshot.take(Vec::new()), Err(SnapshotError::NotListed));
-        assert_eq!(
-            snapshot.take(lists(0)),
-            Err(SnapshotError::NoTables("repl".to_owned()))
-        );
-        snapshot.take(lists(1)).expect("listed");
-        let view = row(&["t0", "CREATE VIEW", "utf8mb4", "utf8mb4_bin"]);
-        assert_eq!(
-            snapshot.take(vec![vec![view]]),
-            Err(SnapshotError::TablesReplaced)
-        );
+        assert_eq!(snapshot.take(Err(error(1205))), Err(error(1205)));
     }
 }

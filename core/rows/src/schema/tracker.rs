@@ -1,19 +1,20 @@
-//! Decides when the schema history is loaded from the Raft log, updated from the binlog, or read
-//! from the source again.
+//! Decides when the schema history is loaded from the Raft log or updated from the binlog.
 //!
 //! ```text
-//! Raft log ──load──┐
-//!                  ├──> Draft ──> CatchUp: the binlog since `until` ──> History ──> cache, Raft log
-//! source ─Snapshot─┘
+//! Raft log ──> Draft ──> CatchUp: the binlog since `until` ──> History ──> cache, Raft log
 //! ```
 
 use std::sync::Arc;
 
+use kingbus_api::status::Status;
 use kingbus_base::types::Index;
 use kingbus_binlog::scn::Scn;
 
 use super::{History, Snapshot};
 use crate::{Changes, Unreadable};
+
+/// A new history covers the stored binlog too, unless there is more to scan than this.
+const FIRST_SCAN_BYTES_MAX: u64 = 1 << 30;
 
 /// Caches the history of the Raft log's current entry, with later DDL applied.
 #[derive(Debug, Default)]
@@ -33,12 +34,14 @@ pub enum Lookup {
 }
 
 impl Tracker {
-    /// Looks up the history that is stored in `entry`. `is_lost` means that the entry, or binlog
-    /// after it, has been purged: DDL may have been missed, so the cache is not trusted either.
-    pub fn lookup(&mut self, entry: Option<Index>, is_lost: bool) -> Lookup {
-        let entry = entry.filter(|_| !is_lost);
-        self.cached.take_if(|(cached, _)| Some(*cached) != entry);
-        match (&self.cached, entry) {
+    /// Looks up the history that is stored in `entry`. If that entry or binlog after it has been
+    /// purged, `lost_before` is the first retained transaction: only a cache that reaches it is used.
+    pub fn lookup(&mut self, entry: Option<Index>, lost_before: Option<Scn>) -> Lookup {
+        self.cached.take_if(|(cached, history)| {
+            Some(*cached) != entry
+                || lost_before.is_some_and(|first| history.until + 1 < first.number())
+        });
+        match (&self.cached, entry.filter(|_| lost_before.is_none())) {
             (Some((_, history)), _) => Lookup::Cached(Draft::stored(history.clone())),
             (None, Some(_)) => Lookup::Load,
             (None, None) => Lookup::Missing,
@@ -55,8 +58,6 @@ impl Tracker {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Draft {
     history: Arc<History>,
-    /// The history may or may not already reflect the DDL after its `until`.
-    is_uncertain: bool,
 }
 
 /// The step that brings a draft up to date.
@@ -70,32 +71,30 @@ pub enum Update {
 impl Draft {
     /// Starts from a history that is exact up to its `until`.
     pub fn stored(history: Arc<History>) -> Draft {
-        Draft {
-            history,
-            is_uncertain: false,
-        }
+        Draft { history }
     }
 
-    /// Starts from a snapshot that was begun after the transaction `began`. The earlier versions in
-    /// `previous` are kept. The source's tables are not locked during a snapshot, so any table with
-    /// DDL in the binlog after `began` becomes unknown.
-    pub fn from_source(previous: Option<Arc<History>>, began: Scn, snapshot: &Snapshot) -> Draft {
-        let mut history = previous.map(Arc::unwrap_or_clone).unwrap_or_default();
-        history.until = history.until.max(began.number());
-        snapshot.add_to(&mut history);
-        Draft {
-            history: Arc::new(history),
-            is_uncertain: true,
-        }
+    /// Starts a history for a first snapshot, which began after the transaction `began`.
+    pub fn first(snapshot: &Snapshot, began: Scn, status: &Status) -> Draft {
+        let mut reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
+        let first = status.first_scn;
+        let start = match reports.all(|report| report.kept_bytes <= FIRST_SCAN_BYTES_MAX) {
+            true => Scn::new(first.generation(), first.number().saturating_sub(1)),
+            false => began,
+        };
+        Draft::stored(Arc::new(snapshot.empty_history(start)))
     }
 
     /// Compares the draft with a store that retains the transactions `first` to `last`.
-    pub fn update(self, first: Scn, last: Scn) -> Update {
+    pub fn update(mut self, first: Scn, last: Scn) -> Update {
         if self.history.until >= last.number() {
+            if self.history.coverage.generation < Some(last.generation()) {
+                Arc::make_mut(&mut self.history).continue_after(last.number(), last);
+            }
             return Update::Current(self.history);
         }
         let after = Scn::new(last.generation(), self.history.until);
-        let changes = Changes::for_history(self.history, self.is_uncertain);
+        let changes = Changes::for_history(self.history);
         Update::Behind(after, Box::new(CatchUp { changes, first }))
     }
 }
@@ -130,17 +129,17 @@ impl CatchUp {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::snapshot::tests::read;
 
     fn history(until: u64) -> Arc<History> {
-        let mut history = History::default();
-        history.until = until;
-        Arc::new(history)
+        Arc::new(History {
+            until,
+            ..History::default()
+        })
     }
 
     fn tracker() -> Tracker {
         let mut tracker = Tracker::default();
-        assert_eq!(tracker.lookup(Some(Index(7)), false), Lookup::Load);
+        assert_eq!(tracker.lookup(Some(Index(7)), None), Lookup::Load);
         tracker.cache(Index(7), history(5));
         tracker
     }
@@ -150,16 +149,17 @@ mod tests {
         let mut tracker = tracker();
         let exact = Draft {
             history: history(5),
-            is_uncertain: false,
         };
-        assert_eq!(tracker.lookup(Some(Index(7)), false), Lookup::Cached(exact));
-        assert_eq!(tracker.lookup(Some(Index(9)), false), Lookup::Load);
+        assert_eq!(tracker.lookup(Some(Index(7)), None), Lookup::Cached(exact));
+        assert_eq!(tracker.lookup(Some(Index(9)), None), Lookup::Load);
     }
 
     #[test]
-    fn lost_or_removed_history_is_not_served_from_the_cache() {
-        assert_eq!(tracker().lookup(Some(Index(7)), true), Lookup::Missing);
-        assert_eq!(tracker().lookup(None, false), Lookup::Missing);
+    fn cache_outlasts_a_purge_only_if_it_has_seen_all_that_was_purged() {
+        let lost_before = |first| tracker().lookup(Some(Index(7)), Some(Scn(first)));
+        assert!(matches!(lost_before(6), Lookup::Cached(_)));
+        assert_eq!(lost_before(7), Lookup::Missing);
+        assert_eq!(tracker().lookup(None, None), Lookup::Missing);
     }
 
     #[test]
@@ -167,17 +167,5 @@ mod tests {
         let update = |last| Draft::stored(history(5)).update(Scn(1), Scn::new(2, last));
         assert!(matches!(update(5), Update::Current(_)));
         assert!(matches!(update(6), Update::Behind(after, _) if after == Scn::new(2, 5)));
-    }
-
-    #[test]
-    fn ddl_during_a_snapshot_is_uncertain_and_time_never_moves_back() {
-        for (previous, until) in [(None, 5), (Some(history(3)), 5), (Some(history(8)), 8)] {
-            let draft = Draft::from_source(previous, Scn::new(1, 5), &read(1).0);
-            assert!(draft.is_uncertain);
-            assert_eq!(
-                (draft.history.until, draft.history.tables().count()),
-                (until, 1)
-            );
-        }
     }
 }

@@ -1,49 +1,87 @@
-//! Converts a binlog stream into JSON lines, reassembling events and tracking transactions.
+//! Converts a binlog stream into JSON lines.
+//!
+//! ```text
+//! the consumer's dump ──────> Input ─┐ whole events
+//!                                    ├──────────────> Decoder ──> Lines
+//! a prepared XA transaction ─> Input ─┘
+//! ```
 
+mod compressed;
+mod ddl;
+mod decoder;
 mod input;
+mod memory;
+mod rows;
+mod warnings;
+mod xa;
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-use kingbus_base::budget::{Exhausted, Reservation, Share};
-use kingbus_binlog::event::{
-    Checksum, FormatDescription, GtidEvent, HEADER_LEN, Header, Query, clock, kind,
-};
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::stream_position::Job;
+use kingbus_base::budget::{Exhausted, Share};
+use kingbus_binlog::event::Checksum;
 use kingbus_binlog::scn::Scn;
 
-use self::input::{ALLOWANCE_BYTES, PendingRows};
-use super::compressed::CompressedTransaction;
-use super::filter::Filter;
-use super::line::{Format, Lines, Transaction};
-use super::statement::{StatementKind, classify, statement};
-use super::tables::Tables;
-use crate::schema::{Ddl, History, Statement};
+use self::decoder::{Decoder, Purpose};
+use self::input::Input;
+pub(crate) use self::memory::OUT_BYTES;
+use super::filter::Selection;
+use super::line::Format;
+use crate::compat::Decimals;
+use crate::resume::LinePosition;
+use crate::scan::Scan;
+use crate::schema::{History, SourceTraits};
+use crate::snapshot::{Reply, Request, SnapshotOptions};
 
-/// Longest event that is decoded. Long events hold a single large row or a compressed transaction.
-pub(super) const EVENT_BYTES_MAX: usize = 64 << 20;
-
-/// How many of a transaction's most recent savepoints are tracked.
-const SAVEPOINTS_MAX: usize = 1_024;
+/// One call decodes at most this many events or blocks, even if they produce no lines.
+const STEPS_MAX: usize = 4_096;
 
 /// The options and privileges of a consumer's stream.
 #[derive(Clone, Debug, Default)]
 pub struct StreamOptions {
-    /// The requested tables.
-    pub filter: Filter,
-    /// The tables that it may read.
-    pub rights: Filter,
+    /// The requested tables and columns.
+    pub filter: Selection,
+    /// Those that the consumer may read.
+    pub privileges: Selection,
     pub format: Format,
+    /// Add the primary key in formats that do not always have it.
+    pub with_keys: bool,
+    /// Wrap each row in its Kafka Connect schema.
+    pub with_schema: bool,
+    /// Omit all other lines, except those that report lost or rolled-back rows.
+    pub rows_only: bool,
+    /// Deliver the rows of an XA transaction with its commit.
+    pub xa_at_commit: bool,
     /// Each line is a server-sent event.
     pub is_event_stream: bool,
     /// Report undecodable changes as lines instead of failing.
     pub tolerant: bool,
+    /// The last line that the consumer has of the first transaction.
+    pub after_line: Option<LinePosition>,
     /// The last transaction to deliver.
     pub until: Option<Scn>,
     /// Supplies column metadata that the binlog omits.
     pub history: Option<Arc<History>>,
+    pub source: SourceTraits,
     /// The consumer's share of the memory budget.
     pub share: Share,
+    /// Set if the stream has a snapshot, or may be asked for one.
+    pub snapshot: Option<SnapshotOptions>,
+    /// Write a change of the primary key as a delete and an insert, as the Debezium format always does.
+    pub splits_key_changes: bool,
+    /// Debezium's `topic.prefix`.
+    pub server_name: Option<String>,
+    pub decimals: Decimals,
+    /// Write the result of this scan instead of the changes.
+    pub scan: Option<Scan>,
+}
+
+impl StreamOptions {
+    pub fn server_name(&self) -> &str {
+        self.server_name.as_deref().unwrap_or("kingbus")
+    }
 }
 
 /// The error for a change that cannot be decoded.
@@ -60,334 +98,250 @@ impl fmt::Display for Unreadable {
     }
 }
 
-/// The purpose of a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Purpose {
-    Reader,
-    /// Only updates the schema history.
-    History {
-        doubts: bool,
-    },
+impl From<Unreadable> for Refusal {
+    fn from(error: Unreadable) -> Refusal {
+        let text = format!(
+            "{}. To continue without this change, resume with errors=skip (--skip-errors)",
+            error.to_string().trim_end_matches('.')
+        );
+        Refusal::new(ErrorCode::Rejected, text)
+    }
 }
 
 /// A consumer's change stream: binlog in, JSON lines out.
 #[derive(Debug)]
 pub struct Changes {
-    purpose: Purpose,
-    tolerant: bool,
     until: Option<Scn>,
-    checksum: Checksum,
-    /// The received part of an incomplete event.
-    begun: Vec<u8>,
-    /// Remaining bytes of an event that is being skipped.
-    unwanted: usize,
-    /// The rest of a compressed transaction.
-    packed: Option<CompressedTransaction>,
-    /// Its memory, while one of its events is being decoded.
-    unpacking_bytes: usize,
-    pending: Option<PendingRows>,
-    memory: Reservation,
-    shortage: Option<Exhausted>,
-    tables: Tables,
-    lines: Lines,
-    /// Whether a transaction is open.
-    is_inside: bool,
-    /// Whether it started with BEGIN; otherwise it is a single statement.
-    is_block: bool,
-    /// Its savepoints, each with the number of lines before it.
-    savepoints: VecDeque<(String, u64)>,
+    awaits_snapshot: bool,
+    input: Input,
+    /// Set while the caller supplies [earlier binlog](Self::rewind).
+    rewound: Option<Input>,
+    decoder: Decoder,
 }
 
 impl Changes {
     /// Creates a stream for a consumer.
-    pub fn new(wanted: StreamOptions) -> Changes {
-        Changes {
-            purpose: Purpose::Reader,
-            tolerant: wanted.tolerant,
-            until: wanted.until,
-            checksum: Checksum::Crc32,
-            begun: Vec::new(),
-            unwanted: 0,
-            packed: None,
-            unpacking_bytes: 0,
-            pending: None,
-            memory: wanted.share.reservation(ALLOWANCE_BYTES),
-            shortage: None,
-            tables: Tables::new(wanted.filter, wanted.rights, wanted.history, &wanted.share),
-            lines: Lines::new(wanted.format, wanted.is_event_stream),
-            is_inside: false,
-            is_block: false,
-            savepoints: VecDeque::new(),
-        }
+    pub fn new(options: StreamOptions) -> Changes {
+        Changes::with_purpose(options, Purpose::Consumer)
     }
 
-    /// Creates a stream that only updates a schema history. With `doubts`, the statements ran while
-    /// the source's schema was being read, so the history may already reflect them: their tables
-    /// become unknown.
-    pub fn for_history(history: Arc<History>, doubts: bool) -> Changes {
-        let wanted = StreamOptions {
-            rights: "!*.*".parse().expect("a pattern"),
+    /// Creates a stream that only updates a schema history.
+    pub fn for_history(history: Arc<History>) -> Changes {
+        let options = StreamOptions {
+            privileges: "!*.*".parse().expect("a pattern"),
             tolerant: true,
             history: Some(history),
             ..StreamOptions::default()
         };
+        Changes::with_purpose(options, Purpose::History)
+    }
+
+    fn with_purpose(options: StreamOptions, purpose: Purpose) -> Changes {
         Changes {
-            purpose: Purpose::History { doubts },
-            ..Changes::new(wanted)
+            until: options.until,
+            awaits_snapshot: options
+                .snapshot
+                .as_ref()
+                .is_some_and(|one| one.extends_until),
+            input: Input::new(Checksum::Crc32),
+            rewound: None,
+            decoder: Decoder::new(options, purpose),
         }
     }
 
     /// Returns the history, updated with the transactions read.
     pub fn into_history(self) -> Option<History> {
-        self.tables.into_history()
+        self.decoder.schema.into_history()
+    }
+
+    /// Decodes input and appends lines until `out` reaches 64 KiB. Returns the number of bytes
+    /// consumed. The input may end anywhere; the next call continues it.
+    pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, Unreadable> {
+        self.decoder.memory.shortage = None;
+        self.decoder.schema.resolve(None);
+        let mut rest = bytes;
+        let result = self.run(&mut rest, out);
+        self.decoder.memory.release(out.len());
+        result.map(|()| bytes.len() - rest.len())
+    }
+
+    fn run(&mut self, bytes: &mut &[u8], out: &mut Vec<u8>) -> Result<(), Unreadable> {
+        for _ in 0..STEPS_MAX {
+            if out.len() >= OUT_BYTES || self.shortage().is_some() || self.wants_history() {
+                break;
+            } else if self.decoder.has_backlog() {
+                self.decoder.continue_backlog(out)?;
+                continue;
+            } else if self.is_done() || self.wants_rewind() {
+                break;
+            }
+            let input = self.rewound.as_mut().unwrap_or(&mut self.input);
+            if bytes.is_empty() && !input.has_more() {
+                break;
+            }
+            input.step(bytes, &mut self.decoder, out)?;
+            if self
+                .rewound
+                .take_if(|_| !self.decoder.xa.is_rewound())
+                .is_some()
+            {
+                self.decoder.memory.decompression_bytes = 0;
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether [`take`](Self::take) can make progress without more input.
+    pub fn has_more(&self) -> bool {
+        self.decoder.has_backlog() || self.rewound.as_ref().unwrap_or(&self.input).has_more()
     }
 
     /// Returns the SCN of the last fully delivered transaction, or 0.
     pub fn told(&self) -> u64 {
-        self.lines.transaction.scn - u64::from(self.is_inside)
+        self.decoder.delivered()
     }
 
     /// Whether the last requested transaction has been delivered. No more input is consumed then.
     pub fn is_done(&self) -> bool {
-        self.until
-            .is_some_and(|until| Scn(self.told()).number() >= until.number())
+        self.until.is_some_and(|until| {
+            Scn(self.told()).number() >= until.number()
+                && !self.decoder.has_backlog()
+                && !(self.awaits_snapshot && self.has_snapshot())
+        })
     }
 
-    /// Whether the last [`take`](Self::take) stopped after DDL that the history is missing, or at the
-    /// end of an archived history. Unless it is given a [newer history](Self::share_history), the
-    /// stream continues with a private copy.
+    /// Whether there are rows left to read.
+    pub fn has_snapshot(&self) -> bool {
+        self.decoder
+            .snapshot
+            .as_ref()
+            .is_some_and(|one| one.is_active())
+    }
+
+    /// Also delivers the tables that match these patterns. Call it before the first input.
+    pub fn widen(&mut self, patterns: &str) {
+        self.decoder.tables.widen(patterns);
+    }
+
+    /// Passes on a consumer's request for a snapshot. A request that is already known is ignored.
+    pub fn request_snapshot(&mut self, id: u64, job: Option<Job>) {
+        if let Some(snapshot) = &mut self.decoder.snapshot {
+            snapshot.add(id, job);
+        }
+    }
+
+    /// Returns what to read from the query server, unless a read is outstanding. An error ends the stream.
+    pub fn next_read(&mut self) -> Result<Option<Request>, Refusal> {
+        let Decoder {
+            snapshot, tables, ..
+        } = &mut self.decoder;
+        snapshot
+            .as_mut()
+            .map_or(Ok(None), |snapshot| snapshot.next_request(tables))
+    }
+
+    pub fn complete_read(&mut self, reply: Result<Reply, Refusal>) {
+        if let Some(snapshot) = &mut self.decoder.snapshot {
+            snapshot.receive(reply);
+        }
+    }
+
+    /// Says why the snapshot is waiting. Does nothing inside a transaction.
+    pub fn put_snapshot_warning(&mut self, out: &mut Vec<u8>, text: &str) {
+        if self.decoder.is_between_transactions() {
+            self.decoder
+                .lines
+                .warning(out, "snapshot_waiting", None, text);
+        }
+    }
+
+    /// Writes the last lines of a stream that has reached its end.
+    pub fn finish(&mut self, out: &mut Vec<u8>) {
+        if let Some(scanner) = &mut self.decoder.lines.scanner {
+            scanner.finish(out);
+        }
+        self.put_heartbeat(out);
+    }
+
+    /// Returns the reason if the last [`take`](Self::take) stopped because memory was denied. Calling
+    /// it again retries.
+    pub fn shortage(&self) -> Option<&Exhausted> {
+        self.decoder.memory.shortage.as_ref()
+    }
+
+    /// Whether the stream holds memory that other consumers could use.
+    pub fn holds_shared_memory(&self) -> bool {
+        self.decoder.memory.is_shared()
+    }
+
+    /// Releases the memory of lines that have been sent.
+    pub fn sent(&mut self) {
+        self.decoder.memory.release(0);
+    }
+
+    /// Whether the last [`take`](Self::take) stopped because the stream's history may be outdated.
+    /// Unless it is given a [newer one](Self::share_history), it continues with a private copy.
     pub fn wants_history(&self) -> bool {
-        self.tables.has_deferred()
+        self.decoder.schema.has_deferred()
+    }
+
+    /// Whether the stream has stopped at a table that the node's history has yet to get from the source.
+    pub fn awaits_definition(&self, history: Option<&History>) -> bool {
+        self.decoder.schema.awaits_definition(history)
     }
 
     /// Continues with the node's current history, which all consumers share.
     pub fn share_history(&mut self, history: Option<Arc<History>>) {
-        self.tables.resolve(history);
+        self.decoder.schema.resolve(history);
+    }
+
+    /// Whether the stream has stopped at the commit of an XA transaction whose rows it does not
+    /// have in memory.
+    pub fn wants_rewind(&self) -> bool {
+        self.decoder.xa.wants_rewind()
+    }
+
+    /// Returns the SCN after which a second dump must start. [`take`](Self::take) expects the events
+    /// of that dump for as long as the stream [is rewound](Self::is_rewound). Returns None if the XA
+    /// transaction was skipped, because it was prepared before `first`, the oldest stored SCN.
+    pub fn rewind(&mut self, first: Scn, out: &mut Vec<u8>) -> Result<Option<Scn>, Unreadable> {
+        // A commit is the last event of its transaction.
+        self.input.skip_compressed(&mut self.decoder);
+        let after = self.decoder.xa.rewind(first);
+        match after {
+            Some(_) => self.rewound = Some(Input::new(Checksum::Crc32)),
+            None => self.decoder.abandon_transaction(
+                "this XA transaction was prepared before the oldest stored binlog".to_owned(),
+                out,
+            )?,
+        }
+        Ok(after)
+    }
+
+    pub fn is_rewound(&self) -> bool {
+        self.rewound.is_some()
     }
 
     /// Writes a heartbeat with the last delivered SCN. Does nothing inside a transaction.
     pub fn put_heartbeat(&mut self, out: &mut Vec<u8>) {
-        if !self.is_inside && self.told() > 0 {
-            let warning = "no table has matched `tables` so far; names are case-sensitive";
-            let warning = Some(warning).filter(|_| !self.tables.has_matched);
-            self.lines.note(out, self.told(), "heartbeat", warning);
+        if self.decoder.is_between_transactions() {
+            let warning = self.decoder.warnings.no_match();
+            self.decoder
+                .lines
+                .heartbeat(out, self.decoder.delivered(), warning);
         }
+    }
+
+    /// Writes bytes without meaning, which keep a proxy from closing the connection.
+    pub fn put_keepalive(&self, out: &mut Vec<u8>) {
+        self.decoder.lines.keepalive(out);
     }
 
     /// Writes the error that ends the stream.
-    pub fn put_error(&mut self, out: &mut Vec<u8>, text: &str) {
-        self.lines.note(out, self.told(), "error", Some(text));
+    pub fn put_error(&mut self, out: &mut Vec<u8>, error: &Refusal) {
+        self.decoder
+            .lines
+            .error(out, self.decoder.delivered(), error);
     }
-
-    fn event(
-        &mut self,
-        event: &[u8],
-        checksum: Checksum,
-        out: &mut Vec<u8>,
-    ) -> Result<(), Unreadable> {
-        let head = Header::parse(event).expect("an event has a header");
-        let end = event.len().saturating_sub(checksum.trailer_len());
-        let body = event.get(HEADER_LEN..end).unwrap_or_default();
-        // Events in a compressed transaction have no position of their own.
-        if let Some(position) = head.next_position.checked_sub(head.len) {
-            self.lines.place = (position, 0);
-        }
-        let mut read = Ok(());
-        match head.kind {
-            kind::IGNORABLE => {
-                if let Some(scn) = clock(event) {
-                    self.end(out);
-                    self.lines.transaction.scn = scn;
-                    let keeps_past = self.purpose != Purpose::Reader;
-                    self.tables.skipped_to(self.number(), keeps_past);
-                }
-            }
-            kind::FORMAT_DESCRIPTION => {
-                if let Ok(format) = FormatDescription::parse(event) {
-                    self.checksum = format.checksum;
-                }
-            }
-            kind::ROTATE => {
-                self.lines.file =
-                    String::from_utf8_lossy(body.get(8..).unwrap_or_default()).into_owned();
-            }
-            kind::GTID | kind::ANONYMOUS_GTID | kind::GTID_TAGGED => {
-                self.begin(
-                    &head,
-                    &GtidEvent::parse(event, checksum).unwrap_or_default(),
-                    out,
-                );
-            }
-            kind::TABLE_MAP => read = self.tables.describe(body, self.number()),
-            _ if is_rows(head.kind) => read = self.rows(head.kind, body, out),
-            kind::QUERY => match Query::parse(event, checksum) {
-                Ok(query) if query.statement == b"BEGIN" => self.is_block = true,
-                Ok(query) => read = self.query(&statement(&query), out),
-                Err(_) => read = Err("malformed query event".to_owned()),
-            },
-            kind::EXECUTE_LOAD_QUERY => {
-                self.lines
-                    .say(out, "", None, "statement", Some("LOAD DATA"))
-            }
-            kind::INCIDENT => {
-                self.lines
-                    .say(out, "", None, "incident", Some("the source lost events"));
-                self.end_unless_block(out);
-            }
-            kind::XID => self.end(out),
-            kind::XA_PREPARE => {
-                // `XA COMMIT .. ONE PHASE`: no separate commit will follow.
-                if body.first() == Some(&1) && self.lines.count() > 0 {
-                    self.lines.say(out, "", None, "xa commit", None);
-                }
-                self.end(out);
-            }
-            kind::TRANSACTION_PAYLOAD => {
-                read = CompressedTransaction::new(event, checksum)
-                    .map(|packed| self.packed = Some(packed));
-            }
-            _ => {}
-        }
-        read.or_else(|text| self.report_unreadable(text, out))
-    }
-
-    fn number(&self) -> u64 {
-        Scn(self.lines.transaction.scn).number()
-    }
-
-    fn begin(&mut self, head: &Header, said: &GtidEvent, out: &mut Vec<u8>) {
-        // Close a previous transaction whose end was not recognized.
-        self.end(out);
-        self.is_inside = true;
-        self.lines.transaction = Transaction {
-            scn: self.lines.transaction.scn.saturating_add(1),
-            gtid: said.gtid,
-            committed_us: match said.commit_timestamp {
-                0 => u64::from(head.timestamp) * 1_000_000,
-                us => us,
-            },
-            server_id: head.server_id,
-            xa: None,
-        };
-    }
-
-    fn end(&mut self, out: &mut Vec<u8>) {
-        (self.is_inside, self.is_block) = (false, false);
-        self.savepoints.clear();
-        self.lines.end(out);
-        self.tables.transaction_ended(self.number());
-    }
-
-    fn end_unless_block(&mut self, out: &mut Vec<u8>) {
-        if !self.is_block {
-            self.end(out);
-        }
-    }
-
-    fn query(&mut self, statement: &Statement<'_>, out: &mut Vec<u8>) -> Result<(), String> {
-        match classify(statement) {
-            StatementKind::Nothing => {}
-            StatementKind::Begin(xa) => (self.is_block, self.lines.transaction.xa) = (true, xa),
-            StatementKind::Commit => self.end(out),
-            StatementKind::Savepoint(name) => {
-                self.savepoints.truncate(SAVEPOINTS_MAX - 1);
-                self.savepoints.push_front((name, self.lines.count()));
-            }
-            StatementKind::Rollback(Some(name)) => {
-                let found = self.savepoints.iter().find(|(known, _)| *known == name);
-                let (_, kept) = found.ok_or("rollback to an unknown savepoint")?;
-                self.lines.rollback(out, *kept);
-            }
-            StatementKind::Rollback(None) => {
-                self.lines.rollback(out, 0);
-                self.end(out);
-            }
-            StatementKind::EndXa(op, name) => {
-                self.lines.transaction.xa = Some(name);
-                self.lines.say(out, "", None, op, None);
-                self.end(out);
-            }
-            StatementKind::Define => {
-                self.define(statement, out);
-                // The rows of `CREATE TABLE .. SELECT` follow the statement.
-                self.is_block |= statement.text.trim_end().ends_with("START TRANSACTION");
-                self.end_unless_block(out);
-            }
-            // It may change any table, whatever its default database is.
-            StatementKind::Change => {
-                match self.tables.rights().is_all() {
-                    true => self.lines.say(
-                        out,
-                        &statement.database,
-                        None,
-                        "statement",
-                        Some(&statement.text),
-                    ),
-                    false => self.lines.say(out, "", None, "statement", None),
-                }
-                self.end_unless_block(out);
-            }
-        }
-        Ok(())
-    }
-
-    /// Handles DDL: writes a line for each requested table that it names. The SQL text is included
-    /// only if the consumer may read every affected table.
-    fn define(&mut self, statement: &Statement<'_>, out: &mut Vec<u8>) {
-        if let Purpose::History { doubts } = self.purpose {
-            let is_uncertain = doubts || statement.is_uncertain;
-            let statement = Statement {
-                is_uncertain,
-                ..statement.clone()
-            };
-            return self.tables.record(self.number(), &statement);
-        }
-        let (database, tokens) = (&*statement.database, statement.tokens());
-        let ddl = Ddl::parse(&tokens, database);
-        if !matches!(ddl, Ddl::Other | Ddl::Keep(_)) {
-            self.tables.define(self.number(), statement);
-        }
-        let (mut named, rights) = (ddl.tables(), self.tables.rights());
-        let may_see = match ddl {
-            Ddl::Other | Ddl::Unreadable => rights.is_all(),
-            _ => named
-                .iter()
-                .all(|(database, table)| rights.wants(database, table)),
-        };
-        let text = Some(&*statement.text).filter(|_| may_see);
-        if named.is_empty()
-            && may_see
-            && (database.is_empty() || self.tables.wants_some_of(database))
-        {
-            self.lines.say(out, database, None, "ddl", text);
-        }
-        named.sort_unstable();
-        named.dedup();
-        named.retain(|(database, table)| self.tables.wants(database, table));
-        self.tables.has_matched |= !named.is_empty();
-        for (nth, (database, table)) in named.into_iter().enumerate() {
-            self.lines
-                .say(out, database, Some(table), "ddl", text.filter(|_| nth == 0));
-        }
-    }
-
-    /// Reports an undecodable change as a line if tolerant, otherwise as an error.
-    fn report_unreadable(&mut self, text: String, out: &mut Vec<u8>) -> Result<(), Unreadable> {
-        if !self.tolerant {
-            let scn = self.lines.transaction.scn;
-            return Err(Unreadable { scn, text });
-        }
-        self.lines.say(out, "", None, "unreadable", Some(&text));
-        self.end_unless_block(out);
-        Ok(())
-    }
-}
-
-fn is_rows(of: u8) -> bool {
-    matches!(
-        of,
-        kind::WRITE_ROWS_V1..=kind::DELETE_ROWS_V1
-            | kind::WRITE_ROWS..=kind::DELETE_ROWS
-            | kind::PARTIAL_UPDATE_ROWS
-    )
 }

@@ -229,6 +229,8 @@ impl SessionState {
 /// Formats a row of SHOW GRANTS.
 fn grant(name: &str, rights: Privileges) -> String {
     let names = [
+        // Debezium looks for LOCK TABLES before it tries. The query server decides.
+        (rights.query, "SELECT, LOCK TABLES"),
         (rights.replicate, "REPLICATION SLAVE"),
         (rights.monitor, "REPLICATION CLIENT"),
         (

@@ -2,6 +2,7 @@
 
 use kingbus_api::input::position::parse_gtids;
 use kingbus_api::status::Status;
+use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::GtidSet;
 
 use super::columns::{Shape, text, text_or_null};
@@ -22,8 +23,12 @@ const ROW_BYTES_MAX: usize = 16 << 20;
 /// Whether evaluating the expression requires the node's status.
 pub(super) fn needs_status(expression: &Expression) -> bool {
     match expression {
-        Expression::System(name) => Variable::named(name)
-            .is_some_and(|v| matches!(v.origin, Origin::Executed | Origin::Purged)),
+        Expression::System(name) => Variable::named(name).is_some_and(|v| {
+            matches!(
+                v.origin,
+                Origin::Executed | Origin::Purged | Origin::Position | Origin::State
+            )
+        }),
         Expression::Function(_, arguments) => arguments.iter().any(needs_status),
         Expression::Integer(_)
         | Expression::Decimal(_)
@@ -47,7 +52,7 @@ impl StatementContext<'_> {
     /// Returns the node's status, if it was requested.
     pub(super) fn status(&self) -> Option<&Status> {
         match self.told {
-            Some(NodeReply::Status(status)) => Some(status),
+            Some(NodeReply::Status(status) | NodeReply::GtidsAt(status, _)) => Some(status),
             Some(_) | None => None,
         }
     }
@@ -105,6 +110,31 @@ impl SessionState {
         let seconds = seconds.filter(|seconds| *seconds > 0.0);
         let ms = seconds.unwrap_or(WAIT_SECONDS_MAX).min(WAIT_SECONDS_MAX) * 1000.0;
         Ok(Some(NodeRequest::Wait(gtids, ms as u64)))
+    }
+
+    /// Returns the request for a BINLOG_GTID_POS in the select list.
+    pub(super) fn locates(
+        &self,
+        items: &[Item],
+        known: StatementContext<'_>,
+    ) -> Result<Option<NodeRequest>, SqlError> {
+        let mut calls = items.iter().filter_map(|item| match &item.value {
+            Expression::Function(Function::BinlogGtidPos, arguments) => Some(arguments),
+            _ => None,
+        });
+        let (Some(arguments), None, true) =
+            (calls.next(), calls.next(), self.flavor().is_mariadb())
+        else {
+            return Ok(None);
+        };
+        let text = |at: usize| {
+            self.evaluate(&arguments[at], known)
+                .map(|(value, _)| value.text().unwrap_or_default())
+        };
+        Ok(Some(NodeRequest::GtidsAt(Coordinate {
+            file: text(0)?,
+            position: text(1)?.parse().unwrap_or(0),
+        })))
     }
 
     /// Returns the value of an expression and the column type that MySQL gives it.
@@ -184,6 +214,9 @@ impl SessionState {
 
     /// Whether a server of the source's version has this variable.
     pub(super) fn has(&self, variable: &Variable) -> bool {
+        if variable.is_only_in_mariadb() {
+            return self.flavor().is_mariadb();
+        }
         let is_own = matches!(variable.origin, Origin::Source(_));
         if self.is_before_8_0() && variable.name == "default_collation_for_utf8mb4" {
             return false;
@@ -213,6 +246,16 @@ impl SessionState {
             Origin::Purged => known
                 .status()
                 .map_or_else(String::new, |s| lines(&s.purged)),
+            Origin::Position => known
+                .status()
+                .map_or_else(String::new, |s| s.executed.position().to_string()),
+            Origin::State => {
+                let state = known.status().into_iter().flat_map(|s| s.executed.state());
+                state
+                    .map(|gtid| gtid.to_string())
+                    .collect::<Vec<_>>()
+                    .join(",")
+            }
             Origin::Hostname => self.hostname.clone(),
             Origin::Port => self.port.to_string(),
             Origin::ConnectionId => self.connection_id.to_string(),
@@ -260,6 +303,19 @@ impl SessionState {
                     .status()
                     .is_some_and(|status| status.executed.contains_set(&wanted));
                 number(u64::from(!has), 0)
+            }
+            Function::BinlogGtidPos => {
+                let Some(NodeReply::GtidsAt(_, gtids)) = known.told else {
+                    let text = "BINLOG_GTID_POS needs a MariaDB source, \
+                                and can be selected once per statement";
+                    return Err(SqlError::new(1235, "42000", text));
+                };
+                (
+                    gtids.as_ref().map_or(Value::Null, |gtids| {
+                        Value::Text(gtids.position().to_string())
+                    }),
+                    Shape::LongText,
+                )
             }
             Function::GtidSubset | Function::GtidSubtract => {
                 let first = self.gtids(&arguments[0], known)?;

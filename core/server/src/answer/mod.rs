@@ -11,7 +11,9 @@ mod source;
 
 use std::sync::Arc;
 
+use kingbus_api::dump_errors;
 use kingbus_api::facts::SourceVariables;
+use kingbus_binlog::Flavor;
 use kingbus_protocol::accounts::Privileges;
 
 use self::columns::Row;
@@ -20,7 +22,9 @@ use super::accounts::StoredAccounts;
 use super::errors;
 use super::handshake::Greeting;
 use super::node_request::{NodeReply, NodeRequest};
-use super::result::{ResultSet, STATUS_AUTOCOMMIT, STATUS_IN_TRANSACTION, SqlError};
+use super::result::{
+    ResultSet, STATUS_AUTOCOMMIT, STATUS_IN_TRANSACTION, STATUS_NO_BACKSLASH_ESCAPES, SqlError,
+};
 use super::session::Identity;
 use super::sql::{Assignment, Condition, Show, ShowKind, Statement};
 use super::variables::{Charset, SessionVariables, UserVariables, Variable, is_like};
@@ -75,6 +79,8 @@ pub(super) struct SessionState {
     charset: Charset,
     /// True between BEGIN and COMMIT; only affects a status flag.
     in_transaction: bool,
+    /// The latest status flags of the session's upstream connection.
+    pub(super) upstream_status: Option<u16>,
     /// The warning of the latest statement, other than SHOW WARNINGS.
     pub(super) warning: Option<&'static str>,
 }
@@ -103,6 +109,7 @@ impl SessionState {
             charset_at_login: charset,
             charset,
             in_transaction: false,
+            upstream_status: None,
             warning: None,
         }
     }
@@ -135,6 +142,25 @@ impl SessionState {
         self.version.starts_with("5.")
     }
 
+    pub(super) fn flavor(&self) -> Flavor {
+        Flavor::of(&self.version)
+    }
+
+    /// Gives the error of a dump the wording of the source's version.
+    pub(super) fn reword(&self, text: String) -> String {
+        match self.flavor() {
+            Flavor::MariaDb => dump_errors::in_words_of_mariadb(&text),
+            Flavor::MySql if self.is_before_8_0() => dump_errors::in_words_of_5_7(&text),
+            Flavor::MySql => text,
+        }
+    }
+
+    /// Whether a MariaDB replica has asked for events to be filtered.
+    pub(super) fn skips_replication(&self) -> bool {
+        Variable::named("skip_replication").and_then(|variable| self.session.get(variable))
+            == Some("ON")
+    }
+
     /// Whether the source writes checksums into its events.
     pub(super) fn has_checksums(&self) -> bool {
         !self.binlog_checksum.eq_ignore_ascii_case("NONE")
@@ -142,6 +168,10 @@ impl SessionState {
 
     /// Returns the server status flags for OK and EOF packets.
     pub(super) fn status(&self) -> u16 {
+        if let Some(status) = self.upstream_status {
+            return status
+                & (STATUS_AUTOCOMMIT | STATUS_IN_TRANSACTION | STATUS_NO_BACKSLASH_ESCAPES);
+        }
         let autocommit = Variable::named("autocommit").expect("of the table");
         let autocommit = match self.session.get(autocommit) {
             Some("OFF") => 0,
@@ -191,8 +221,8 @@ impl SessionState {
                     unix_time,
                     told: None,
                 };
-                match self.waits(items, known)? {
-                    Some(wait) => Some(wait),
+                match self.waits(items, known)?.or(self.locates(items, known)?) {
+                    Some(request) => Some(request),
                     None => asks(items.iter().any(|item| evaluate::needs_status(&item.value))),
                 }
             }

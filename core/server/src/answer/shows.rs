@@ -248,7 +248,7 @@ impl SessionState {
             .filter_map(|row| row[4].as_ref())
             .map(String::len);
         let longest = longest.max().unwrap_or(0) as u32;
-        self.table(
+        let mut set = self.table(
             &[
                 ("File", text(512)),
                 ("Position", long(21)),
@@ -257,7 +257,12 @@ impl SessionState {
                 ("Executed_Gtid_Set", text(longest)),
             ],
             rows,
-        )
+        );
+        if self.flavor().is_mariadb() {
+            set.columns.pop();
+            set.rows.iter_mut().for_each(|row| drop(row.pop()));
+        }
+        set
     }
 
     fn events(&self, events: &[EventRow]) -> ResultSet {

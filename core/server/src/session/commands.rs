@@ -1,6 +1,7 @@
 //! Executes the commands of a logged-in client.
 
 use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::FATAL_ERROR_READING_BINLOG;
 
 use super::super::answer::{self, Answer, StatementContext};
 use super::super::command::{self, BadCommand, Command, Dump};
@@ -10,7 +11,7 @@ use super::super::handshake::{self, capability};
 use super::super::node_request::{NodeReply, NodeRequest};
 use super::super::result::SqlError;
 use super::super::sql::{self, Operation, Statement};
-use super::{AwaitingReply, Output, Phase, Session, printable};
+use super::{AwaitingReply, Output, Phase, Session, mariadb, printable};
 
 /// Shortest heartbeat interval.
 const HEARTBEAT_MS_MIN: u64 = 1;
@@ -27,6 +28,7 @@ impl Session {
     pub(super) fn command(&mut self, payload: &[u8], unix_time: u64) {
         self.command_bytes = COMMAND_EXPANSION * payload.len();
         match self.reserve(0) {
+            Ok(()) if self.conversation.rights.query && self.divert(payload) => {}
             Ok(()) => self.dispatch(payload, unix_time),
             Err(exhausted) => self.fail(errors::out_of_memory(&exhausted)),
         }
@@ -35,7 +37,7 @@ impl Session {
         }
     }
 
-    fn dispatch(&mut self, payload: &[u8], unix_time: u64) {
+    pub(super) fn dispatch(&mut self, payload: &[u8], unix_time: u64) {
         let query_attributes = self.agreed & capability::QUERY_ATTRIBUTES != 0;
         match command::parse(payload, query_attributes) {
             Ok(Command::Quit) => self.close("client quit".to_owned()),
@@ -48,6 +50,8 @@ impl Session {
             Ok(Command::Reset) => {
                 self.conversation.reset();
                 self.prepared.clear();
+                let database = self.conversation.database.clone();
+                self.reset_upstream(database.as_deref().map(str::as_bytes));
                 self.write(|writer| writer.ok());
             }
             Ok(Command::ChangeUser(body)) => {
@@ -147,7 +151,7 @@ impl Session {
                 let text = answer::statistics(clients);
                 self.write(|writer| writer.payload(text.as_bytes()));
             }
-            (AwaitingReply::Statistics, _) => {
+            (AwaitingReply::Statistics | AwaitingReply::Upstream(_), _) => {
                 let error = SqlError::new(1105, "HY000", "the node is not responding");
                 self.write(|writer| writer.error(&error));
             }
@@ -155,7 +159,12 @@ impl Session {
         self.read_all(unix_time);
     }
 
-    fn answer(&mut self, statement: &Statement, known: StatementContext<'_>, binary: bool) {
+    pub(super) fn answer(
+        &mut self,
+        statement: &Statement,
+        known: StatementContext<'_>,
+        binary: bool,
+    ) {
         let answer = self.conversation.answer(statement, known);
         let encoded = self.encode(|writer| match &answer {
             Ok(Answer::Ok) => writer.ok_with_warnings(self.conversation.warning.is_some().into()),
@@ -168,9 +177,16 @@ impl Session {
         }
     }
 
-    fn dump(&mut self, dump: Dump) {
+    fn dump(&mut self, mut dump: Dump) {
         if !self.conversation.rights.replicate {
             return self.fail(errors::missing_privilege("REPLICATION SLAVE"));
+        }
+        match mariadb::gtid_position(&self.conversation, &dump) {
+            Ok(Some(position)) => (dump.executed, dump.place) = (position, None),
+            Ok(None) => {}
+            Err(text) => {
+                return self.fail(SqlError::new(FATAL_ERROR_READING_BINLOG, "HY000", text));
+            }
         }
         self.command_bytes = DUMP_SET_COPIES * dump.executed.memory_bytes();
         if let Err(exhausted) = self.reserve(0) {
@@ -203,6 +219,7 @@ impl Session {
             checksum: checksum.is_some_and(|name| name.eq_ignore_ascii_case("CRC32")),
             clock: false,
             over_holes: false,
+            is_background: false,
             only: None,
             name: self.registration.as_ref().and_then(|own| own.name()),
         };
@@ -211,6 +228,8 @@ impl Session {
             true => Framer::semi_sync(self.seq, self.packed.is_some()),
             false => Framer::new(self.seq),
         };
+        self.framer.omits_annotations =
+            self.conversation.flavor().is_mariadb() && !dump.heartbeat_v2;
         self.phase = Phase::Dumping;
         self.outputs.push_back(Output::Dump(request));
     }

@@ -1,6 +1,7 @@
 //! Reassembles a client's commands, and keeps what a session holds within the memory budget.
 
 use bytes::BytesMut;
+use kingbus_api::streams::DEFAULT;
 use kingbus_base::budget::{Budget, Exhausted, Share};
 use kingbus_protocol::packet::{self, Inbound, PacketError};
 
@@ -33,7 +34,10 @@ impl Session {
     /// Moves the session's memory to the share of the account that has just logged in.
     pub(super) fn join_share(&mut self) {
         if let Some(budget) = &self.budget {
-            let share = budget.share(&format!("user {}", self.user));
+            let share = budget.share(&match &*self.stream {
+                DEFAULT => format!("user {}", self.user),
+                stream => format!("user {}@{stream}", self.user),
+            });
             self.memory = share.reservation(ALLOWANCE_BYTES);
         }
     }
@@ -86,7 +90,10 @@ impl Session {
 
     fn is_reading(&self) -> bool {
         match self.phase {
-            Phase::Closed | Phase::AwaitingReply(_) | Phase::Admitting { .. } => false,
+            Phase::Closed
+            | Phase::AwaitingReply(_)
+            | Phase::Routing(..)
+            | Phase::Admitting { .. } => false,
             Phase::Greeted | Phase::Login(_) | Phase::Commands | Phase::Dumping => {
                 self.response_bytes < RESPONSES_BYTES_MAX
             }
@@ -126,7 +133,7 @@ impl Session {
     /// Returns the size limit of the next payload; None until enough has arrived to determine it.
     fn payload_bytes_max(&self) -> Option<usize> {
         match self.phase {
-            Phase::Greeted | Phase::Login(_) => Some(command::LOGIN_BYTES_MAX),
+            Phase::Routing(..) | Phase::Greeted | Phase::Login(_) => Some(command::LOGIN_BYTES_MAX),
             Phase::Admitting { .. }
             | Phase::Commands
             | Phase::AwaitingReply(_)

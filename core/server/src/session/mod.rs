@@ -2,14 +2,18 @@
 
 mod commands;
 mod input;
+mod mariadb;
 mod packets;
+mod passthrough;
+mod routing;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kingbus_api::dump::DumpRequest;
-use kingbus_api::dump_errors;
+
+use kingbus_api::streams::DEFAULT;
 use kingbus_base::budget::{Budget, Reservation};
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::Uuid;
@@ -20,6 +24,7 @@ use kingbus_protocol::compression::Method;
 use kingbus_protocol::packet::Inbound;
 
 pub use self::input::RESPONSES_BYTES_MAX;
+pub use self::routing::Route;
 use super::ServerKey;
 use super::answer::SessionState;
 use super::command::Registration;
@@ -28,6 +33,7 @@ use super::frame::Framer;
 use super::handshake::{self, Greeting, Response, Tls, capability};
 use super::login::{Account, Login, Step};
 use super::node_request::{NodeReply, NodeRequest};
+use super::passthrough::{Upstream, UpstreamReply, UpstreamRequest};
 use super::prepared::Prepared;
 use super::result::{STATUS_AUTOCOMMIT, SqlError, Writer};
 use super::sql::Statement;
@@ -82,11 +88,18 @@ pub enum Input<'a> {
         /// `/O=shop/CN=replica 1`.
         subject: Option<String>,
     },
+    /// The reply to [`Output::Route`].
+    Routed(Route),
     /// The reply to [`Output::LogIn`].
     Admitted {
         /// Whether a connection slot is free; if not, the client gets error 1040.
         has_slot: bool,
         /// Seconds since 1970.
+        unix_time: u64,
+    },
+    /// The reply to [`Output::Upstream`].
+    Upstream {
+        reply: UpstreamReply,
         unix_time: u64,
     },
     /// The reply to [`Output::Ask`].
@@ -104,6 +117,8 @@ pub enum Output {
     Send(Bytes),
     /// Start TLS. These bytes of the client's handshake have already been received.
     Encrypt(Bytes),
+    /// The client logs in to this stream. The next input must be [`Input::Routed`].
+    Route(String),
     /// The client has authenticated. The next input must be [`Input::Admitted`].
     LogIn,
     /// Authentication failed, and the error is sent next. The text gives details for the server
@@ -113,6 +128,8 @@ pub enum Output {
     Dump(DumpRequest),
     /// A request to the node. The next input must be [`Input::NodeReply`].
     Ask(NodeRequest),
+    /// A request to the query server, which [`Input::Upstream`] completes.
+    Upstream(UpstreamRequest),
     /// A semi-sync replica has acknowledged everything up to this position.
     Acknowledged(Coordinate),
     /// Close the connection once everything is sent. The text is the reason, for the server log.
@@ -134,11 +151,17 @@ pub struct Session {
     /// The client's address, with its port.
     peer: String,
     user: String,
+    /// The login name as the client sent it.
+    login_name: String,
+    stream: String,
+    /// Whether the first login may choose another stream.
+    is_shared: bool,
     /// The last transaction of any dump, if the login name has one.
     until: Option<Scn>,
     registration: Option<Registration>,
     conversation: SessionState,
     prepared: Prepared,
+    upstream: Upstream,
     /// Statements since the last call of `take_questions`.
     questions: u64,
     /// Capabilities that both sides have.
@@ -170,6 +193,8 @@ pub struct Session {
 enum Phase {
     /// The greeting has been sent.
     Greeted,
+    /// Waiting for the route to this stream, with the handshake response.
+    Routing(String, Vec<u8>),
     /// Authentication needs more packets.
     Login(Login),
     /// Authenticated and waiting for a connection slot; the result is sent then.
@@ -191,6 +216,8 @@ enum AwaitingReply {
     Statement(Box<Statement>, bool),
     /// COM_STATISTICS.
     Statistics,
+    /// A command that waits for the query server instead.
+    Upstream(Box<passthrough::Diverted>),
 }
 
 impl Session {
@@ -216,10 +243,14 @@ impl Session {
             key,
             conversation: SessionState::new(identity, greeting.as_ref()),
             prepared: Prepared::default(),
+            upstream: Upstream::default(),
             questions: 0,
             greeting,
             peer: peer.into(),
             user: String::new(),
+            login_name: String::new(),
+            stream: DEFAULT.to_owned(),
+            is_shared: false,
             until: None,
             registration: None,
             agreed: 0,
@@ -270,11 +301,7 @@ impl Session {
                 }
             }
             Input::Refuse { code, state, text } => {
-                let text = match self.conversation.is_before_8_0() {
-                    true => dump_errors::in_words_of_5_7(&text),
-                    false => text,
-                };
-                let error = SqlError::new(code, state, text);
+                let error = SqlError::new(code, state, self.conversation.reword(text));
                 self.end_dump(
                     |writer| writer.error(&error),
                     format!("refused: {}", error.text),
@@ -301,6 +328,8 @@ impl Session {
                 self.admitted(has_slot);
                 self.read_all(unix_time);
             }
+            Input::Routed(route) => self.routed(route),
+            Input::Upstream { reply, unix_time } => self.upstream_replied(reply, unix_time),
             Input::NodeReply { told, unix_time } => self.told(&told, unix_time),
         }
     }
@@ -350,7 +379,7 @@ impl Session {
                 self.command(payload, unix_time);
             }
             Phase::Dumping if command::is_quit(payload) => self.close("client quit".to_owned()),
-            Phase::AwaitingReply(_) | Phase::Admitting { .. } => {
+            Phase::Routing(..) | Phase::AwaitingReply(_) | Phase::Admitting { .. } => {
                 unreachable!("nothing is read before the answer has come")
             }
             Phase::Dumping if self.framer.is_semi_sync() => self.acknowledged(payload),
@@ -390,7 +419,10 @@ impl Session {
         match response.compression(&greeting.compression) {
             Ok(compression) => {
                 self.compression = compression;
-                self.log_in(&response);
+                match self.is_shared {
+                    true => self.route(payload, &response),
+                    false => self.log_in(&response),
+                }
             }
             Err(error) => self.fail(error),
         }
@@ -400,13 +432,19 @@ impl Session {
     fn log_in(&mut self, response: &Response<'_>) {
         let greeting = self.greeting.as_ref().expect("a greeted client");
         self.agreed = response.agreed;
+        self.login_name = printable(response.user);
+        let name = self.without_stream(response.user);
+        let mut response = response.clone();
+        response.user = &name;
+        let response = &response;
         let (user, until) = self.account.split_until(response.user);
         (self.user, self.until) = (printable(user), until);
         let host = host(&self.peer);
         self.conversation
             .set_login(&self.user, host, response.collation);
         let database = response.database.filter(|name| !name.is_empty());
-        self.conversation.database = database.map(printable);
+        self.conversation.database =
+            database.map(|name| String::from_utf8_lossy(name).into_owned());
         let secured = match (&self.conversation.encryption, &self.subject) {
             (None, _) => Requires::Nothing,
             (Some(_), None) => Requires::Tls,
@@ -417,6 +455,7 @@ impl Session {
         let configured = self.account.configured();
         let stored = self.account.stored().clone();
         self.conversation.may(login.rights(), configured, stored);
+        self.prepare_upstream(response);
         self.phase = Phase::Login(login);
         self.login_step(step);
     }
@@ -438,7 +477,7 @@ impl Session {
                 self.outputs.push_back(Output::LogIn);
             }
             Step::Denied { with_password } => {
-                let reason = format!("unknown user or wrong password for `{}`", self.user);
+                let reason = format!("unknown user or wrong password for `{}`", self.login_name);
                 self.deny(reason, with_password);
             }
         }
@@ -446,7 +485,7 @@ impl Session {
 
     fn deny(&mut self, reason: String, with_password: bool) {
         self.outputs.push_back(Output::Denied(reason));
-        let (user, host) = (&self.user, host(&self.peer));
+        let (user, host) = (&self.login_name, host(&self.peer));
         let using = if with_password { "YES" } else { "NO" };
         let text = format!("Access denied for user '{user}'@'{host}' (using password: {using})");
         self.fail(SqlError::new(1045, "28000", text));

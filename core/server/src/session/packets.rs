@@ -20,6 +20,7 @@ impl Session {
         match self.phase {
             Phase::Dumping => self.framer.frame(events, room),
             Phase::Greeted
+            | Phase::Routing(..)
             | Phase::Login(_)
             | Phase::Admitting { .. }
             | Phase::Commands
@@ -64,7 +65,7 @@ impl Session {
     /// between events, and not to a semi-sync replica.
     pub fn next_event_seq(&self) -> Option<u8> {
         let dumps = matches!(self.phase, Phase::Dumping) && self.framer.between_events();
-        (dumps && !self.framer.is_semi_sync()).then(|| self.framer.seq())
+        (dumps && self.framer.is_plain()).then(|| self.framer.seq())
     }
 
     /// Records that this many [`Packets`](crate::Packets) were sent, numbered from

@@ -11,7 +11,7 @@ use crate::result::SqlError;
 
 /// Privileges commonly granted to binlog readers that have no effect, because kingbus has no
 /// tables.
-const IGNORED_PRIVILEGES: &str = "USAGE, SELECT, RELOAD, SHOW DATABASES, LOCK TABLES, EVENT, \
+const IGNORED_PRIVILEGES: &str = "USAGE, RELOAD, SHOW DATABASES, LOCK TABLES, EVENT, \
     TRIGGER, SHOW VIEW, \
     BACKUP_ADMIN, REPLICATION_APPLIER, GRANT OPTION";
 
@@ -237,6 +237,7 @@ impl Parser<'_> {
             }
             let named = named.join(" ");
             match named.as_str() {
+                "SELECT" => rights.query = true,
                 "REPLICATION SLAVE" => rights.replicate = true,
                 "REPLICATION CLIENT" | "PROCESS" => rights.monitor = true,
                 "SUPER"
@@ -251,7 +252,8 @@ impl Parser<'_> {
                 other => {
                     let text = format!(
                         "kingbus does not have the privilege {other}. Use REPLICATION SLAVE to read the \
-                         binlog, REPLICATION CLIENT to view the status, or SUPER to administer"
+                         binlog, REPLICATION CLIENT to view the status, SELECT to use the query server, \
+                         or SUPER to administer"
                     );
                     return Err(SqlError::new(1235, "42000", text));
                 }

@@ -14,6 +14,7 @@ pub(super) use self::statement::{
     AccountStatement, Assignment, Condition, Expression, Function, Identified, Item, Operation,
     Show, ShowKind, Statement,
 };
+pub(super) use self::token::keywords;
 use self::token::{Kind, Token, tokens};
 use super::result::SqlError;
 
@@ -130,7 +131,8 @@ impl<'a> Parser<'a> {
             .collect();
         let text = format!(
             "This version of kingbus doesn't yet support '{}'. kingbus stores binlog and has no tables; \
-             try SHOW REPLICA STATUS, SHOW BINARY LOGS or `kingbus status`",
+             try SHOW REPLICA STATUS, SHOW BINARY LOGS or `kingbus status`. SQL pass-through needs \
+             `kingbus query-server set` and an account with the query privilege",
             words.join(" ")
         );
         SqlError::new(1235, "42000", text)

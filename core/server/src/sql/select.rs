@@ -160,6 +160,7 @@ fn function(name: &str) -> Option<(Function, std::ops::RangeInclusive<usize>)> {
         "connection_id" => (Function::ConnectionId, 0..=0),
         "database" | "schema" => (Function::Database, 0..=0),
         "user" | "current_user" | "session_user" | "system_user" => (Function::User, 0..=0),
+        "binlog_gtid_pos" => (Function::BinlogGtidPos, 2..=2),
         "gtid_subset" => (Function::GtidSubset, 2..=2),
         "gtid_subtract" => (Function::GtidSubtract, 2..=2),
         "wait_for_executed_gtid_set" => (Function::WaitForGtids, 1..=2),

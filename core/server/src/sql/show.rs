@@ -33,7 +33,10 @@ impl Parser<'_> {
         if self.words(&["binary", "logs"]) || self.words(&["master", "logs"]) {
             return Some(ShowKind::Files);
         }
-        if self.words(&["binary", "log", "status"]) || self.words(&["master", "status"]) {
+        if self.words(&["binary", "log", "status"])
+            || self.words(&["master", "status"])
+            || self.words(&["binlog", "status"])
+        {
             return Some(ShowKind::End);
         }
         if self.word("replicas") {

@@ -139,6 +139,8 @@ pub(crate) enum Function {
     GtidSubtract,
     /// `WAIT_FOR_EXECUTED_GTID_SET(set, seconds)`: 0 once the GTIDs are stored, 1 on timeout.
     WaitForGtids,
+    /// MariaDB's `BINLOG_GTID_POS(file, offset)`.
+    BinlogGtidPos,
 }
 
 /// A SHOW statement with its row filter.

@@ -60,6 +60,33 @@ pub(in crate::sql) fn tokens(sql: &str) -> Result<Vec<Token>, usize> {
     }
 }
 
+/// Returns the first words of each statement of a request, in lower case and separated by spaces.
+pub(crate) fn keywords(sql: &str) -> impl Iterator<Item = String> {
+    let mut lexer = Lexer {
+        sql,
+        at: 0,
+        executable_comment: false,
+    };
+    let mut all = std::iter::from_fn(move || {
+        lexer.skip_blank();
+        lexer.token().ok()?
+    })
+    .fuse()
+    .peekable();
+    std::iter::from_fn(move || {
+        all.peek()?;
+        let mut words = Vec::new();
+        for kind in all.by_ref().take_while(|kind| *kind != Kind::Symbol(';')) {
+            if let Kind::Word(word) | Kind::SystemVariable(word) = kind
+                && words.len() < TOKENS_MAX
+            {
+                words.push(word.to_lowercase());
+            }
+        }
+        Some(words.join(" "))
+    })
+}
+
 struct Lexer<'a> {
     sql: &'a str,
     /// Offset of the next character.

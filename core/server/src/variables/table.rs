@@ -50,6 +50,9 @@ pub(crate) enum Origin {
     Checksum,
     /// The executed GTID set.
     Executed,
+    /// MariaDB's GTID position and binlog state after that set.
+    Position,
+    State,
     /// The purged GTID set.
     Purged,
     /// The name of the node's machine.
@@ -129,11 +132,17 @@ pub(crate) const VARIABLES: &[Variable] = {
             Source("ON"),
         ),
         v("foreign_key_checks", Switch, Both, Is("ON")),
+        v("gtid_binlog_pos", Text, Global, Origin::Position),
+        v("gtid_binlog_state", Text, Global, Origin::State),
+        v("gtid_current_pos", Text, Global, Origin::Position),
+        v("gtid_domain_id", Number, Both, Source("0")),
         v("gtid_executed", Text, Global, Origin::Executed),
         v("gtid_mode", Text, Global, Is("ON")),
         v("gtid_next", Text, Session, Is("AUTOMATIC")),
         v("gtid_owned", Text, Both, Is("")),
         v("gtid_purged", Text, Global, Origin::Purged),
+        v("gtid_slave_pos", Text, Global, Origin::Position),
+        v("gtid_strict_mode", Switch, Global, Is("ON")),
         v("have_ssl", Text, Global, Is("YES")),
         v("hostname", Text, Global, Origin::Hostname),
         v("init_connect", Text, Global, Is("")),
@@ -167,6 +176,7 @@ pub(crate) const VARIABLES: &[Variable] = {
         v("session_track_state_change", Switch, Both, Is("OFF")),
         v("session_track_system_variables", Text, Both, Is("")),
         v("session_track_transaction_info", Text, Both, Is("OFF")),
+        v("skip_replication", Switch, Session, Is("OFF")),
         // With a path, some clients leave this connection and go there.
         v("socket", Text, Global, Is("")),
         v("sql_auto_is_null", Switch, Both, Is("OFF")),
@@ -197,6 +207,14 @@ pub(crate) const VARIABLES: &[Variable] = {
 };
 
 impl Variable {
+    pub(crate) fn is_only_in_mariadb(&self) -> bool {
+        matches!(self.origin, Origin::Position | Origin::State)
+            || matches!(
+                self.name,
+                "gtid_domain_id" | "gtid_strict_mode" | "skip_replication"
+            )
+    }
+
     /// Looks up a variable by name, case-insensitively.
     pub(crate) fn named(name: &str) -> Option<&'static Variable> {
         let name = name.to_ascii_lowercase();
@@ -214,7 +232,11 @@ mod tests {
         let mirrored = VARIABLES
             .iter()
             .filter(|v| matches!(v.origin, Origin::Source(_)));
-        let names: Vec<_> = mirrored.map(|v| v.name).collect();
+        // Only MariaDB is asked for that one.
+        let names: Vec<_> = mirrored
+            .map(|v| v.name)
+            .filter(|name| *name != "gtid_domain_id")
+            .collect();
         assert_eq!(names, kingbus_api::facts::MIRRORED_VARIABLES);
     }
 

@@ -75,7 +75,7 @@ impl UserVariables {
     }
 
     /// Returns the first of these variables that holds a string.
-    pub(crate) fn text(&self, names: [&str; 2]) -> Option<&str> {
+    pub(crate) fn text<const N: usize>(&self, names: [&str; N]) -> Option<&str> {
         names.into_iter().find_map(|name| match self.get(name) {
             Value::Text(text) => Some(text.as_str()),
             Value::Integer(_) | Value::Null => None,

@@ -39,6 +39,27 @@ pub(super) struct FileHead {
 }
 
 impl Assembler {
+    /// Returns the file whose header the source has skipped. Since 11.4, MariaDB seeks with a GTID index.
+    pub fn missing_header(&self) -> Option<&str> {
+        self.file.as_deref().filter(|_| self.lacks_header)
+    }
+
+    /// Processes the first two events of that file, which another connection has read.
+    pub fn supply_header(&mut self, [format, gtids]: &[Vec<u8>; 2]) -> Result<(), Failure> {
+        let origin =
+            |event| Header::parse(event).map(|head| (head.kind, head.timestamp, head.server_id));
+        let has_gtids = Header::parse(gtids).is_some_and(|head| head.kind == kind::GTID_LIST);
+        if origin(format) != origin(&self.head.format) || !has_gtids {
+            return Err(self.wrong("a second connection found a different file header"));
+        }
+        self.lacks_header = false;
+        let start = std::mem::replace(&mut self.position, FIRST_POSITION);
+        self.event(format)?;
+        self.event(gtids)?;
+        self.position = self.position.max(start);
+        Ok(())
+    }
+
     /// Continues the stored file if `file` is the source's name for it, or starts a new one after
     /// it.
     pub(super) fn begin_file(&mut self, file: &str) -> FileHeader {
@@ -59,6 +80,17 @@ impl Assembler {
         let name = raised(file, last.raise);
         let waits = self.last.is_some() || self.header == FileHeader::Before;
         waits && last.of_source && number(&name) < number(&last.name)
+    }
+
+    /// Whether the current file is stored with nothing but its header and a final event at `start`.
+    pub(super) fn ended_empty_at(&self, start: u64) -> bool {
+        let (FileHeader::Stored, Some(stored), Some(checksum)) =
+            (self.header, &self.stored, self.checksum)
+        else {
+            return false;
+        };
+        let head_len = self.head.format.len() + self.head.previous.len();
+        start == FIRST_POSITION + head_len as u64 && stored.may_end_at(start, checksum)
     }
 
     /// Registers a new file after the last stored one.
@@ -189,7 +221,7 @@ impl Assembler {
 impl FileHead {
     /// Appends the bytes if the event is PREVIOUS_GTIDS.
     pub(super) fn add(&mut self, head: &Header, bytes: &[u8]) {
-        if head.kind == kind::PREVIOUS_GTIDS {
+        if kind::is_previous_gtids(head.kind) {
             self.previous.extend_from_slice(bytes);
         }
     }

@@ -6,8 +6,10 @@ mod files;
 
 use bytes::Bytes;
 use bytes::buf::Limit;
+use kingbus_base::buffers::Buffers;
 use kingbus_base::buffers::CHUNK_BYTES_MAX;
 use kingbus_base::types::Epoch;
+use kingbus_binlog::Flavor;
 use kingbus_binlog::event::boundary::{Boundary, Step};
 use kingbus_binlog::event::crc::{self, Crc};
 use kingbus_binlog::event::{
@@ -56,6 +58,8 @@ pub struct Assembler {
     newest_existing: Option<u64>,
     /// Whether the current file has ended with a ROTATE or STOP event.
     has_ended: bool,
+    /// See [`Assembler::missing_header`].
+    lacks_header: bool,
     boundary: Boundary,
     long: Option<Long>,
     chunks: Chunks,
@@ -83,6 +87,7 @@ impl Assembler {
             has_unverified_last: stored.as_ref().is_some_and(|one| one.has_unverified_last),
             newest_existing: stored.as_ref().and_then(|stored| stored.newest_existing),
             has_ended: false,
+            lacks_header: false,
             stored,
             position: 0,
             checksum: None,
@@ -96,9 +101,13 @@ impl Assembler {
         }
     }
 
-    /// Whether more events are accepted. If not, more chunks must be committed first.
+    /// Whether more events are accepted. If not, chunks must be committed or a header supplied first.
     pub fn wants_input(&self) -> bool {
-        self.chunks.wants_input()
+        self.chunks.wants_input() && !self.lacks_header
+    }
+
+    pub(crate) fn share_memory(&mut self, buffers: &Buffers, uncommitted_max: usize) {
+        self.chunks.share_memory(buffers, uncommitted_max);
     }
 
     /// Returns the file and position after the last event.
@@ -148,6 +157,10 @@ impl Assembler {
             kind::ROTATE if head.flags & flags::ARTIFICIAL != 0 => self.rotate(event),
             kind::HEARTBEAT | kind::HEARTBEAT_V2 => self.heartbeat(&head, event),
             kind::FORMAT_DESCRIPTION => self.format_description(&head, event),
+            kind::GTID_LIST if head.flags & flags::ARTIFICIAL != 0 => {
+                self.position = at_or_after(self.position, head.next_position);
+                Ok(())
+            }
             _ => self.of_file(&head, event),
         }
     }
@@ -236,8 +249,10 @@ impl Assembler {
             .map_err(|error| self.wrong(&format!("malformed heartbeat: {error}")))?;
         if self.boundary.open().is_none() && self.file.as_deref() == Some(&beat.file) {
             self.position = match head.kind {
-                kind::HEARTBEAT_V2 => self.position.max(beat.position),
-                _ => at_or_after(self.position, head.next_position),
+                kind::HEARTBEAT if head.next_position != 0 => {
+                    at_or_after(self.position, head.next_position)
+                }
+                _ => self.position.max(beat.position),
             };
         }
         Ok(())
@@ -256,6 +271,13 @@ impl Assembler {
         self.head.previous.clear();
         if self.file.is_none() {
             return Err(self.wrong("missing ROTATE event before the file"));
+        }
+        if self.first
+            && self.position > FIRST_POSITION
+            && Flavor::of(&format.server_version).is_mariadb()
+        {
+            self.lacks_header = true;
+            return Ok(());
         }
         self.step(head, event, Checksum::Crc32)?;
         self.checksum = Some(format.checksum);
@@ -307,16 +329,17 @@ impl Assembler {
         if self.is_last(step)? {
             return Ok(true);
         }
-        if self.header == FileHeader::Before {
-            if step == Step::Control {
-                return Ok(true);
-            }
+        if self.header == FileHeader::Before && step == Step::Control {
+            return Ok(true);
+        }
+        if self.header == FileHeader::Before || step != Step::Control && self.ended_empty_at(start)
+        {
             // The source only lost files without transactions, and has reused their names.
             self.replace_file()?;
         }
         match &self.stored {
             Some(stored) if self.header == FileHeader::Stored => stored
-                .has(head, step, start)
+                .has(head, step, start, self.checksum()?)
                 .map_err(|text| self.lost(&text, GtidSet::new())),
             Some(_) | None => Ok(false),
         }
@@ -337,7 +360,7 @@ impl Assembler {
             head.kind,
             kind::FORMAT_DESCRIPTION | kind::HEARTBEAT | kind::HEARTBEAT_V2
         ) || head.flags & flags::ARTIFICIAL != 0;
-        let kept = stored || head.kind == kind::PREVIOUS_GTIDS;
+        let kept = stored || kind::is_previous_gtids(head.kind);
         if made_up || (kept && step == Step::Control && before + len > CHUNK_BYTES_MAX) {
             let what = format!("an event of type {} is too large ({len} bytes)", head.kind);
             return Err(self.wrong(&what));
@@ -370,7 +393,7 @@ impl Assembler {
 
     /// Finishes an event and advances the position.
     fn behind(&mut self, head: &Header, start: u64) -> Result<(), Failure> {
-        if head.kind == kind::PREVIOUS_GTIDS {
+        if kind::is_previous_gtids(head.kind) {
             self.validate_head()?;
         }
         self.position = start + u64::from(head.len);
@@ -390,11 +413,13 @@ impl Assembler {
             .boundary
             .event(head, event, checksum)
             .map_err(|error| self.wrong(&error.to_string()))?;
-        if head.kind == kind::PREVIOUS_GTIDS && !self.head.previous.is_empty() {
+        if kind::is_previous_gtids(head.kind) && !self.head.previous.is_empty() {
             return Err(self.wrong("the file has a second PREVIOUS_GTIDS event"));
         }
         if let Step::Begin { gtid, .. } = step {
-            self.history.goes_on(gtid);
+            self.history
+                .goes_on(gtid)
+                .map_err(|text| self.wrong(&text))?;
         }
         Ok(step)
     }

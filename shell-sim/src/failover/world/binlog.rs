@@ -9,7 +9,7 @@ use crate::source::events::{EventContext, format_description, previous_gtids, ro
 use crate::source::transactions::{Recipe, TransactionKind, transaction};
 
 /// The events of a binlog, as far as a dump has needed them.
-pub(super) struct Binlog {
+pub(crate) struct Binlog {
     context: EventContext,
     files: Vec<File>,
     /// One for each entry of the model's binlog.
@@ -40,7 +40,7 @@ fn file_name(file: usize) -> String {
 }
 
 impl Binlog {
-    pub(super) fn new(server: usize) -> Binlog {
+    pub(crate) fn new(server: usize) -> Binlog {
         let mut binlog = Binlog {
             context: EventContext::new(server as u32 + 1),
             files: Vec::new(),
@@ -53,7 +53,7 @@ impl Binlog {
     }
 
     /// Encodes the entries that are new.
-    pub(super) fn extend(&mut self, entries: &[Entry]) {
+    pub(crate) fn extend(&mut self, entries: &[Entry]) {
         for entry in &entries[self.items.len()..] {
             let file = self.files.len() - 1;
             let (gtid, events) = match *entry {
@@ -77,7 +77,7 @@ impl Binlog {
     }
 
     /// Returns the entry at which a dump without `executed` starts, and the events before it.
-    pub(super) fn start(&self, executed: &GtidSet) -> (usize, Vec<Bytes>) {
+    pub(crate) fn start(&self, executed: &GtidSet) -> (usize, Vec<Bytes>) {
         let file = self
             .files
             .iter()
@@ -87,7 +87,7 @@ impl Binlog {
     }
 
     /// Appends the events of the entries from `from` on, and returns the number of entries.
-    pub(super) fn read(&self, from: usize, executed: &GtidSet, events: &mut Vec<Bytes>) -> usize {
+    pub(crate) fn read(&self, from: usize, executed: &GtidSet, events: &mut Vec<Bytes>) -> usize {
         let is_skipped = |item: &Item| item.gtid.is_some_and(|gtid| executed.contains(&gtid));
         for (at, item) in self.items.iter().enumerate().skip(from) {
             if !is_skipped(item) {

@@ -4,7 +4,7 @@
 //! when the partition heals, even if its sender has given up or lost the leadership by then.
 
 mod applications;
-mod binlog;
+pub(super) mod binlog;
 mod faults;
 mod group;
 mod hooks;

@@ -1,7 +1,12 @@
 //! Generates focused schedules. Each profile repeats the operations of one area against a quiet
 //! background, so that they meet each other and the timeouts that a mixed schedule cuts short.
 
-use super::{SOURCE_CUT, disk, members, misbehavior, target, upstream};
+use kingbus_core::base::buffers::CHUNK_BYTES_MAX;
+use kingbus_core::binlog::event::{CHECKSUM_LEN, HEADER_LEN};
+use kingbus_core::protocol::packet::PACKET_BYTES_MAX;
+use kingbus_core::source::WHOLE_EVENT_BYTES_MAX;
+
+use super::{SOURCE_CUT, archiver, disk, members, misbehavior, target, upstream};
 use crate::rng::Rng;
 use crate::schedule::{
     CorruptionKind, Fault, Hardware, IndexLoss, Misbehavior, Moment, Schedule, Sides, Structure,
@@ -12,7 +17,7 @@ use crate::schedule::{
 type Profile = fn(&mut Schedule, &mut Rng);
 
 /// The profiles, each with its percentage of the seeds. The other seeds get mixed schedules.
-const PROFILES: [(Profile, u64); 8] = [
+const PROFILES: [(Profile, u64); 12] = [
     (retention, 10),
     (membership, 6),
     (source_history, 9),
@@ -21,6 +26,10 @@ const PROFILES: [(Profile, u64); 8] = [
     (repair, 3),
     (long_outage, 1),
     (rivals, 3),
+    (archive, 7),
+    (boundaries, 3),
+    (last_copy, 2),
+    (snapshots, 2),
 ];
 
 /// Outlasts the longest timeout, which is ten minutes.
@@ -278,6 +287,119 @@ fn repair(schedule: &mut Schedule, rng: &mut Rng) {
             _ => return vec![Fault::new(at_ms, 500, crash(target, Moment::Now))],
         };
         vec![Fault::new(at_ms, 0, what)]
+    });
+}
+
+/// The same records are corrupt on all nodes but one, which is unavailable for many repair attempts.
+fn last_copy(schedule: &mut Schedule, rng: &mut Rng) {
+    let settings = &mut schedule.settings;
+    // In a short log, random corruption hits the same records.
+    (settings.scrub_s, settings.hot_bytes, settings.commit_us) = (2, 0, 2_000_000);
+    settings.faults_ms = 50_000;
+    schedule.nodes = schedule.nodes.max(3);
+    let (holder, sides) = (rng.range(1, schedule.nodes), Sides::Both);
+    let target = Target::Node(holder);
+    let away = [
+        crash(target, Moment::Now),
+        What::Pause { target },
+        What::Isolate { target, sides },
+    ];
+    let away = Fault::new(3_000, rng.range(10_000, 45_000), rng.pick(&away).clone());
+    let reader = Fault::new(
+        rng.range(4_000, 45_000),
+        0,
+        What::ReplicaFresh { replica: 1 },
+    );
+    schedule.faults.extend([away, reader]);
+    // Occasionally, no copy is left at all.
+    let spared = rng.chance(850_000).then_some(holder);
+    for node in (1..=schedule.nodes).filter(|node| Some(*node) != spared) {
+        for _ in 0..rng.range(2, 8) {
+            let rot = Hardware::Rot {
+                target: Target::Node(node),
+                structure: Structure::EntryBody,
+                harm: *rng.pick(&CorruptionKind::ALL),
+            };
+            schedule
+                .faults
+                .push(Fault::new(2_900, 0, What::Hardware(rot)));
+        }
+    }
+}
+
+/// A node misses a purge, and then crashes repeatedly while it installs the snapshot on a slow disk.
+fn snapshots(schedule: &mut Schedule, rng: &mut Rng) {
+    let settings = &mut schedule.settings;
+    (settings.sync_us_min, settings.sync_us_max) = (20_000, 60_000);
+    (settings.segment_bytes, settings.faults_ms) = (16 << 10, 10_000);
+    schedule.nodes = schedule.nodes.max(3);
+    let target = Target::Node(rng.range(1, schedule.nodes));
+    schedule.faults.extend(missed_purge(target, 2_000));
+    let mut at_ms = 7_200;
+    while at_ms < schedule.settings.faults_ms {
+        at_ms += rng.range(120, 320);
+        let what = crash(target, Moment::Now);
+        schedule.faults.push(Fault::new(at_ms, 20, what));
+    }
+}
+
+/// Uploads, verifications, purges and dumps from the archive, while the object store loses objects.
+fn archive(schedule: &mut Schedule, rng: &mut Rng) {
+    let settings = &mut schedule.settings;
+    archiver::enable(rng, settings);
+    (settings.admin, settings.archive, settings.gap_ppm) = (0, 0, 0);
+    settings.requires_archive = rng.below(2);
+    // Commit times are then out of order.
+    settings.overtake_ppm = 300_000 * rng.below(2);
+    settings.archive_fault_ppm = *rng.pick(&[0, 10_000, 30_000, 30_000]);
+    (settings.segment_bytes, settings.rotate_ppm) = (16 << 10, 50_000);
+    settings.retain_bytes = *rng.pick(&[0, 0, 64 << 10]);
+    schedule.repeat(rng, 600, |rng, at_ms| {
+        match rng.weighted(&[4, 1, 1, 1, 12]) {
+            0 => vec![purge(rng, at_ms)],
+            1 => vec![leader_change(rng, at_ms)],
+            2 => upstream::promoted(rng, at_ms, 0),
+            3 => vec![Fault::new(
+                at_ms,
+                0,
+                What::Upstream(Upstream::SetPurged { gtids: 3 }),
+            )],
+            _ => vec![Fault::new(at_ms, 0, What::Rotate)],
+        }
+    });
+}
+
+/// Sizes that chance never produces: equal transactions, and events at the limits of buffers and packets.
+fn boundaries(schedule: &mut Schedule, rng: &mut Rng) {
+    let settings = &mut schedule.settings;
+    (settings.wire, settings.uniform, settings.varied_dumps) = (1, 1, 1);
+    (settings.faults_ms, settings.event_bytes_max) = (6_000, 1 << 30);
+    settings.rotate_ppm = *rng.pick(&[200_000, 1_000_000]);
+    let limits = [
+        1 << 16,
+        WHOLE_EVENT_BYTES_MAX,
+        CHUNK_BYTES_MAX,
+        PACKET_BYTES_MAX,
+    ];
+    let limit = limits[rng.weighted(&[2, 2, 2, 1])];
+    // A packet has one byte before the event, or three with semi-sync.
+    let mut lens = vec![limit - 3, limit - 1];
+    match limit {
+        PACKET_BYTES_MAX => (schedule.nodes, settings.consumer) = (1, 0),
+        _ => lens.extend([limit, limit + 1]),
+    }
+    for len in lens {
+        let bytes = (len - HEADER_LEN - CHECKSUM_LEN) as u64;
+        schedule.faults.push(Fault::new(
+            rng.range(2_000, 6_000),
+            0,
+            What::Transaction { bytes },
+        ));
+    }
+    schedule.repeat(rng, 1_000, |rng, at_ms| {
+        let (replica, moment) = (1, Moment::Now);
+        let cuts = [SOURCE_CUT, What::ReplicaCut { replica, moment }];
+        vec![Fault::new(at_ms, 0, rng.pick(&cuts).clone())]
     });
 }
 

@@ -4,14 +4,15 @@ mod election;
 
 use std::error::Error as StdError;
 use std::io::{self, Write};
+use std::sync::Once;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Error, Request, Response};
+use reqwest::{Certificate, Error, Request, Response, Url};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, Error as TlsError};
 use serde::de::DeserializeOwned;
@@ -20,7 +21,8 @@ use tokio::net::lookup_host;
 use tokio::runtime::Runtime;
 
 use crate::http::auth::USER_HEADER;
-use crate::http::cross_site;
+use crate::http::changes::EVENT_STREAM;
+use crate::http::{cross_site, dispatch};
 use crate::os::http_error;
 use crate::secret::Secret;
 use crate::tls::{self, Authority};
@@ -30,6 +32,10 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeout of requests for which the node may have to read the archive.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A node whose stream is silent is probed this often, and has this long to answer.
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum response size. The largest response is the list of all files.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
@@ -41,6 +47,7 @@ const JSON: &str = "application/json";
 
 /// A blocking client for one node's admin port. It must not be used from async code.
 pub(crate) struct Client {
+    stream: Option<String>,
     address: String,
     /// The server name used for TLS.
     tls_name: String,
@@ -87,6 +94,8 @@ pub(crate) enum Method {
     Search,
     /// A streaming GET without a timeout.
     Follow,
+    /// A GET of server-sent events, after the one with this ID.
+    Events(Option<String>),
     Put(Value),
     Patch(Value),
     Post(Value),
@@ -141,11 +150,17 @@ impl Client {
             http,
             runtime,
             address,
+            stream: None,
             encryption,
             token,
             token_error,
             leader_timeout: election::LEADER_TIMEOUT,
         })
+    }
+
+    /// Directs all requests to this stream.
+    pub(crate) fn in_stream(self, stream: Option<String>) -> Client {
+        Client { stream, ..self }
     }
 
     /// Sends a request. Returns the JSON response, or an error message with a suggested fix.
@@ -164,20 +179,67 @@ impl Client {
         self.read(answer)
     }
 
-    /// Copies a streaming response to `to` as it arrives.
-    pub(crate) fn follow(&self, path: &str, to: &mut impl Write) -> Result<(), String> {
-        let mut answer = self.request(&Method::Follow, path)?;
-        if answer.status().as_u16() != 200 {
-            return Ok(self.read(answer).map(drop)?);
+    /// Opens a stream of server-sent events.
+    pub(crate) fn events(&self, path: &str, last_id: Option<&str>) -> Result<Response, Refusal> {
+        let response = self
+            .request(
+                &Method::Events(
+                    last_id.map(|id| id.split_whitespace().collect::<Vec<_>>().join(" ")),
+                ),
+                path,
+            )
+            .map_err(Refusal::unavailable)?;
+        if response
+            .headers()
+            .get(CONTENT_TYPE)
+            .is_some_and(|kind| kind.as_bytes().starts_with(EVENT_STREAM.as_bytes()))
+        {
+            return Ok(response);
         }
-        let ended = |error| format!("the stream from {} was interrupted: {error}", self.address);
-        while let Some(chunk) = self.next_chunk(&mut answer).map_err(ended)? {
-            // A closed standard output means that the reader has had enough.
-            if to.write_all(&chunk).and_then(|()| to.flush()).is_err() {
-                break;
+        self.read(response)?;
+        Err(Refusal::unavailable(format!(
+            "{} is not a kingbus admin port",
+            self.address
+        )))
+    }
+
+    /// Waits for the next bytes of that stream. Returns `None` at its end.
+    pub(crate) fn next_events(&self, response: &mut Response) -> Result<Option<Bytes>, Refusal> {
+        self.while_responsive(response.url().clone(), response.chunk())
+            .map_err(|error| {
+                let (address, error) = (&self.address, http_error::describe(&error));
+                Refusal::unavailable(format!(
+                    "the stream from {address} was interrupted: {error}"
+                ))
+            })
+    }
+
+    /// Waits for as long as the node at `url` answers probes. A stream may be silent for a long time,
+    /// so a timeout could not tell it from a frozen node.
+    fn while_responsive<T>(
+        &self,
+        mut url: Url,
+        waiting: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let probing = async {
+            loop {
+                tokio::time::sleep(PROBE_INTERVAL).await;
+                url.set_path("/livez");
+                url.set_query(None);
+                self.http
+                    .get(url.clone())
+                    .timeout(PROBE_TIMEOUT)
+                    .send()
+                    .await?;
             }
-        }
-        Ok(())
+        };
+        self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                result = waiting => result,
+                error = probing => error,
+            }
+        })
     }
 
     /// Returns the node's address, as the operator gave it.
@@ -221,7 +283,7 @@ impl Client {
 
     /// Waits for the next part of a response body. Returns `None` at its end.
     fn next_chunk(&self, answer: &mut Response) -> Result<Option<Bytes>, String> {
-        let chunk = self.runtime.block_on(answer.chunk());
+        let chunk = self.while_responsive(answer.url().clone(), answer.chunk());
         chunk.map_err(|error| http_error::describe(&error))
     }
 
@@ -232,6 +294,10 @@ impl Client {
             .map(|token| HeaderValue::from_bytes(format!("Bearer {}", token.reveal()).as_bytes()))
             .transpose()
             .map_err(|_| "the admin token contains a newline or another control character")?;
+        let path = self
+            .stream
+            .as_ref()
+            .map_or(path.to_owned(), |name| dispatch::in_stream(name, path));
         let plain = format!("http://{}{path}", self.address);
         let encrypted = format!("https://{}{path}", self.tls_name);
         let answer = match self.encryption {
@@ -248,6 +314,15 @@ impl Client {
                 answer => answer,
             },
         };
+        if answer
+            .as_ref()
+            .is_ok_and(|answer| answer.headers().contains_key(dispatch::UNUSED_DEFAULT))
+        {
+            static WARNED: Once = Once::new();
+            let text = "warning: without --stream, this applies to the stream 'default', \
+                        which has no source";
+            WARNED.call_once(|| note(text));
+        }
         answer.map_err(|error| self.reason(&error))
     }
 
@@ -266,10 +341,21 @@ impl Client {
         }
         let text = String::from_utf8_lossy(&body);
         let value: Value = serde_json::from_str(&text).map_err(|_| {
-            Refusal::unavailable(format!("{} is not a kingbus admin port", self.address))
+            let (address, status) = (&self.address, answer.status());
+            Refusal::unavailable(match status.is_server_error() {
+                true => format!("{address} responded with HTTP status {status}"),
+                false => format!("{address} is not a kingbus admin port"),
+            })
         })?;
         match (answer.status().as_u16(), value["error"].as_str()) {
             (200 | 202, _) => Ok(value),
+            (401, _) if self.token.is_some() => {
+                let text = format!(
+                    "{} requires a token, and rejected the one given",
+                    self.address
+                );
+                Err(Refusal::new(ErrorCode::Unauthorized, text))
+            }
             (401, _) => {
                 let token_error = self.token_error.as_ref();
                 let token_error = token_error.map_or(String::new(), |text| format!(" ({text})"));
@@ -301,6 +387,10 @@ impl Client {
             Method::Get => self.http.get(url).timeout(TIMEOUT),
             Method::Search => self.http.get(url).timeout(SEARCH_TIMEOUT),
             Method::Follow => self.http.get(url),
+            Method::Events(last_id) => last_id.iter().fold(
+                self.http.get(url).header(ACCEPT, EVENT_STREAM),
+                |request, id| request.header("last-event-id", id),
+            ),
             Method::Delete => self.http.delete(url).timeout(TIMEOUT),
             Method::Put(_) => self.http.put(url).timeout(TIMEOUT),
             Method::Patch(_) => self.http.patch(url).timeout(TIMEOUT),
@@ -318,8 +408,13 @@ impl Client {
         let mut request = request.build()?;
         use_resolved_port(&mut request);
         // `execute` starts the timer, so it has to be called inside the runtime.
-        self.runtime
-            .block_on(async { self.http.execute(request).await })
+        let (url, sending) = (request.url().clone(), async {
+            self.http.execute(request).await
+        });
+        match matches!(method, Method::Events(_) | Method::Follow) {
+            true => self.while_responsive(url, sending),
+            false => self.runtime.block_on(sending),
+        }
     }
 
     /// Explains why a request failed and how to fix it.
@@ -397,6 +492,14 @@ pub fn encoded(name: &str) -> String {
         false => format!("%{byte:02X}"),
     });
     each.collect()
+}
+
+/// Appends the parameters that have a value.
+pub(super) fn with_query(path: &str, parameters: &[(&str, Option<impl AsRef<str>>)]) -> String {
+    let given = parameters
+        .iter()
+        .filter_map(|(name, value)| Some(format!("{name}={}", encoded(value.as_ref()?.as_ref()))));
+    format!("{path}?{}", given.collect::<Vec<_>>().join("&"))
 }
 
 /// Prints a note to standard error.

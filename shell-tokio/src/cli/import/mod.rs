@@ -7,6 +7,7 @@ mod offline;
 use std::path::PathBuf;
 
 use clap::Args;
+use kingbus_core::base::version::Version;
 use kingbus_core::source::number;
 use serde_json::json;
 
@@ -15,8 +16,8 @@ use self::offline::OfflineNode;
 use crate::cli::archive::block_on;
 use crate::cli::output::done;
 use crate::cli::progress::Progress;
+use crate::cli::stopped_node::StreamArg;
 use crate::config::Config;
-use crate::disk::data_dir::Directory;
 use crate::os;
 
 #[derive(Debug, Args)]
@@ -33,26 +34,31 @@ pub struct ImportArgs {
     /// File containing the archive's encryption keys, like archive.key_file
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
+    #[command(flatten)]
+    stream: StreamArg,
 }
 
 impl ImportArgs {
     /// Runs the command. The error is a message for the user.
     pub fn run(&self) -> Result<(), String> {
         os::set_private_umask();
-        let config = Config::load(&self.config).map_err(|error| error.to_string())?;
+        let of_node = Config::load(&self.config).map_err(|error| error.to_string())?;
+        let config = self.stream.config(&of_node)?;
         let executed = block_on(async {
             let files = match self.archive {
                 true => Files::end_of_archive(&config, self.key_file.as_deref()).await?,
                 false => Files::named(&self.from, &config, self.key_file.as_deref()).await?,
             };
             let (facts, schemas) = (files.facts().await?, files.schemas().await?);
-            let directory = Directory::open(&config.data)?;
-            let mut node = OfflineNode::open(&config, &directory)?;
+            let stopped = self.stream.open(&of_node)?;
+            let mut node = OfflineNode::open(&config, &stopped.identity)?;
             let copied = match node.begin(facts).await {
                 Ok(stored) => copy(&files.all, stored, &mut node).await,
                 Err(text) => Err(text),
             };
-            let copied = match (copied, schemas.and_then(|history| history.encode())) {
+            // `begin` has waited for the newest cluster version.
+            let schemas = schemas.and_then(|history| history.encode(Version::LAST));
+            let copied = match (copied, schemas) {
                 (Ok(()), Some(history)) => node.set_schemas(history).await,
                 (copied, _) => copied,
             };
@@ -60,6 +66,7 @@ impl ImportArgs {
             copied.and(executed)
         })?;
         let others = match config.cluster {
+            Some(_) if config.stream.is_some() => " Add copies with `kingbus stream move`.",
             Some(_) => " Add other nodes with `kingbus members add`.",
             None => "",
         };

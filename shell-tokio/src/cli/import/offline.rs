@@ -23,7 +23,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::{Instant, timeout};
 
 use crate::config::Config;
-use crate::disk::data_dir::Directory;
+
 use crate::disk::open::{self, OpenError};
 use crate::disk::{Cache, Disk, Reader};
 use crate::node::identity::Identity;
@@ -52,9 +52,8 @@ pub(super) struct OfflineNode {
 
 impl OfflineNode {
     /// Opens the node as the sole member of a store that contains only imported data.
-    pub(super) fn open(config: &Config, directory: &Directory) -> Result<OfflineNode, String> {
-        let identity = Identity::find(config, directory)?;
-        let mut given = serve::node_config(config, &identity);
+    pub(super) fn open(config: &Config, identity: &Identity) -> Result<OfflineNode, String> {
+        let mut given = serve::node_config(config, identity);
         let own = given.members.get(given.id).cloned();
         given.members = Members::new(vec![own.ok_or(
             "an import starts a new cluster. Remove cluster.join from the configuration",
@@ -109,7 +108,10 @@ impl OfflineNode {
         let status = self.status();
         let stored = status.first_file.is_some().then_some(status.binlog.file);
         if stored.is_some() {
-            let missing = facts.purged.minus(&status.executed);
+            let missing = status
+                .executed
+                .through(&facts.purged)
+                .minus(&status.executed);
             if !missing.is_empty() {
                 return Err(format!(
                     "there is a gap between the stored binlog and these files: {missing}"

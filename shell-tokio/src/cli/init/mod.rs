@@ -37,6 +37,9 @@ pub struct InitArgs {
     place: PathArgs,
     #[command(flatten)]
     source: SourceArgs,
+    /// Configure no source, as for a cluster whose sources will all be streams
+    #[arg(long, conflicts_with = "source")]
+    no_source: bool,
     /// Hosts of a cluster; writes one configuration file for each [default: a standalone node]
     #[arg(long, value_name = "HOST,HOST,HOST")]
     nodes: Option<String>,
@@ -95,7 +98,9 @@ impl InitArgs {
         )?;
         let data = self.place.data(&questions, owner.as_ref())?;
         let (account, made_password) = self.ports.account(&questions)?;
-        let source = self.source.source(&questions, None)?;
+        let source = (!self.no_source)
+            .then(|| self.source.source(&questions, None))
+            .transpose()?;
         let mut outcome = Outcome {
             file,
             owner,
@@ -108,7 +113,7 @@ impl InitArgs {
                 admin_token: new_secret::<32>(),
                 monitor_token: new_secret::<32>(),
                 secret: new_secret::<32>(),
-                source: Some(source),
+                source,
                 cluster: (!nodes.is_empty()).then(|| Cluster {
                     nodes,
                     secret: new_secret::<32>(),

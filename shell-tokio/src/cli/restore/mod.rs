@@ -30,8 +30,8 @@ use super::status::fetch_status;
 use crate::http::binlogs::Place;
 use crate::http::restore_point::RestorePoint;
 use crate::os;
+use crate::query::sql_client::SqlClient;
 use crate::secret::{Keys, Secret, hex};
-use crate::source::sql_client::SqlClient;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -82,7 +82,7 @@ impl RestoreArgs {
         let keys = Keys::new(&Secret::new(hex(&os::random::<[u8; 32]>())));
         let server = self.server.definition(&keys)?;
         // Searches and prompts can take long, so each phase has a connection of its own.
-        let (executed, local) = session(&server, &keys, |server, local| {
+        let (executed, local) = session(&server, &keys, &client, |server, local| {
             Ok((server.observation().executed.clone(), local))
         })?;
         let point = self.point.resolve(&client, &executed)?;
@@ -91,10 +91,10 @@ impl RestoreArgs {
             account: self
                 .channel
                 .account((&self.node, client.address()), &point, local)?,
-            workers: self.workers,
+            workers: Settings::safe_workers(self.workers, &point.executed.minus(&executed)),
             allows_local_changes: self.allow_local_changes,
         };
-        session(&server, &keys, |mut server, _| {
+        session(&server, &keys, &client, |mut server, _| {
             restore::check(&mut server, &target, &settings)
         })?;
         let plan = plan(&server, &point, &point.executed.minus(&executed), &settings);
@@ -102,7 +102,7 @@ impl RestoreArgs {
             return Ok(());
         }
         let began = Instant::now();
-        let applied = session(&server, &keys, |server, _| {
+        let applied = session(&server, &keys, &client, |server, _| {
             let mut restore = Restore::start(server, &target, &settings)?;
             note(
                 "If this command is interrupted, the server continues up to the target. Run it \
@@ -132,6 +132,13 @@ impl RestoreArgs {
 impl PointArgs {
     /// Returns the point for a server that has `executed`.
     fn resolve(&self, client: &Client, executed: &GtidSet) -> Result<RestorePoint, String> {
+        if fetch_status(client)?.status.executed.is_empty() {
+            return Err(
+                "this node has no binlog. To restore from an archive, stop the node and run \
+                        `kingbus import --archive` first"
+                    .to_owned(),
+            );
+        }
         let point = match (&self.before, &self.through, &self.before_statement) {
             (Some(text), _, _) => target::before(client, &parse_position(client, text)?)?,
             (_, Some(text), _) => {
@@ -183,8 +190,10 @@ fn only_statement(client: &Client, text: &str, executed: &GtidSet) -> Result<Pos
 fn session<T>(
     server: &SourceDefinition,
     keys: &Keys,
+    node: &Client,
     work: impl FnOnce(Server<'_>, IpAddr) -> Result<T, String>,
 ) -> Result<T, String> {
+    let stored = fetch_status(node)?.status.executed;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -192,7 +201,7 @@ fn session<T>(
     let mut client = runtime.block_on(SqlClient::connect(server, keys))?;
     let local = client.local;
     let mut connection = |statement: &str| runtime.block_on(client.query(statement));
-    let result = Server::inspect(&mut connection).and_then(|server| work(server, local));
+    let result = Server::inspect(&mut connection, &stored).and_then(|server| work(server, local));
     runtime.block_on(client.close());
     result
 }

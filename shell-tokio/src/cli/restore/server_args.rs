@@ -6,12 +6,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use kingbus_core::api::dump::user_until;
+use kingbus_core::api::streams::{DEFAULT, login_name};
 use kingbus_core::failover::mysql::StoreAccount;
 use kingbus_core::log::state::catalog::SourceDefinition;
 
-use crate::cli::init::terminal::{Terminal, handle_interrupt};
 use crate::cli::node_args::NodeArgs;
-use crate::cli::option_files::{secret, text_of};
+use crate::cli::option_files::{prompt, secret};
+use crate::cli::tls_args::TlsArgs;
 use crate::config::new_source::NewSource;
 use crate::config::user_input;
 use crate::http::cross_site::is_loopback;
@@ -36,22 +37,8 @@ pub(super) struct ServerArgs {
     /// File with that account's password [default: KINGBUS_RESTORE_PASSWORD, or a prompt]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// disabled, preferred, required, verify_ca or verify_identity [default: preferred; with --ssl-ca,
-    /// verify_ca]
-    #[arg(long, value_name = "MODE")]
-    ssl_mode: Option<String>,
-    /// File with the CA that signed the server's certificate
-    #[arg(long, value_name = "FILE")]
-    ssl_ca: Option<PathBuf>,
-    /// File with a client certificate
-    #[arg(long, value_name = "FILE", requires = "ssl_key")]
-    ssl_cert: Option<PathBuf>,
-    /// File with its private key
-    #[arg(long, value_name = "FILE", requires = "ssl_cert")]
-    ssl_key: Option<PathBuf>,
-    /// Without TLS, encrypt the password with the RSA key that the server sends
-    #[arg(long)]
-    get_public_key: bool,
+    #[command(flatten)]
+    tls: TlsArgs,
 }
 
 impl ServerArgs {
@@ -67,20 +54,12 @@ impl ServerArgs {
             None => prompt(&format!("Password of {} on {}", self.user, self.host))?
                 .unwrap_or(Secret::new("")),
         };
-        let read = |file: &Option<PathBuf>, option| {
-            file.as_ref().map(|file| text_of(file, option)).transpose()
-        };
         let server = NewSource {
             host: Some(self.host.clone()),
             port: self.port,
             user: Some(self.user.clone()),
             password: Some(password.reveal().to_owned()),
-            ssl_mode: self.ssl_mode.clone(),
-            ssl_ca: read(&self.ssl_ca, "--ssl-ca")?,
-            ssl_cert: read(&self.ssl_cert, "--ssl-cert")?,
-            ssl_key: read(&self.ssl_key, "--ssl-key")?,
-            get_public_key: Some(self.get_public_key),
-            ..NewSource::default()
+            ..self.tls.settings()?
         };
         server.apply(None, keys)
     }
@@ -119,11 +98,15 @@ impl ChannelArgs {
             None if is_loopback(admin_address) => (local.to_string(), point.port),
             None => (user_input::host(admin_address)?.0, point.port),
         };
-        let user = self.replication_user.as_ref().unwrap_or(&point.user);
+        let stream = node.stream.other().unwrap_or(DEFAULT);
+        let user = &login_name(
+            self.replication_user.as_ref().unwrap_or(&point.user),
+            stream,
+        );
         let (option, variable) = ("--replication-password-file", "KINGBUS_REPLICAS_PASSWORD");
         let configured = || {
-            let replicas = node.local_config()?.replicas;
-            (replicas.user == *user).then_some(replicas.password)
+            let replicas = node.cluster.local_config()?.replicas;
+            (login_name(&replicas.user, stream) == *user).then_some(replicas.password)
         };
         let given = secret(self.replication_password_file.as_ref(), option, variable)?;
         let password = match given.or_else(configured) {
@@ -149,13 +132,4 @@ impl ChannelArgs {
             password: password.reveal().to_owned(),
         })
     }
-}
-
-/// Asks for a password. Returns `None` without a terminal.
-fn prompt(question: &str) -> Result<Option<Secret>, String> {
-    let Some(terminal) = Terminal::open() else {
-        return Ok(None);
-    };
-    handle_interrupt(Some(&terminal));
-    terminal.ask_hidden(question).map(Some)
 }

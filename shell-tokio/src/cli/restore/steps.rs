@@ -1,7 +1,9 @@
 //! Implements `kingbus restore-point`, which prints a restore as SQL for an operator to run.
 
 use clap::Args;
+use kingbus_core::api::dump::user_until;
 use kingbus_core::api::input::position::Position;
+use kingbus_core::binlog::Flavor;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::restore::{arrival_guard, guards};
 use serde_json::json;
@@ -65,25 +67,38 @@ impl RestorePointArgs {
             .lines()
             .map(|line| format!("-- {line}\n"))
             .collect();
-        let change = dialect.change_source(
-            ("'NODE'", point.port),
-            &quoted(&point.user),
-            "'PASSWORD'",
-            &[],
-        );
+        let change = |user: &str| {
+            dialect.change_source(("'NODE'", point.port), &quoted(user), "'PASSWORD'", &[])
+        };
         let (replica, column) = match dialect.is_current() {
             true => ("REPLICA", "Replica_SQL_Running"),
             false => ("SLAVE", "Slave_SQL_Running"),
+        };
+        let replicate = match dialect.release().flavor() {
+            Flavor::MySql => format!(
+                "Do not restart the\n\
+                 -- server before the last step: it would forget UNTIL and apply everything.\n\
+                 {}START {replica} UNTIL {until};\n\
+                 -- 3. Wait until this shows {column}: No, without an error.\n\
+                 SHOW {replica} STATUS;",
+                change(&point.user)
+            ),
+            Flavor::MariaDb => format!(
+                "The user name sets the target.\n{}START SLAVE;\n\
+                 -- 3. Wait. SHOW SLAVE STATUS in another session shows errors.\n\
+                 SELECT MASTER_GTID_WAIT('{}');",
+                change(&user_until(
+                    &point.user,
+                    point.last.as_ref().map(|last| last.scn).unwrap_or_default()
+                )),
+                point.executed.position()
+            ),
         };
         let sql = format!(
             "-- Everything {what}.\n{warning}\
              -- Run this on a server with a backup from before then. `kingbus restore` does all of it.\n\
              -- 1. Check the server. Do not continue if a statement fails.\n{}\
-             -- 2. Replicate, with the address of a node and the replication password. Do not restart the\n\
-             -- server before the last step: it would forget UNTIL and apply everything.\n\
-             {change}START {replica} UNTIL {until};\n\
-             -- 3. Wait until this shows {column}: No, without an error.\n\
-             SHOW {replica} STATUS;\n\
+             -- 2. Replicate, with the address of a node and the replication password. {replicate}\n\
              -- 4. Verify the result, and remove the channel.\n{}\
              STOP {replica}; RESET {replica} ALL;\n",
             guards(&target, dialect.release()),

@@ -13,6 +13,8 @@ use crate::tls;
 
 const NODES_MAX: usize = 7;
 
+const ZONE_BYTES_MAX: usize = 63;
+
 impl ConfigReader<'_> {
     pub(super) fn cluster(&self, section: ClusterSection) -> Result<Cluster, ConfigError> {
         let mut nodes = BTreeMap::new();
@@ -80,9 +82,24 @@ impl ConfigReader<'_> {
             listen,
             nodes,
             join: section.join,
+            zone: self.zone(section.zone)?,
             secret: secret.meant,
             secret_literal: secret.literal,
         })
+    }
+
+    fn zone(&self, zone: Option<String>) -> Result<Option<String>, ConfigError> {
+        let zone = zone
+            .or_else(|| (self.env)("KINGBUS_CLUSTER_ZONE"))
+            .unwrap_or_default();
+        let zone = zone.trim().to_ascii_lowercase();
+        if zone.len() > ZONE_BYTES_MAX || !zone.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(self.error(
+                "cluster.zone",
+                format!("must be up to {ZONE_BYTES_MAX} ASCII characters without spaces"),
+            ));
+        }
+        Ok((!zone.is_empty()).then_some(zone))
     }
 
     /// Returns this node's ID. Setting it in the environment lets all nodes share one file.

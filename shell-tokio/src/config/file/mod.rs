@@ -120,6 +120,7 @@ pub(super) fn parse(
             .map_err(|(key, text)| at.error(key, text))?,
         certificates: at.certificates.into_inner(),
         record: None,
+        stream: None,
     })
 }
 
@@ -307,6 +308,7 @@ impl ConfigReader<'_> {
             client_authorities,
             requires_tls: section.require_tls,
             requires_certificate: section.require_x509,
+            all_streams: section.all_streams.unwrap_or(true),
         })
     }
 

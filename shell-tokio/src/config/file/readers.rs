@@ -1,7 +1,8 @@
 //! Parses `admin.readers`, the tokens that can only read row changes.
 
+use kingbus_core::api::streams::{DEFAULT, parse_name};
 use kingbus_core::log::state::consumers::ARCHIVE;
-use kingbus_core::rows::Filter;
+use kingbus_core::rows::Selection;
 
 use super::ConfigReader;
 use crate::config::sections::ReaderEntry;
@@ -21,6 +22,8 @@ impl ConfigReader<'_> {
             token,
             token_file,
             tables,
+            exclude_columns,
+            stream,
         } in entries
         {
             let wrong = |text: &str| self.error("admin.readers", format!("`{name}`: {text}"));
@@ -55,12 +58,17 @@ impl ConfigReader<'_> {
                 ));
             }
             let tables = tables
-                .parse::<Filter>()
+                .parse::<Selection>()
                 .map_err(|error| wrong(&error.to_string()))?;
             if tables.is_all() {
                 return Err(wrong("`tables` is empty; \"*.*\" allows all tables"));
             }
+            let tables = tables
+                .without_columns(&exclude_columns)
+                .map_err(|error| wrong(&format!("exclude_columns: {error}")))?;
             all.push(ChangeReader {
+                stream: parse_name(stream.as_deref().unwrap_or(DEFAULT))
+                    .map_err(|text| wrong(&text))?,
                 name,
                 token,
                 tables,

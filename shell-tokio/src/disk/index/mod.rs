@@ -25,6 +25,7 @@ const CHECKPOINTS: usize = 2;
 
 /// A volume is full once it exceeds this size.
 const VOLUME_BYTES: u32 = 16 << 20;
+const VOLUME_BYTES_SHARED: u32 = 2 << 20;
 
 /// A file that identifies RocksDB, in which version 0.1 stored the index.
 const ROCKSDB_MARKER: &str = "CURRENT";
@@ -119,6 +120,12 @@ impl Index {
             index.begin_volume()?;
         }
         Ok(index)
+    }
+
+    /// Shortens the volumes, as one of many indexes. The open one is read at every start, and its table
+    /// stays in memory.
+    pub(super) fn shorten_volumes(&mut self) {
+        self.volume_bytes = VOLUME_BYTES_SHARED;
     }
 
     /// Returns the index directory.

@@ -44,8 +44,8 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
     };
     let requests = Arc::new(NodeHandle::new(inbox.clone()));
     let outlets = EffectSinks {
-        peers: Peers::default(),
-        source: Connector::new(identity, inbox),
+        network: crate::serve::driver::Network::Own(Box::<Peers>::default()),
+        source: Connector::new(identity, inbox, requests.clone()),
         replicas: Registry::default(),
         serving: ServingState::not(""),
         accounts: Arc::default(),
@@ -68,7 +68,13 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
         supported_version: Version::LAST,
     };
     let (stop, stopped) = oneshot::channel();
-    let driver = Driver::new(Node::new(config, opened.recovered), inputs, outlets, None);
+    let driver = Driver::new(
+        Node::new(config, opened.recovered),
+        inputs,
+        outlets,
+        None,
+        tokio::time::Instant::now(),
+    );
     let driver = runtime.spawn(driver.run(stopped));
     let status = runtime.block_on(async {
         for host in sources {

@@ -1,50 +1,15 @@
 // Implements the operator's actions. Each one explains its effect in a dialog and asks first.
 
-import { ApiError, NO_RESPONSE, describe, post, runOperation } from './api.js';
+import { describe, post, runOperation } from './api.js';
 import { address, sourceOf } from './cluster.js';
+import { confirm } from './dialog.js';
 import { banner, button, h, render } from './dom.js';
 
 /** @import { Schema } from './api.js' */
 /** @import { Status } from './cluster.js' */
-/** @import { Child } from './dom.js' */
 
 /** The leader accepts one dry run at a time, so each waits for the previous one. */
 let dryRuns = Promise.resolve();
-
-/**
- * Opens a modal dialog, whose confirm button runs `action` once and shows its result.
- * @param {string} title
- * @param {string} verb The label of the confirm button.
- * @param {Child} body
- * @param {() => Promise<string>} action
- */
-function confirm(title, verb, body, action) {
-  const controls = h('fieldset', {}, body);
-  const result = h('div', { role: 'status' });
-  const close = button('Cancel', () => dialog.close());
-  const accept = button(verb, async () => {
-    controls.disabled = true;
-    close.textContent = 'Close';
-    close.focus();
-    accept.remove();
-    render(result, banner('active', 'In progress. Closing this dialog does not cancel it.'));
-    try {
-      render(result, banner('ok', await action()));
-    } catch (error) {
-      const isRefused = error instanceof ApiError && error.status !== NO_RESPONSE;
-      const unknown = isRefused ? '' : ' The action may have taken effect: see the events.';
-      render(result, banner('critical', describe(error) + unknown));
-    }
-  });
-  accept.className = 'primary';
-  close.autofocus = true;
-  const buttons = h('div', { class: 'buttons' }, close, accept);
-  const dialog = h('dialog', { 'aria-label': title }, h('h2', {}, title), controls, result, buttons);
-  dialog.addEventListener('close', () => dialog.remove());
-  document.body.append(dialog);
-  dialog.showModal();
-  return accept;
-}
 
 /** @param {number} node */
 export function transferLeadership(node) {

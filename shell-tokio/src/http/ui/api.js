@@ -1,5 +1,7 @@
 // Calls the node's HTTP API. The types are generated from docs/openapi.json for the type checker.
 
+import { STREAM, isStreamName } from './scope.js';
+
 /** @import { components, paths } from 'kingbus/openapi' */
 
 /**
@@ -21,6 +23,9 @@
 
 const TIMEOUT_MS = 10_000;
 const OPERATION_POLL_MS = 250;
+
+/** Matches strings and numbers. */
+const JSON_LITERAL = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 /** The status of a request that got no response, as a proxy would report it. */
 export const NO_RESPONSE = 504;
@@ -60,8 +65,19 @@ function headerValue(text) {
 }
 
 /**
+ * Returns the path of a route in the stream that is shown.
+ * @param {string} path
+ */
+function inStream(path) {
+  if (STREAM === null) return path;
+  // A name such as `..` would select another stream's routes.
+  if (!isStreamName(STREAM)) throw new ApiError(404, 'The stream name in the URL is not valid.');
+  return `/v1/streams/${STREAM}${path.startsWith('/v1/') ? path.slice(3) : `/unversioned${path}`}`;
+}
+
+/**
  * Sends a request. Paths are relative to the page, so that it works behind a reverse proxy.
- * @param {keyof paths | `/v1/operations/${string}`} path
+ * @param {keyof paths | `/v1/${'operations' | 'sinks' | 'streams'}/${string}`} path
  * @param {Record<string, string>} query Empty values are omitted.
  * @param {RequestInit} options
  */
@@ -70,7 +86,7 @@ export async function request(path, query, options) {
   const headers = new Headers({ 'Kingbus-User': headerValue(sessionStorage.getItem('user') || 'web UI') });
   if (token) headers.set('Authorization', `Bearer ${headerValue(token)}`);
   const search = new URLSearchParams(Object.entries(query).filter(([, value]) => value));
-  const url = search.size ? `.${path}?${search}` : `.${path}`;
+  const url = search.size ? `.${inStream(path)}?${search}` : `.${inStream(path)}`;
   const response = await fetch(url, { ...options, headers, cache: 'no-store' }).catch((error) => {
     throw new ApiError(NO_RESPONSE, `No response from this node (${error.message}).`);
   });
@@ -91,12 +107,25 @@ export async function get(path, query = {}, timeoutMs = TIMEOUT_MS) {
 
 /**
  * Requests a change.
- * @param {keyof paths} path
+ * @param {keyof paths | `/v1/${'sinks' | 'streams'}/${string}`} path
  * @param {object} [body]
  */
 export async function post(path, body = {}) {
   const options = { method: 'POST', body: JSON.stringify(body), signal: AbortSignal.timeout(3 * TIMEOUT_MS) };
   return (await request(path, {}, options)).json();
+}
+
+/** @param {`/v1/${'sinks' | 'streams'}/${string}`} path */
+export async function remove(path) {
+  await request(path, {}, { method: 'DELETE', signal: AbortSignal.timeout(3 * TIMEOUT_MS) });
+}
+
+/**
+ * Parses JSON with row values. Long numbers become strings, because a BIGINT does not fit in a number.
+ * @param {string} text
+ */
+export function parseRows(text) {
+  return JSON.parse(text.replace(JSON_LITERAL, (it) => (it[0] !== '"' && it.length > 15 ? `"${it}"` : it)));
 }
 
 /**

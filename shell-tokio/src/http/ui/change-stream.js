@@ -1,6 +1,7 @@
 // Reads `GET /v1/changes`, and resumes after a pause or a broken connection without gaps or duplicates.
 
-import { ApiError, describe, request, sleep } from './api.js';
+import { ApiError, describe, parseRows, request, sleep } from './api.js';
+import { command } from './scope.js';
 
 /**
  * @typedef {object} Change
@@ -21,10 +22,9 @@ const RETRY_MS = 2000;
 
 /** Longer lines are replaced by a placeholder, which bounds the memory of the page. */
 const LINE_CHARS_MAX = 256 << 10;
-const TOO_LONG = JSON.stringify({ op: 'unreadable', text: 'Too large to show. Use kingbus changes.' });
-
-/** Matches strings and numbers. */
-const JSON_LITERAL = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+const TOO_LONG = JSON.stringify({
+  op: 'unreadable', text: `Too large to show. Use ${command('kingbus changes')}.`,
+});
 
 export class ChangeStream {
   /** @type {'Connecting' | 'Live' | 'Reconnecting' | 'Paused' | 'Finished' | 'Failed'} */
@@ -83,9 +83,12 @@ export class ChangeStream {
     this.#delivered = repeated;
     for await (const line of lines(response)) {
       signal.throwIfAborted();
-      const change = parse(line);
+      /** @type {Change} */
+      const change = parseRows(line);
       if (change.op === 'error') throw new ApiError(503, change.text ?? 'The stream has ended.');
-      if (change.op !== 'heartbeat' && repeated-- <= 0) {
+      // A warning belongs to no transaction.
+      if (change.op === 'warning') this.#onChange(change, line);
+      else if (change.op !== 'heartbeat' && repeated-- <= 0) {
         this.#delivered += 1;
         this.#onChange(change, line);
       }
@@ -95,15 +98,6 @@ export class ChangeStream {
       }
     }
   }
-}
-
-/**
- * Parses a line. Long numbers become strings, because a BIGINT does not fit in a JavaScript number.
- * @param {string} line
- * @returns {Change}
- */
-function parse(line) {
-  return JSON.parse(line.replace(JSON_LITERAL, (it) => (it[0] !== '"' && it.length > 15 ? `"${it}"` : it)));
 }
 
 /** @param {Response} response */

@@ -58,6 +58,14 @@ export function sourceOf(status) {
   return status.nodes.find((node) => node.node === status.leader)?.report?.source ?? status.source;
 }
 
+/**
+ * Returns the alerts of all streams in their overview, and otherwise those of the one shown.
+ * @param {Status} status
+ */
+export function alertsOf(status) {
+  return status.overview?.alerts.map((merged) => merged.alert) ?? status.findings;
+}
+
 /** @param {{ host: string | null, port: number | null }} server */
 export function address(server) {
   return server.host === null ? '' : `${server.host}:${server.port}`;
@@ -68,8 +76,8 @@ export function address(server) {
  * @returns {State}
  */
 export function health(status) {
-  if (status.findings.some((alert) => alert.urgency === 'critical')) return ['critical', 'Critical'];
-  if (status.findings.some((alert) => alert.urgency === 'warning')) return ['warning', 'Warning'];
+  if (alertsOf(status).some((alert) => alert.urgency === 'critical')) return ['critical', 'Critical'];
+  if (alertsOf(status).some((alert) => alert.urgency === 'warning')) return ['warning', 'Warning'];
   // Alerts are delayed by a few seconds.
   if (status.leader === null) return ['warning', 'No leader'];
   return sourceOf(status).succession?.operation ? ['active', 'Changing source'] : ['ok', 'Healthy'];
@@ -94,6 +102,15 @@ export function sourceState(status) {
   if (status.leader === null && source.host !== null) return ['critical', 'Not replicating'];
   if (source.refused) return ['critical', 'Refused'];
   return SOURCE_STATES[source.state] ?? ['notice', 'Unknown'];
+}
+
+/**
+ * @param {Schema<'StreamOverview'>} stream
+ * @returns {State}
+ */
+export function streamSourceState({ source, source_state: state }) {
+  if (state === null && source !== null) return ['critical', 'Not replicating'];
+  return SOURCE_STATES[state ?? ''] ?? ['notice', 'Unknown'];
 }
 
 /**

@@ -1,5 +1,7 @@
 // Builds and updates elements. Strings always become text nodes, never markup.
 
+import { STREAM, command } from './scope.js';
+
 /** @typedef {Node | string | number | false | null | undefined} Content */
 /** @typedef {Content | Content[]} Child */
 /** @typedef {Record<string, string | number | boolean | null | (() => void)>} Attributes */
@@ -90,11 +92,12 @@ function update(current, next) {
 }
 
 /**
- * Formats a message of the node, which has commands between backticks.
+ * Formats a message of the node, which has commands between backticks. They apply to `stream`.
  * @param {string} text
  */
-export function message(text) {
-  return h('span', {}, text.split('`').map((part, index) => (index % 2 ? h('code', {}, part) : part)));
+export function message(text, stream = STREAM) {
+  return h('span', {}, text.split('`').map((part, index) =>
+    (index % 2 ? h('code', {}, command(part, stream)) : part)));
 }
 
 /**

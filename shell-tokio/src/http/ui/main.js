@@ -1,18 +1,22 @@
 // Runs the web UI: signs in, polls the node's status, and shows the page that the URL names.
 
 import { ApiError, describe, get, hasToken, signIn, sleep } from './api.js';
-import { health } from './cluster.js';
+import { alertsOf, health } from './cluster.js';
 import { badge, banner, h, render } from './dom.js';
 import { count, timeOfDay } from './format.js';
 import { binlogPage } from './pages/binlog.js';
 import { changesPage } from './pages/changes.js';
 import { checksPage } from './pages/checks.js';
 import { eventsPage } from './pages/events.js';
+import { historyPage } from './pages/history.js';
 import { nodesPage } from './pages/nodes.js';
 import { overviewPage } from './pages/overview.js';
 import { replicasPage } from './pages/replicas.js';
 import { retentionPage } from './pages/retention.js';
+import { sinksPage } from './pages/sinks.js';
 import { sourcePage } from './pages/source.js';
+import { streamsPage } from './pages/streams.js';
+import { DEFAULT_STREAM, STREAM, isStreamName, streamUrl } from './scope.js';
 
 /** @import { Status } from './cluster.js' */
 
@@ -40,9 +44,14 @@ const ROUTES = [
   { path: '/binlog', title: 'Binlog', create: binlogPage },
   { path: '/retention', title: 'Retention', create: retentionPage },
   { path: '/changes', title: 'Row changes', create: changesPage, needsAdmin: true },
+  { path: '/history', title: 'Row history', create: historyPage, needsAdmin: true },
+  { path: '/sinks', title: 'Sinks', create: sinksPage, needsAdmin: true },
   { path: '/events', title: 'Events', create: eventsPage },
   { path: '/checks', title: 'Checks', create: checksPage, needsAdmin: true },
 ];
+
+/** @type {typeof ROUTES} */
+const CLUSTER_ROUTES = [{ path: '/', title: 'Streams', create: streamsPage }];
 
 const POLL_MS = 1000;
 const LOAD_INTERVAL_MS = 2000;
@@ -53,6 +62,7 @@ let session = null;
 /** @type {Page | null} */
 let page = null;
 let title = '';
+let showsAllStreams = false;
 let leave = new AbortController();
 
 /** @param {string} selector */
@@ -70,7 +80,10 @@ function navigate() {
   // A bare GTID or time after the # links to that transaction.
   const target = hash.startsWith('/') ? hash : `/binlog?at=${hash.replaceAll('+', '%2B')}`;
   const [path, query] = target.split('?');
-  const routes = ROUTES.filter((route) => isAdmin || !route.needsAdmin);
+  showsAllStreams = Boolean(status.overview);
+  // As in the API, a link that names no stream means the default one.
+  if (showsAllStreams && path !== '/') return location.replace(streamUrl(DEFAULT_STREAM) + location.hash);
+  const routes = showsAllStreams ? CLUSTER_ROUTES : ROUTES.filter((route) => isAdmin || !route.needsAdmin);
   const route = routes.find((one) => one.path === path);
   render(find('nav'), routes.map((one) =>
     h('a', { href: `#${one.path}`, 'aria-current': one === route && 'page' }, one.title)));
@@ -105,11 +118,11 @@ async function keepLoading(current, errors, signal) {
 /** @param {Status} status */
 function show(status) {
   const [tone, label] = health(status);
-  const alerts = status.findings.length;
+  const alerts = alertsOf(status).length;
   render(find('#health'), badge(tone, alerts > 0 ? `${label} · ${count(alerts, 'alert')}` : label));
   const access = session?.isAdmin ? '' : ' · read-only';
   render(find('#identity'), `Node ${status.node}${access} · times in UTC`);
-  document.title = `${tone === 'ok' ? '' : `${label} · `}${title} · kingbus`;
+  document.title = [tone !== 'ok' && label, title, STREAM, 'kingbus'].filter(Boolean).join(' · ');
   page?.show?.(status);
 }
 
@@ -145,7 +158,9 @@ async function refresh() {
   find('#console').hidden = false;
   find('#sign-out').hidden = !hasToken();
   showError(null);
-  if (isFirst) navigate();
+  // The first stream was created, or the last one deleted. An open dialog keeps its page.
+  const isOutdated = showsAllStreams !== Boolean(status.overview) && !document.querySelector('dialog');
+  if (isFirst || isOutdated) navigate();
   else show(status);
 }
 
@@ -191,5 +206,10 @@ addEventListener('hashchange', () => {
   navigate();
   scrollTo(0, 0);
 });
+if (STREAM !== null) {
+  find('#scope').hidden = false;
+  render(find('#scope'), h('a', { href: './' }, 'Streams'), ' / ',
+    isStreamName(STREAM) && h('strong', {}, STREAM));
+}
 setTheme(localStorage.getItem('theme') ?? 'auto');
 poll();

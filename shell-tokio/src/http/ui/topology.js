@@ -126,7 +126,7 @@ function sourceCard(status) {
   return {
     title: cluster.address(source),
     state,
-    details: [source.version && `MySQL ${source.version}`, lag, isStreaming && source.encrypted && 'TLS'],
+    details: [source.version, lag, isStreaming && source.encrypted && 'TLS'],
     tags,
     node: isStreaming ? status.leader : null,
   };

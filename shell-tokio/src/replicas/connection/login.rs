@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_core::server::Input;
+use kingbus_core::api::streams::DEFAULT;
+use kingbus_core::host::Absence;
+use kingbus_core::server::{Input, Route};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::info;
@@ -22,6 +24,32 @@ pub(super) enum ConnectionSlot {
 }
 
 impl Connection<'_> {
+    /// Moves the connection to the stream that its login names.
+    pub(super) async fn route(&mut self, name: &String) -> Route {
+        let choice = self.choice.expect("only a shared port routes");
+        if name != self.port.name() {
+            self.port = match self.port.find_stream(name) {
+                Ok(port) => choice.get_or_init(|| port),
+                Err(Absence::Unknown(_)) => return Route::Unknown,
+                Err(Absence::Elsewhere(text)) => return Route::Unavailable(text),
+            };
+            self.place.move_to(&self.port.clients);
+        }
+        self.choice = None;
+        match self.port.greeting(self.place.number(), &self.access) {
+            Ok(greeting) => Route::To {
+                identity: self.port.identity,
+                account: self.port.account(),
+                key: self.port.password_key().await,
+                greeting: Box::new(greeting),
+            },
+            Err(text) if name == DEFAULT => {
+                Route::Unavailable(format!("{text}. For another stream, log in as USER@STREAM"))
+            }
+            Err(text) => Route::Unavailable(format!("stream '{name}': {text}")),
+        }
+    }
+
     /// Takes a connection slot for an authenticated client. Returns false if there is none.
     pub(super) async fn log_in(&mut self) -> bool {
         let (denials, address) = (&self.port.denials, self.address);

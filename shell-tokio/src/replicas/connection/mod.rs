@@ -5,11 +5,12 @@ mod compressed;
 mod login;
 mod requests;
 mod sending;
+mod upstream;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kingbus_core::api::dump::DumpRequest;
@@ -42,6 +43,9 @@ use crate::os::{self, TcpStream};
 /// Idle timeout of a client without a dump.
 const IDLE_MAX: Duration = Duration::from_secs(IDLE_SECONDS_MAX);
 
+/// The same with an upstream connection, whose transaction a snapshot may need. It is MySQL's default.
+const UPSTREAM_IDLE_MAX: Duration = Duration::from_secs(8 * 3_600);
+
 /// Login timeout, measured from the start of the connection.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 
@@ -64,6 +68,9 @@ pub(super) async fn refuse(mut stream: TcpStream, text: &'static str) {
 /// A client connection.
 pub(super) struct Connection<'a> {
     port: &'a Port,
+    /// Until the login has chosen a stream, the place that will keep that stream's port alive.
+    choice: Option<&'a OnceLock<Arc<Port>>>,
+    is_shared: bool,
     access: Arc<Access>,
     place: ClientEntry,
     counts_as: ConnectionSlot,
@@ -72,6 +79,7 @@ pub(super) struct Connection<'a> {
     /// Held by this task, and lent to the node's thread while the dump is idle.
     line: Arc<Mutex<ClientWriter>>,
     dump: Option<Dump>,
+    upstream: Option<Box<upstream::Upstream>>,
     shared: Shared,
     began: Instant,
     heard: Instant,
@@ -126,14 +134,15 @@ impl<'a> Connection<'a> {
         key: Option<Arc<ServerKey>>,
     ) -> Self {
         let access = port.access.borrow().clone();
-        let greeting = port.greeting(place.number(), &access);
+        let (greeting, is_shared) = port.first_greeting(place.number(), &access);
         let mut session = Session::new(
             port.identity,
-            access.account.clone(),
+            port.account(),
             key,
             address.to_string(),
             greeting,
         );
+        session.set_stream(port.name(), is_shared);
         session.set_budget(port.budget.clone());
         let (stream, to_client) = stream.into_split();
         let line = ClientWriter {
@@ -146,6 +155,8 @@ impl<'a> Connection<'a> {
         };
         Connection {
             port,
+            choice: None,
+            is_shared,
             access,
             place,
             counts_as: ConnectionSlot::PendingLogin(stranger),
@@ -153,13 +164,15 @@ impl<'a> Connection<'a> {
             address,
             line: Arc::new(Mutex::new(line)),
             dump: None,
+            upstream: None,
             shared,
             began: Instant::now(),
             heard: Instant::now(),
         }
     }
 
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, chosen: &'a OnceLock<Arc<Port>>) {
+        self.choice = self.is_shared.then_some(chosen);
         let over = match self.run_session().await {
             Ok(never) => match never {},
             Err(CloseReason(text)) => text,
@@ -169,7 +182,10 @@ impl<'a> Connection<'a> {
         let mut line = self.line.lock().await;
         let _ = timeout(CLOSE_TIMEOUT, line.stream.shutdown()).await;
         match &self.dump {
-            Some(dump) => info!("replica {} disconnected: {over}", dump.client),
+            Some(dump) => self
+                .port
+                .span()
+                .in_scope(|| info!("replica {} disconnected: {over}", dump.client)),
             None => debug!("client {} disconnected: {over}", self.address),
         }
     }
@@ -180,6 +196,7 @@ impl<'a> Connection<'a> {
         let mut held = line.lock().await;
         loop {
             self.outputs(&mut held).await?;
+            self.upstream.take_if(|_| !held.session.uses_upstream());
             let event = if let Some(dump) = &self.dump {
                 let has_all = dump.has_all;
                 let event;
@@ -198,8 +215,7 @@ impl<'a> Connection<'a> {
                     self.heard = Instant::now();
                     let (bytes, unix_time) = (&input[..read], os::unix_time());
                     if self.dump.is_none() {
-                        let account = self.port.access.borrow().account.clone();
-                        held.session.set_account(account);
+                        held.session.set_account(self.port.account());
                     }
                     held.session.step(Input::Received { bytes, unix_time });
                     if self.dump.is_none() {
@@ -218,12 +234,15 @@ impl<'a> Connection<'a> {
 
     async fn next(&mut self, input: &mut [u8]) -> Event {
         let until = match self.counts_as {
+            ConnectionSlot::LoggedIn(_) if self.upstream.is_some() => {
+                self.heard + UPSTREAM_IDLE_MAX
+            }
             ConnectionSlot::LoggedIn(_) => self.heard + IDLE_MAX,
             ConnectionSlot::PendingLogin(_) => self.began + LOGIN_MAX,
         };
         tokio::select! {
             biased;
-            text = self.port.serving.ended() => Event::ServingEnded(text),
+            text = self.port.serving.ended(), if self.choice.is_none() => Event::ServingEnded(text),
             read = self.stream.read(input) => Event::Read(read),
             () = tokio::time::sleep_until(until) => Event::Idle,
         }
@@ -271,6 +290,9 @@ impl<'a> Connection<'a> {
                     line.session.step(input);
                     self.place.heard(line.session.user(), 0);
                 }
+                Output::Route(stream) => {
+                    line.session.step(Input::Routed(self.route(&stream).await))
+                }
                 Output::Denied(text) => self.denied(&text).await,
                 Output::Dump(request) => {
                     self.flush(line).await?;
@@ -280,6 +302,7 @@ impl<'a> Connection<'a> {
                     self.flush(line).await?;
                     self.ask(line, question).await?;
                 }
+                Output::Upstream(request) => Box::pin(self.pass_through(line, request)).await?,
                 Output::Acknowledged(at) => self.acknowledged(at).await?,
                 Output::Close(text) => {
                     self.flush(line).await?;
@@ -300,6 +323,8 @@ impl<'a> Connection<'a> {
             return Err(CloseReason("this node's Raft log is not open".to_owned()));
         };
         let id = ReplicaId(u64::from(self.place.number()));
+        self.shared.log = reader.log();
+        let _span = self.port.span().entered();
         line.block = compressed::block(&line.session);
         let registry = self.port.registry.clone();
         let (clients, effects) = {
@@ -478,6 +503,7 @@ mod tests {
             checksum: false,
             clock: false,
             over_holes: false,
+            is_background: false,
             only: None,
             name: None,
         };

@@ -34,7 +34,9 @@ impl Connection<'_> {
         let actor = format!("{user} (SQL, {})", self.address.ip());
         let reply = audit::on_behalf_of(Some(actor), reply);
         // Include the client address in log lines about the query.
-        let mut reply = pin!(reply.instrument(info_span!("client", at = %self.address)));
+        let mut reply = pin!(
+            reply.instrument(info_span!(parent: &self.port.span(), "client", at = %self.address))
+        );
         let mut input = [0; READ_BYTES];
         // The session closes if the client sends more than it can hold.
         while line.session.is_logged_in() {

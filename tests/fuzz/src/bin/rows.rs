@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use kingbus_base::budget::Budget;
-use kingbus_rows::{Changes, Format, StreamOptions};
+use kingbus_rows::{Changes, Format, StreamOptions, Unreadable};
 
 libfuzzer_sys::fuzz_target!(|file: &[u8]| {
     let formats = [Format::Kingbus, Format::Debezium, Format::Maxwell];
@@ -24,7 +24,8 @@ libfuzzer_sys::fuzz_target!(|file: &[u8]| {
             lines.append(&mut out);
         }
     }
-    changes.put_error(&mut lines, "the end");
+    let (scn, text) = (0, "the end".to_owned());
+    changes.put_error(&mut lines, &Unreadable { scn, text }.into());
     for line in str::from_utf8(&lines).expect("UTF-8").lines() {
         serde_json::from_str::<serde::de::IgnoredAny>(line).expect(line);
     }

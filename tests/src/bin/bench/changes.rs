@@ -18,6 +18,10 @@ use super::Arguments;
 use super::results::{Results, cpu_s_per_gb, rate};
 
 const TABLES: usize = 16;
+pub const COLUMNS: &str = "(id BIGINT PRIMARY KEY AUTO_INCREMENT, customer INT, amount DECIMAL(12,2), \
+        state ENUM('new','paid'), made DATETIME(6), weight DOUBLE, email VARCHAR(80), note VARCHAR(200))";
+pub const ROW: &str =
+    "NULL, RAND() * 1e6, RAND() * 1e3, 'new', NOW(6), RAND(), UUID(), REPEAT('a note ', 12)";
 
 /// Number of commits whose latency to both readers is measured.
 const COMMITS: usize = 1_000;
@@ -30,9 +34,8 @@ pub fn changes(arguments: &Arguments, figures: &mut Results) {
     let source = Server::start(&scratch, "source", &["--binlog-row-metadata=FULL"]);
     let debezium = Debezium::prepare(&scratch, &source);
     // One million rows per GiB of the configured backlog size.
-    let rounds = (arguments.backlog_bytes() >> 20) as usize * 1_000 / (200 * TABLES);
-    fill(&source, rounds);
-    let (rows, bytes) = (rounds * 200 * TABLES, source.binlog_bytes());
+    let rows = fill(&source, (arguments.backlog_bytes() >> 20) as usize * 1_000);
+    let bytes = source.binlog_bytes();
     let mut cluster = Cluster::start(&scratch, 1);
     cluster.follow_without_tls(source.port(), "earliest");
     cluster.wait_executed(&source.executed());
@@ -74,7 +77,7 @@ pub fn changes(arguments: &Arguments, figures: &mut Results) {
         let [took, _] = read(node, &["tables=no.table".to_owned()]);
         figures.add("changes_of_nothing_mbs", "MB/s", rate(bytes, took));
         let mut dump = Dump::start(node.port(), 1, "");
-        let taken = dump.take((rounds * 101 * TABLES) as u64, bytes - bytes / 100);
+        let taken = dump.take((rows / 200 * 101) as u64, bytes - bytes / 100);
         figures.add(
             "changes_plain_dump_mbs",
             "MB/s",
@@ -85,12 +88,9 @@ pub fn changes(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Inserts rows with eight typical columns, half in single-row transactions and half in
-/// transactions of 100 rows.
-fn fill(source: &Server, rounds: usize) {
-    const COLUMNS: &str = "(id BIGINT PRIMARY KEY AUTO_INCREMENT, customer INT, amount DECIMAL(12,2), \
-        state ENUM('new','paid'), made DATETIME(6), weight DOUBLE, email VARCHAR(80), note VARCHAR(200))";
-    const ROW: &str =
-        "NULL, RAND() * 1e6, RAND() * 1e3, 'new', NOW(6), RAND(), UUID(), REPEAT('a note ', 12)";
+/// transactions of 100 rows. Returns their number, which is rounded down.
+pub fn fill(source: &Server, rows: usize) -> usize {
+    let rounds = rows / (200 * TABLES);
     let tables: Vec<String> = (0..TABLES).map(|nth| format!("shop.t{nth}")).collect();
     let each =
         |statement: &dyn Fn(&String) -> String| tables.iter().map(statement).collect::<String>();
@@ -106,9 +106,10 @@ fn fill(source: &Server, rounds: usize) {
         ),
     ]);
     source.run(&vec!["CALL shop.fill()"; rounds]);
+    rounds * 200 * TABLES
 }
 
-fn ask(port: u16, query: &str) -> BufReader<TcpStream> {
+pub fn ask(port: u16, query: &str) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
     write!(
         stream,

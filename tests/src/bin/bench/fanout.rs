@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use kingbus_tests::backlog::{self, Backlog, Size};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::mysqld::{Server, Version};
 use kingbus_tests::ports;
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::Scratch;
@@ -71,6 +72,25 @@ pub fn by_position(arguments: &Arguments, figures: &mut Results) {
     for way in [PLAIN, POSITION, POSITION, PLAIN].repeat(arguments.runs()) {
         let name = format!("dump{}_16", way.name);
         read_node(&backlog, node.port(), node.process(), 16, way).add(figures, &name);
+    }
+}
+
+/// Compares a node with its MariaDB source, for 16 readers of small transactions.
+pub fn mariadb(arguments: &Arguments, figures: &mut Results) {
+    println!("readers of a MariaDB stream");
+    let scratch = Scratch::new("fanout-mariadb");
+    let source = Server::start_version(&scratch, "source", Version::Maria11_8, &[]);
+    let backlog = backlog::on(source, Size::Small, arguments.backlog_bytes() / 4);
+    let (mut cluster, source) = (Cluster::start(&scratch, 1), &backlog.source);
+    cluster.follow(source.port(), "earliest");
+    cluster.wait_executed(&source.executed());
+    let node = &mut cluster.nodes[0];
+    let pair = [
+        ("fanout_mariadb_16", node.port(), &*node.process()),
+        ("mariadb_fanout_16", source.port(), source.process()),
+    ];
+    for (name, port, server) in pair.repeat(arguments.runs()) {
+        read(&backlog, port, server, 16, SHARES, Dump::start_mariadb).add(figures, name);
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod archive;
 mod awake;
+mod cdc;
 mod changes;
 mod commits;
 mod compare;
@@ -23,6 +24,7 @@ mod scrub;
 mod simulator;
 mod soak;
 mod source_changes;
+mod streams;
 mod targets;
 mod tib;
 
@@ -52,12 +54,13 @@ struct Arguments {
     /// The heading of that chapter.
     #[arg(long, value_name = "TEXT", default_value = "A lap")]
     title: String,
-    /// Only this part: limits, small, large, fanout (or of it fanout-small, fanout-large, fanout-position),
-    /// fanout-tls (or
+    /// Only this part: limits, small, large, fanout (or of it fanout-small, fanout-large, fanout-position,
+    /// fanout-mariadb), fanout-tls (or
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
     /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession,
-    /// switchover, simulator or hour, which runs only when it is named;
+    /// cdc (or cdc-snapshot, cdc-sink, cdc-undo, cdc-history),
+    /// switchover, streams, simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
     #[arg(long, value_name = "PART")]
@@ -87,13 +90,14 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 35] = [
+const PARTS: [&str; 41] = [
     "limits",
     "small",
     "large",
     "fanout-small",
     "fanout-large",
     "fanout-position",
+    "fanout-mariadb",
     "fanout-tls-small",
     "fanout-tls-large",
     "compressed-small",
@@ -105,6 +109,10 @@ const PARTS: [&str; 35] = [
     "huge",
     "tib",
     "changes",
+    "cdc-snapshot",
+    "cdc-sink",
+    "cdc-undo",
+    "cdc-history",
     "archive-transfer",
     "archive-cost",
     "archive-restore",
@@ -114,6 +122,7 @@ const PARTS: [&str; 35] = [
     "failover",
     "succession",
     "switchover",
+    "streams",
     "simulator",
     "hour",
     "turn-latency",
@@ -202,6 +211,7 @@ fn main() {
             "large" => ingest::drains(&arguments, &mut figures, Size::Large),
             "fanout-small" => fanout::fanout(&arguments, &mut figures, Size::Small),
             "fanout-large" => fanout::fanout(&arguments, &mut figures, Size::Large),
+            "fanout-mariadb" => fanout::mariadb(&arguments, &mut figures),
             "fanout-position" => fanout::by_position(&arguments, &mut figures),
             "fanout-tls-small" => fanout::encrypted(&arguments, &mut figures, Size::Small),
             "fanout-tls-large" => fanout::encrypted(&arguments, &mut figures, Size::Large),
@@ -214,6 +224,10 @@ fn main() {
             "huge" => memory::memory(&arguments, &mut figures),
             "tib" => tib::tib(&arguments, &mut figures),
             "changes" => changes::changes(&arguments, &mut figures),
+            "cdc-snapshot" => cdc::snapshot(&arguments, &mut figures),
+            "cdc-sink" => cdc::sink(&arguments, &mut figures),
+            "cdc-undo" => cdc::undo(&arguments, &mut figures),
+            "cdc-history" => cdc::history(&arguments, &mut figures),
             "archive-transfer" => archive::transfer(&arguments, &mut figures),
             "archive-cost" => archive::cost(&arguments, &mut figures),
             "archive-restore" => archive::restore(&arguments, &mut figures),
@@ -223,6 +237,7 @@ fn main() {
             "failover" => failover::failover(&arguments, &mut figures),
             "succession" => source_changes::failover(&arguments, &mut figures),
             "switchover" => source_changes::switchover(&arguments, &mut figures),
+            "streams" => streams::streams(&arguments, &mut figures),
             "simulator" => simulator::simulator(&arguments, &mut figures),
             "hour" => soak::hour(&arguments, &mut figures),
             "turn-latency" => compare::latencies(&arguments, &mut figures),

@@ -40,6 +40,7 @@ pub fn targets(figures: &Results) -> Vec<Target> {
     all.latencies();
     all.times();
     all.changes();
+    all.cdc();
     all.archive();
     all.memory();
     all.targets
@@ -104,10 +105,40 @@ impl Measured<'_> {
         self.at_least("a filter that matches nothing / a dump", is, Some(0.5));
         let is = self.median("changes_behind_a_replica_ms");
         self.at_most("change stream delay after a replica, ms", is, Some(1.0));
+        let is = self.ratio("fanout_mariadb_16_mbs", "mariadb_fanout_16_mbs");
+        self.at_least("16 readers / the same on MariaDB", is, Some(3.0));
         let is = self.median("source_kill_to_commit_s");
         self.at_most("source killed, median, s", is, Some(10.0));
         let is = self.median("switchover_stall_ms");
         self.at_most("switchover write stall, median, ms", is, Some(1_000.0));
+    }
+
+    fn cdc(&mut self) {
+        for (figure, other, wanted) in [
+            ("snapshot_rows_per_s", "mysqldump_rows_per_s", 1.0),
+            ("snapshot_rows_per_s", "debezium_snapshot_rows_per_s", 3.0),
+            ("sink_rows_per_cpu_s", "sink_debezium_rows_per_cpu_s", 10.0),
+            ("undo_mbs", "undo_mysqlbinlog_mbs", 5.0),
+        ] {
+            self.at_least(
+                &format!("{figure} / {other}"),
+                self.ratio(figure, other),
+                Some(wanted),
+            );
+        }
+        for (name, most) in [
+            ("snapshot_added_mib", 100.0),
+            ("snapshot_live_lag_ms", 1_000.0),
+            ("sink_latency_ms", 20.0),
+            ("history_ms", 50.0),
+            ("row_index_percent", 25.0),
+        ] {
+            self.at_most(
+                name,
+                self.figures.find(name).map(Measurement::max),
+                Some(most),
+            );
+        }
     }
 
     fn at_least(&mut self, name: &str, is: Option<f64>, wanted: Option<f64>) {
@@ -219,6 +250,11 @@ impl Measured<'_> {
             ("dump_start_1tib_ms", 5.0),
             ("open_clean_1tib_ms", 1_000.0),
             ("open_killed_1tib_ms", 5_000.0),
+            ("streams_rss_mib", 500.0),
+            ("streams_idle_cpu_percent", 10.0),
+            ("streams_start_s", 5.0),
+            ("streams_kill_to_commit_s", 3.0),
+            ("streams_commit_ratio", 2.0),
         ] {
             self.at_most(name, self.median(name), Some(most));
         }
@@ -234,6 +270,7 @@ impl Measured<'_> {
             "rss_huge_event_mib",
             "rss_catch_up_mib",
             "rss_1tib_mib",
+            "rss_undo_mib",
         ] {
             let peak = self.figures.find(name).map(Measurement::max);
             self.at_most(name, peak, Some(200.0));

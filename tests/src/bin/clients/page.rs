@@ -14,14 +14,24 @@ with a source of their own version, and all others with 9.7.
 ";
 
 const TAIL: &str = "
-Libraries that query the server for table definitions, such as zongji, cannot read from kingbus. The others
-get column names from the binlog if the source has `binlog_row_metadata=FULL`.
+The libraries get column names from the binlog if the source has `binlog_row_metadata=FULL`.
+
+## Tools that read tables
+
+These need [SQL pass-through](../guides/snapshots.md#sql-pass-through). The end-to-end tests cover them.
+
+| tool | how it is tested |
+|---|---|
+| Debezium with its initial snapshot, zongji | **Run** from scratch against a node, under write load |
+| canal, Maxwell, Flink CDC | **Not run.** Only their statements are replayed |
+
+A model derived those statements, in `corpus/statements/`, from the tools' source code.
 
 ## Debezium
 
-kingbus has no tables, so a new connector must take its snapshot from the source. Then stop it, point
-`database.hostname`, `database.port`, `database.user` and `database.password` at kingbus, and start it again.
-Keep its name, offsets and schema history. It can move to another node or back to the source in the same way.
+Point `database.hostname`, `database.port`, `database.user` and `database.password` at kingbus. A new
+connector needs the `query` privilege for its snapshot. An existing one keeps its name, offsets and schema
+history, and can move to another node or back to the source in the same way.
 ";
 
 /// The results of one client.

@@ -41,7 +41,7 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
             name: "Debezium",
             version: after("debezium-embedded-", &jars),
             settings: "see [below](#debezium)",
-            never: "snapshots",
+            never: "snapshots without a query server",
             checks: vec![Check::new(
                 "resuming after a move from the source, and back",
                 move |both| resumes(both, &debezium),

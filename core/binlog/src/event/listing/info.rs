@@ -6,7 +6,7 @@ use kingbus_base::reader::Reader;
 
 use super::super::{
     Checksum, FormatDescription, GtidEvent, Header, PayloadCompression, PayloadHeader, Query,
-    flags, kind,
+    flags, kind, mariadb,
 };
 use super::{INFO_BYTES_MAX, body, user_var};
 use crate::gtid::{Tag, Uuid};
@@ -86,6 +86,7 @@ pub(super) fn info(head: &Header, event: &[u8], checksum: Checksum) -> String {
         | kind::WRITE_ROWS
         | kind::UPDATE_ROWS
         | kind::DELETE_ROWS
+        | kind::WRITE_ROWS_COMPRESSED_V1..=kind::DELETE_ROWS_COMPRESSED
         | kind::PARTIAL_UPDATE_ROWS => rows(&mut text, &mut r),
         kind::INCIDENT => incident(&mut text, &mut r),
         kind::IGNORABLE => {
@@ -99,10 +100,38 @@ pub(super) fn info(head: &Header, event: &[u8], checksum: Checksum) -> String {
         kind::VIEW_CHANGE => view_change(&mut text, &mut r),
         kind::XA_PREPARE => xa_prepare(&mut text, &mut r),
         kind::TRANSACTION_PAYLOAD => payload(&mut text, event, checksum),
+        kind::ANNOTATE_ROWS..=kind::QUERY_COMPRESSED => {
+            of_mariadb(&mut text, head, event, checksum)
+        }
         // STOP has no info, and neither do kinds that never occur in a file.
         _ => Some(()),
     };
     said.map(|()| text.finish()).unwrap_or_default()
+}
+
+fn of_mariadb(text: &mut Text, head: &Header, event: &[u8], checksum: Checksum) -> Option<()> {
+    let body = body(head, event, checksum);
+    match head.kind {
+        kind::ANNOTATE_ROWS => text.put(body),
+        kind::BINLOG_CHECKPOINT => text.put(body.get(4..)?),
+        kind::GTID_LIST => text.say(format_args!("[{}]", mariadb::parse_gtid_list(body).ok()?)),
+        kind::MARIADB_GTID => {
+            let begin = mariadb::Begin::parse(event, checksum).ok()?;
+            match begin.xid() {
+                Some(xid) => text.say(format_args!("XA START {xid} ")),
+                None if begin.is_standalone => {}
+                None => text.put(b"BEGIN "),
+            }
+            text.say(format_args!("GTID {}", begin.gtid));
+        }
+        _ => query(
+            text,
+            head,
+            &mariadb::Compressed::parse(event)?.inflate(GATHERED_BYTES_MAX),
+            Checksum::None,
+        )?,
+    }
+    Some(())
 }
 
 fn query(text: &mut Text, head: &Header, event: &[u8], checksum: Checksum) -> Option<()> {

@@ -118,7 +118,7 @@ fn name(of: u8) -> &'static str {
         kind::WRITE_ROWS => "Write_rows",
         kind::UPDATE_ROWS => "Update_rows",
         kind::DELETE_ROWS => "Delete_rows",
-        kind::GTID => "Gtid",
+        kind::GTID | kind::MARIADB_GTID => "Gtid",
         kind::ANONYMOUS_GTID => "Anonymous_Gtid",
         kind::PREVIOUS_GTIDS => "Previous_gtids",
         kind::TRANSACTION_CONTEXT => "Transaction_context",
@@ -127,6 +127,18 @@ fn name(of: u8) -> &'static str {
         kind::PARTIAL_UPDATE_ROWS => "Update_rows_partial",
         kind::TRANSACTION_PAYLOAD => "Transaction_payload",
         kind::GTID_TAGGED => "Gtid_tagged_log_event",
+        kind::ANNOTATE_ROWS => "Annotate_rows",
+        kind::BINLOG_CHECKPOINT => "Binlog_checkpoint",
+        kind::GTID_LIST => "Gtid_list",
+        kind::QUERY_COMPRESSED..=kind::DELETE_ROWS_COMPRESSED => [
+            "Query_compressed",
+            "Write_rows_compressed_v1",
+            "Update_rows_compressed_v1",
+            "Delete_rows_compressed_v1",
+            "Write_rows_compressed",
+            "Update_rows_compressed",
+            "Delete_rows_compressed",
+        ][usize::from(of - kind::QUERY_COMPRESSED)],
         _ => "Unknown",
     }
 }

@@ -161,6 +161,9 @@ impl From<Applied> for applied::Applied {
             last: None,
             catalog: catalog::Catalog {
                 stood_down: None,
+                cdc: Default::default(),
+                registry: Default::default(),
+                placement: Default::default(),
                 source: is.catalog.source.map(catalog::SourceDefinition::from),
                 identity: is.catalog.identity.map(catalog::Identity::from),
                 begun: is.catalog.begun,
@@ -180,6 +183,7 @@ impl From<Applied> for applied::Applied {
             skipped: GtidSet::new(),
             ancestors: Vec::new(),
             schemas: None,
+            schema_tracking: Default::default(),
             generations: Vec::new(),
         }
     }

@@ -4,9 +4,7 @@
 
 use bytes::Bytes;
 use kingbus_base::injected::{Bug, injected};
-use kingbus_binlog::event::{
-    for_mid_file_start, make_heartbeat, make_heartbeat_v2, make_rotate, without_created,
-};
+use kingbus_binlog::event::{for_mid_file_start, make_rotate, mariadb, without_created};
 use kingbus_log::state::index::BinlogFile;
 
 use super::{Cursor, CursorEffect, FIRST_POSITION, ReadRequest, View};
@@ -114,6 +112,20 @@ impl Cursor {
         }
     }
 
+    /// Builds the event that takes the client to a position after skipped transactions.
+    pub(crate) fn skip_marker(&mut self, position: u64, view: &View<'_>) -> Bytes {
+        match &self.announced {
+            Some(file) if self.is_by_gtid_position && !self.rotated => mariadb::make_gtid_list(
+                view.server_id,
+                &self.request.executed,
+                position,
+                file.checksum,
+            )
+            .into(),
+            Some(_) | None => self.heartbeat(position, view),
+        }
+    }
+
     /// Builds a heartbeat for the announced file, in the format that the replica requested. If the
     /// replica has been sent the end of that file, a ROTATE back to it comes first: a heartbeat for
     /// an unexpected file is an error that stops the replica (`rpl_replica.cc` in MySQL 9).
@@ -123,17 +135,18 @@ impl Cursor {
             .announced
             .as_ref()
             .expect("a file comes before a heartbeat");
-        let make = if self.request.heartbeat_v2 {
-            make_heartbeat_v2
-        } else {
-            make_heartbeat
-        };
+
         let position = if injected(Bug::HeartbeatPositionCut) {
             position % (1 << 32)
         } else {
             position
         };
-        let beat = make(view.server_id, &file.name, position, file.checksum);
+        let beat = self.request.heartbeat(
+            view.applied.catalog.flavor(),
+            view.server_id,
+            (&file.name, position),
+            file.checksum,
+        );
         if !rotated {
             return beat.into();
         }

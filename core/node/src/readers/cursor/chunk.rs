@@ -77,9 +77,9 @@ impl Cursor {
             if from < slice.to {
                 // A replica tracks its position from event lengths and heartbeats.
                 if std::mem::take(&mut self.skipped) {
-                    let heartbeat =
-                        self.heartbeat(start + u64::from(from - chunk.events_from), view);
-                    head = [head, heartbeat].concat().into();
+                    let marker =
+                        self.skip_marker(start + u64::from(from - chunk.events_from), view);
+                    head = [head, marker].concat().into();
                 }
                 let clock = match chunk.part {
                     Part::Whole | Part::First => {

@@ -7,6 +7,7 @@
 mod announce;
 mod chunk;
 mod disk_reads;
+mod gtid_position;
 mod in_flight;
 mod large_transactions;
 mod sent_gtids;
@@ -48,7 +49,7 @@ pub(crate) struct View<'a> {
     pub(crate) server_id: u32,
     /// Whether this node is the leader.
     pub(crate) is_leader: bool,
-    /// The transactions of its own that the source has, and when it was queried.
+    /// The source's own transactions (for MariaDB, all), and when it was queried.
     pub(crate) source_gtids: Option<(&'a GtidSet, Tick)>,
 }
 
@@ -113,6 +114,10 @@ pub(crate) struct Cursor {
     /// GTIDs that the replica has and that may still occur in the log.
     pub(crate) remaining: GtidSet,
     start: Start,
+    /// The domains of a MariaDB client's position that were not stored when the dump started.
+    foreign_domains: Vec<u32>,
+    /// Whether the dump started from such a position.
+    is_by_gtid_position: bool,
     /// When the dump was requested.
     requested_at: Tick,
     /// The file ordinal and the position, if the client requested a position in the middle of a
@@ -180,6 +185,8 @@ impl Cursor {
         let mut cursor = Cursor {
             remaining: GtidSet::new(),
             start: Start::Found,
+            foreign_domains: Vec::new(),
+            is_by_gtid_position: request.is_by_gtid_position(),
             requested_at: view.now,
             begins_inside: None,
             begins_in: None,
@@ -218,7 +225,7 @@ impl Cursor {
             return cursor;
         }
         cursor.begin(view);
-        if !view.ahead(&cursor.request.executed).is_empty() {
+        if cursor.is_by_gtid_position || !view.ahead(&cursor.request.executed).is_empty() {
             cursor.start = Start::Ahead { again: view.now };
         }
         cursor
@@ -263,6 +270,10 @@ impl Cursor {
         in_flight.map_or(self.reads(), |entry| entry.min(self.reads()))
     }
 
+    pub(crate) fn is_ahead(&self) -> bool {
+        matches!(self.start, Start::Ahead { .. })
+    }
+
     pub(crate) fn state(&self, view: &View<'_>) -> ReplicaState {
         if matches!(self.pending_read, Some(ReadRequest::Ahead(..)))
             || !matches!(self.start, Start::Found)
@@ -305,6 +316,9 @@ impl Cursor {
 
     /// Advances as far as the credit and the loaded data allow.
     pub(crate) fn advance(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) {
+        if !self.foreign_domains.is_empty() {
+            self.check_foreign_domains(view, effects);
+        }
         while self.pending_read.is_none() && !self.ended {
             match self.step(view, effects) {
                 Step::Progressed => {}
@@ -392,7 +406,7 @@ impl Cursor {
         self.send(clock, None, view, effects);
         if self.skipped {
             self.skipped = false;
-            let head = self.heartbeat(self.position, view);
+            let head = self.skip_marker(self.position, view);
             self.send(head, None, view, effects);
         }
         if std::mem::take(&mut self.has_more) && effects.is_empty() {

@@ -89,6 +89,9 @@ impl Cursor {
                 self.start = Start::Ahead { again };
                 Step::Wait
             }
+            Start::Ahead { .. } if self.is_by_gtid_position => {
+                self.gtid_position_step(view, effects)
+            }
             Start::Ahead { .. } => self.ahead_step(view, effects),
             Start::NoSuchFile { coordinate } => {
                 self.position_not_found(

@@ -2,19 +2,15 @@
 
 import { ChangeStream } from '../change-stream.js';
 import {
-  badge, banner, button, h, mono, muted, panel, render, selectFilter, table, textInput, toolbar,
+  badge, banner, button, h, mono, panel, render, selectFilter, table, textInput, toolbar,
 } from '../dom.js';
-import { dateTime, truncate } from '../format.js';
+import { dateTime } from '../format.js';
+import { details, gtidLink, operationBadge } from '../row-change.js';
 
 /** @import { Change } from '../change-stream.js' */
 
 const ROWS_MAX = 200;
-const COLUMNS_MAX = 40;
-const VALUE_CHARS_MAX = 200;
 const REDRAW_MS = 250;
-
-/** @type {Record<string, import('../dom.js').Tone>} */
-const TONES = { insert: 'ok', update: 'active', delete: 'critical', unreadable: 'warning' };
 
 /**
  * @param {import('../main.js').Visit} visit
@@ -22,7 +18,7 @@ const TONES = { insert: 'ok', update: 'active', delete: 'critical', unreadable: 
  */
 export function changesPage({ query, signal }) {
   const tables = textInput('shop.*,!shop.log');
-  const operation = selectFilter(['insert', 'update', 'delete', 'ddl']);
+  const operation = selectFilter(['insert', 'update', 'delete', 'truncate', 'ddl']);
   const contains = textInput('A value or a column');
   const [after, until] = [textInput('latest'), textInput('never')];
   after.value = query.get('after') ?? '';
@@ -77,35 +73,9 @@ export function changesPage({ query, signal }) {
 function changeTable(rows) {
   return table([...rows].reverse(), [
     ['Committed', ({ at }) => at && dateTime(at), 'nowrap'],
-    ['Operation', ({ op }) => badge(TONES[op] ?? 'notice', op)],
+    ['Operation', operationBadge],
     ['Table', (change) => [change.database, change.table].filter(Boolean).join('.'), 'name'],
     ['Change', (change) => mono(details(change)), 'wide'],
-    ['GTID', ({ gtid }) => gtid && h('a', { href: `#/binlog?at=${encodeURIComponent(gtid)}`, title: gtid },
-      `…${gtid.slice(gtid.indexOf(':'))}`), 'nowrap'],
+    ['GTID', gtidLink, 'nowrap'],
   ], 'No matching change has arrived.');
-}
-
-/**
- * Lists a row's columns. Of an update, it lists the key and what has changed.
- * @param {Change} change
- */
-function details({ op, text, key, before, after }) {
-  const row = after ?? before;
-  if (!row) return truncate(text ?? '', 10 * VALUE_CHARS_MAX);
-  const isChanged = (/** @type {string} */ name) =>
-    op === 'update' && JSON.stringify(before?.[name]) !== JSON.stringify(after?.[name]);
-  const columns = Object.entries({ ...key, ...row })
-    .filter(([name]) => op !== 'update' || !key || Object.hasOwn(key, name) || isChanged(name));
-  const shown = columns.slice(0, COLUMNS_MAX).map(([name, value]) => {
-    const old = isChanged(name) && before && Object.hasOwn(before, name) && Object.hasOwn(row, name);
-    return h('span', { class: 'column' },
-      muted(`${name}=`), old && [h('del', {}, literal(before[name])), ' → '], literal(value), ' ');
-  });
-  return [...shown, columns.length > COLUMNS_MAX && muted(`and ${columns.length - COLUMNS_MAX} more`)];
-}
-
-/** @param {unknown} value */
-function literal(value) {
-  if (value === null) return h('em', {}, 'NULL');
-  return truncate(typeof value === 'string' && value ? value : JSON.stringify(value), VALUE_CHARS_MAX);
 }

@@ -33,7 +33,7 @@ export function overviewPage() {
       h('div', { class: 'charts' }, charts.map(([chart]) => chart.element)),
       panel('Recent events', h('a', { href: '#/events' }, 'All events'), events)),
     show(status) {
-      render(alerts, status.findings.map(alert));
+      render(alerts, status.findings.map((one) => alert(one)));
       render(operation, operationPanel(status));
       render(tiles, vitalSigns(status));
       topology.update(status);
@@ -46,13 +46,18 @@ export function overviewPage() {
   };
 }
 
-/** @param {Schema<'FindingStatus'>} alert */
-function alert({ urgency, name, text, means, todo, for_s: ageS }) {
+/**
+ * @param {Schema<'FindingStatus'>} alert
+ * @param {string} [stream] The stream that its commands apply to, if not the one shown.
+ * @param {HTMLElement} [footer]
+ */
+export function alert({ urgency, name, text, means, todo, for_s: ageS }, stream, footer) {
   return h('article', { class: `alert is-${urgency}` },
     badge(urgency, capitalize(urgency)),
     h('div', {},
-      h('strong', {}, message(text)),
-      h('p', { class: 'muted' }, message(means), ' ', message(todo))),
+      h('strong', {}, message(text, stream)),
+      h('p', { class: 'muted' }, message(means, stream), ' ', message(todo, stream)),
+      footer),
     muted(`${name} · ${duration(ageS)}`));
 }
 
@@ -62,7 +67,7 @@ function alert({ urgency, name, text, means, todo, for_s: ageS }) {
  * @param {string} value
  * @param {string} detail
  */
-function tile(label, tone, value, detail) {
+export function tile(label, tone, value, detail) {
   const emphasis = tone === 'warning' || tone === 'critical' ? tone : null;
   return h('section', { class: 'panel tile', 'aria-label': label },
     h('h2', {}, label), h('strong', { class: emphasis }, value), muted(detail));

@@ -1,16 +1,22 @@
 // Lists the replicas and the consumers, with their lag.
 
 import { replicaName, replicaState, replicasOf } from '../cluster.js';
-import { badge, h, mono, muted, panel, render, table } from '../dom.js';
+import { badge, banner, h, mono, muted, panel, render, table } from '../dom.js';
 import { duration, gtidCount, number, position } from '../format.js';
+import { DEFAULT_STREAM, STREAM } from '../scope.js';
 
 /** @import { Status } from '../cluster.js' */
 
 /** @returns {import('../main.js').Page} */
 export function replicasPage() {
   const element = h('div', { class: 'stack' });
-  const panels = [connectedPanel, disconnectedPanel, consumersPanel];
+  const panels = [loginHint, connectedPanel, disconnectedPanel, consumersPanel];
   return { element, show: (status) => render(element, panels.map((one) => one(status))) };
+}
+
+function loginHint() {
+  return STREAM !== null && STREAM !== DEFAULT_STREAM &&
+    banner('notice', `On the shared MySQL port, replicas log in with \`SOURCE_USER = 'USER@${STREAM}'\`.`);
 }
 
 /** @param {Status} status */

@@ -4,6 +4,7 @@ import { get } from '../api.js';
 import { currentReport } from '../cluster.js';
 import { badge, banner, bar, facts, h, mono, muted, panel, render, table } from '../dom.js';
 import { bytes, duration, limit } from '../format.js';
+import { command } from '../scope.js';
 import { eventTable } from './events.js';
 
 /** @import { Status } from '../cluster.js' */
@@ -32,7 +33,7 @@ function limitsPanel(status) {
       ['Free disk space', free === null ? muted('No limit') : `At least ${limit(free)}`],
       ['For lagging readers', !isUnlimited && `Up to ${limit(graceBytes)} or ${duration(graceS)} more`],
       ['Oldest file', status.first_file && mono(status.first_file)],
-      ['To change them', h('code', {}, 'kingbus retention set')],
+      ['To change them', h('code', {}, command('kingbus retention set'))],
     ]),
     isUnlimited && banner('warning', 'Nothing is purged automatically, so the disks will fill up.'),
     blocked.map((alert) => banner(alert.urgency, alert.text)));

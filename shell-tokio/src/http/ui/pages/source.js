@@ -4,6 +4,7 @@ import { pause, resume, switchOver } from '../actions.js';
 import * as cluster from '../cluster.js';
 import { badge, banner, button, facts, h, message, mono, muted, panel, render, table } from '../dom.js';
 import { capitalize, duration, position } from '../format.js';
+import { command } from '../scope.js';
 
 /** @import { Schema } from '../api.js' */
 /** @import { Status } from '../cluster.js' */
@@ -67,6 +68,7 @@ function replicationPanel(status, isAdmin) {
   }
   const state = cluster.sourceState(status);
   const isStreaming = state[0] === 'ok';
+  const { schema } = status;
   const [tone, commits, meaning] = cluster.commitState(status);
   const control = isAdmin && status.leader !== null && (source.state === 'paused'
     ? button('Resume…', () => resume(status))
@@ -81,8 +83,28 @@ function replicationPanel(status, isAdmin) {
       ['Connection', isStreaming && (source.encrypted ? 'TLS' : 'Not encrypted')],
       ['Position', mono(position(status.binlog))],
       ['Executed GTIDs', mono(status.executed || 'none')],
+      ['Column names', schema && columnNames(schema)],
+      ['Missing privilege', schema?.report.grant && mono(schema.report.grant)],
+      ['Unlogged cascades', schema && schema.report.unlogged_cascades > 0 && unloggedCascades(schema)],
     ]),
     source.error !== null && banner('critical', source.error));
+}
+
+/** @param {NonNullable<Status['schema']>} schema */
+function columnNames({ names, stopped, report: { tables, unknown_tables, error } }) {
+  const origin = { binlog: 'From the binlog', history: 'From the schema history', none: 'None' }[names];
+  const notes = [
+    stopped && 'Tracking is off.',
+    tables !== null && `Tables: ${tables}, unknown: ${unknown_tables}.`,
+    error !== null && `Cannot read table definitions: ${error}`,
+  ];
+  return [origin, ' ', muted(notes.filter(Boolean).join(' '))];
+}
+
+/** @param {NonNullable<Status['schema']>} schema */
+function unloggedCascades({ report: { unlogged_cascades: count, unlogged_cascade_tables: named } }) {
+  const more = count > named.length ? ` and ${count - named.length} more` : '';
+  return `The change stream misses foreign key cascades in ${named.join(', ')}${more}`;
 }
 
 /** @param {Status} status */
@@ -126,7 +148,7 @@ function candidatesPanel(status, isAdmin) {
     ['Read-only', (one) => one.read_only !== null && (one.read_only ? 'yes' : 'no'), 'nowrap'],
     ['Checks', checks, 'wide'],
     ['', (one) => canSwitch && button('Switch over…', () => switchOver(status, one)), 'action'],
-  ], 'No candidates. Add one with kingbus candidates add.'));
+  ], `No candidates. Add one with ${command('kingbus candidates add')}.`));
 }
 
 /** @param {Schema<'CandidateStatus'>} candidate */

@@ -1,6 +1,5 @@
 //! Benchmarks a node with 1 TiB of log: startup time, time until a dump starts, and memory usage.
 
-mod events;
 mod model;
 mod node;
 
@@ -16,10 +15,10 @@ use kingbus_tests::scratch::{Scratch, cache};
 use kingbus_tests::wait::seconds;
 use rustix::fs::{Advice, fadvise};
 
-use self::events::{CHUNK_TRANSACTIONS, SOURCE, executed, gtid};
 use self::model::Model;
 use super::Arguments;
 use super::results::Results;
+use kingbus_tests::synthetic::{CHUNK_TRANSACTIONS, SOURCE, executed, gtid};
 
 const SERVER_ID: u32 = 920_000;
 /// Number of consecutive status requests.

@@ -10,8 +10,8 @@ use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_tests::scratch::cache;
 
-use super::events::{Binlog, CHUNK_TRANSACTIONS, executed};
 use super::node::LogWriter;
+use kingbus_tests::synthetic::{Binlog, CHUNK_TRANSACTIONS, executed};
 
 /// Increment this whenever previously cached directories become unusable.
 const VERSION: u32 = 1;
@@ -96,7 +96,7 @@ fn build(data: &Path, bytes: u64, cluster: Uuid) -> u64 {
     let chunks = bytes / CHUNK_BYTES;
     println!("  making a model of {chunks} chunks");
     let mut writing = LogWriter::begin(data, cluster, executed(u64::MAX >> 2));
-    let mut binlog = Binlog::new();
+    let mut binlog = Binlog::start();
     let tail = chunks - TAIL_BYTES / CHUNK_BYTES;
     let (mut ends, mut segments) = (u64::MAX, u64::MAX);
     while binlog.next < ends {

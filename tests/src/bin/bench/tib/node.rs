@@ -25,7 +25,7 @@ use kingbus_core::node::io::{
 };
 use kingbus_core::node::{Config, Node};
 
-use super::events::{SOURCE, VERSION};
+use kingbus_tests::synthetic::{SOURCE, VERSION};
 
 /// Number of index operations per batch, as on a busy node.
 const PUT_OPS_MAX: usize = 4096;

@@ -1,0 +1,93 @@
+//! Defines the status of the query server and the sinks.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::string_enum::string_enum;
+
+/// The MySQL server from which snapshots and passed-through statements read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct QueryServerStatus {
+    /// `HOST:PORT`. Null if it follows the source and there is none.
+    pub address: Option<String>,
+    /// The account on it.
+    pub user: String,
+    /// Whether it is the current source, whichever server that is.
+    pub follows_source: bool,
+    /// The leader's latest check. Null before the first one.
+    pub health: Option<QueryServerHealth>,
+}
+
+/// The result of a check of the query server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct QueryServerHealth {
+    /// Why it cannot be used.
+    pub error: Option<String>,
+    /// Transactions that the cluster has and the server has not applied.
+    pub lag_transactions: u64,
+    /// Age of the oldest of them, in milliseconds.
+    pub lag_ms: u64,
+}
+
+string_enum! {
+    /// What a sink is doing.
+    SinkState {
+        /// The leader is taking it over.
+        Starting = "starting",
+        Running = "running",
+        /// Delivery fails, and is being retried.
+        Retrying = "retrying",
+        Paused = "paused",
+        /// It cannot continue without an operator.
+        Stopped = "stopped",
+    }
+}
+
+/// A destination to which the cluster delivers row changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SinkStatus {
+    /// The name of the sink and of its consumer.
+    pub name: String,
+    /// The brokers, or the scheme and host of the webhook.
+    pub destination: String,
+    /// `starting`, `running`, `retrying`, `paused` or `stopped`.
+    pub state: SinkState,
+    /// ID of the node that runs it.
+    pub node: Option<u64>,
+    /// Transactions after its stored position.
+    pub lag_transactions: u64,
+    /// That node's latest report.
+    pub report: SinkReport,
+}
+
+/// What the node that runs a sink reports about it. Counts restart when another node takes over.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SinkReport {
+    /// Why it is retrying or has stopped.
+    pub error: Option<String>,
+    /// The latest reason why the destination's copy may differ from the source.
+    pub warning: Option<String>,
+    /// Age of the oldest unacknowledged transaction, in milliseconds.
+    pub lag_ms: u64,
+    /// Acknowledged records.
+    pub records: u64,
+    /// Acknowledged records in the last second.
+    pub records_per_s: u64,
+    /// Failed delivery attempts.
+    pub errors: u64,
+    /// Records that went to the dead-letter topic.
+    pub dead_letters: u64,
+}
+
+/// What a background task of the leader reports to all nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CdcReport {
+    QueryServer(QueryServerHealth),
+    /// The sinks that have started, by name.
+    Sinks(BTreeMap<String, SinkReport>),
+}

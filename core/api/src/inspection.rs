@@ -1,0 +1,142 @@
+//! Defines the results of `kingbus top` and `kingbus history`, and what an undo needs to know of a table.
+
+use std::collections::BTreeMap;
+
+use kingbus_binlog::scn::Scn;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+/// The largest transactions and the busiest tables of a range.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Top {
+    /// The transactions that changed the most rows, largest first.
+    pub transactions: Vec<TopTransaction>,
+    /// The tables with the most row changes, busiest first.
+    pub tables: Vec<TableChanges>,
+    /// The latest transactions whose effect cannot be counted, such as DDL and statement-format writes.
+    pub uncounted: Vec<TopTransaction>,
+}
+
+/// A transaction and what it changed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TopTransaction {
+    /// Its sequence change number.
+    pub scn: Scn,
+    /// Its GTID.
+    pub gtid: String,
+    /// Its commit time.
+    pub at: String,
+    /// The number of row changes.
+    pub rows: u64,
+    /// The changes by table.
+    pub tables: Vec<TableChanges>,
+    /// The start of the statement that changed the most rows. Null unless the binlog has it.
+    pub statement: Option<String>,
+}
+
+/// The row changes of one table.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TableChanges {
+    /// Database name.
+    pub database: String,
+    /// Table name.
+    pub table: String,
+    /// Inserted rows.
+    pub inserts: u64,
+    /// Updated rows.
+    pub updates: u64,
+    /// Deleted rows.
+    pub deletes: u64,
+}
+
+impl TableChanges {
+    pub fn rows(&self) -> u64 {
+        self.inserts + self.updates + self.deletes
+    }
+}
+
+/// Values by column name, exactly as the change stream writes them.
+pub type Values = BTreeMap<String, Box<RawValue>>;
+
+#[cfg(feature = "schema")]
+type ValuesSchema = Option<BTreeMap<String, serde_json::Value>>;
+
+/// The changes of one row.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RowHistory {
+    /// The changes, oldest first.
+    pub changes: Vec<RowChange>,
+    /// The first transaction that was searched.
+    pub first_scn: Scn,
+    /// Whether older changes, or further keys of the row, were left out.
+    pub truncated: bool,
+    /// Whether the row index was used.
+    pub indexed: bool,
+    /// The row at the requested time.
+    pub as_of: Option<RowState>,
+}
+
+/// A change of a row, or an event that may have changed it without a row image.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RowChange {
+    /// The transaction's sequence change number.
+    pub scn: Scn,
+    /// Its GTID.
+    pub gtid: String,
+    /// Its commit time.
+    pub at: String,
+    /// `insert`, `update` or `delete`; otherwise `ddl`, `truncate`, `statement`, `rollback`, `incident` or
+    /// `unreadable`.
+    pub op: String,
+    /// The primary key before the change, or that of an inserted row.
+    #[cfg_attr(feature = "schema", schemars(with = "ValuesSchema"))]
+    pub key: Option<Values>,
+    /// The row before the change.
+    #[cfg_attr(feature = "schema", schemars(with = "ValuesSchema"))]
+    pub before: Option<Values>,
+    /// The row after the change.
+    #[cfg_attr(feature = "schema", schemars(with = "ValuesSchema"))]
+    pub after: Option<Values>,
+    /// The changed columns, in the table's order.
+    #[serde(default)]
+    pub columns: Vec<String>,
+    /// The statement or the reason, for an event without a row image.
+    pub text: Option<String>,
+}
+
+/// A row at some time.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RowState {
+    /// Whether the row existed. Null if the searched binlog does not tell.
+    pub exists: Option<bool>,
+    /// Its values.
+    #[cfg_attr(feature = "schema", schemars(with = "ValuesSchema"))]
+    pub row: Option<Values>,
+    /// Whether DDL, a statement, a partial row image or an unlogged cascade may hide a change.
+    pub uncertain: bool,
+}
+
+/// What the binlog does not say about a table.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TableFacts {
+    /// The name and `EXTRA` of each column. Empty if the table is missing, or hidden from the account.
+    pub columns: Vec<Vec<String>>,
+    /// The name and event of each trigger.
+    pub triggers: Vec<Vec<String>>,
+    /// Whether the account may see triggers.
+    pub sees_triggers: bool,
+    /// The foreign keys that refer to it: table, referenced column, delete rule, update rule, database,
+    /// constraint and column.
+    pub references: Vec<Vec<String>>,
+    /// The storage engine.
+    pub engine: String,
+    /// Whether the source writes the rows of cascades to the binlog.
+    pub logs_cascades: bool,
+}

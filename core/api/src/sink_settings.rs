@@ -1,0 +1,62 @@
+//! Defines the settings of a sink.
+
+use serde::{Deserialize, Serialize};
+
+/// The settings of a sink. In a `PATCH`, omitted ones are kept, and an empty string restores the default.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SinkSettings {
+    /// Kafka brokers, as `HOST:PORT,...`.
+    pub kafka: Option<String>,
+    /// The URL of a webhook, instead of `kafka`. Only its scheme and host are shown.
+    pub url: Option<String>,
+    /// Table patterns; defaults to all tables.
+    pub tables: Option<String>,
+    /// Patterns of columns to leave out.
+    pub exclude_columns: Option<String>,
+    /// `kingbus`, `debezium` or `maxwell`. Defaults to `debezium` for Kafka, and otherwise to `kingbus`.
+    pub format: Option<String>,
+    /// Whether Debezium records carry their Kafka Connect schema.
+    pub schema: Option<bool>,
+    /// Debezium's `decimal.handling.mode`: `string` (the default), `precise` or `double`.
+    pub decimals: Option<String>,
+    /// Maximum rows per second of a snapshot; 0 for no limit.
+    pub snapshot_rate: Option<u64>,
+    /// Debezium's `topic.prefix`; defaults to the sink's name.
+    pub topic_prefix: Option<String>,
+    /// The topic of a table; defaults to `{prefix}.{database}.{table}`.
+    pub topic: Option<String>,
+    /// The topic for DDL; defaults to the prefix.
+    pub ddl_topic: Option<String>,
+    /// The topic for records that the broker rejects. Without one, such a record stops the sink.
+    pub dead_letter_topic: Option<String>,
+    /// Whether to create missing topics.
+    pub create_topics: Option<bool>,
+    /// Partitions of a created topic; defaults to the broker's setting.
+    pub partitions: Option<u16>,
+    /// Replication factor of a created topic; defaults to the broker's setting.
+    pub replication_factor: Option<u16>,
+    /// Whether a tombstone follows each delete; defaults to true.
+    pub tombstones: Option<bool>,
+    /// `lz4` (the default), `zstd`, `snappy`, `gzip` or `none`.
+    pub compression: Option<String>,
+    /// The size of the largest Kafka record; defaults to `1MiB`.
+    pub max_record_size: Option<String>,
+    /// Whether to use TLS with the brokers. Defaults to true if a certificate is given.
+    pub tls: Option<bool>,
+    /// CA certificates in PEM format; defaults to those of the system.
+    pub ssl_ca: Option<String>,
+    /// A client certificate in PEM format.
+    pub ssl_cert: Option<String>,
+    /// Its private key. Never shown.
+    pub ssl_key: Option<String>,
+    /// `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    pub sasl_mechanism: Option<String>,
+    /// The SASL user name.
+    pub user: Option<String>,
+    /// The SASL password. Never shown.
+    pub password: Option<String>,
+    /// The key that signs a webhook's requests. Generated if it is omitted, and shown only then.
+    pub secret: Option<String>,
+}

@@ -1,0 +1,25 @@
+//! Decides what a node does with its copies of many streams: which it opens and deletes, where new
+//! ones go, who leads them, and how they share memory and disk. See docs/internals/streams.md.
+//!
+//! [`Host`] compares the registry with the copies on the disk, and returns the next [`Action`]s. It
+//! remembers no work in progress, so a crash at any point only delays it.
+
+#![forbid(unsafe_code)]
+
+mod balance;
+mod copy;
+mod overview;
+mod placement;
+mod reconcile;
+mod shares;
+mod view;
+
+pub use self::copy::{CopyId, CopyState};
+pub use self::overview::Absence;
+pub use self::placement::NodeChoice;
+pub use self::reconcile::{Action, Host, Observation, ROUND_MS};
+pub use self::shares::Share;
+pub use self::view::{Endpoints, Report, Saved, View};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,274 @@
+//! Chooses the nodes of a stream, and checks an operator's choice.
+
+use std::collections::BTreeSet;
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::streams::{DEFAULT, parse_name};
+use kingbus_base::types::{NodeId, StreamId};
+use kingbus_log::members::configured;
+use kingbus_log::state::streams::{Addresses, RegistryChange, Stream, StreamChange};
+
+use crate::view::View;
+
+/// Automatic moves start only while fewer streams than this are moving. Each copies a whole log.
+const MOVES_MAX: usize = 8;
+
+const COPIES_DEFAULT: usize = 3;
+
+/// Where an operator wants a stream. What is omitted is chosen automatically.
+#[derive(Clone, Debug, Default)]
+pub struct NodeChoice {
+    pub nodes: Option<Vec<NodeId>>,
+    pub copies: Option<usize>,
+}
+
+fn invalid(text: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, text)
+}
+
+impl View {
+    /// Places a new stream. Its reachable nodes found it, and the others join when they are back.
+    pub fn plan_create(
+        &self,
+        mut stream: Stream,
+        choice: &NodeChoice,
+    ) -> Result<RegistryChange, Refusal> {
+        parse_name(&stream.name).map_err(invalid)?;
+        if self.members().is_empty() {
+            return Err(Refusal::unavailable(
+                "This node has no leader yet. Try again.",
+            ));
+        }
+        if self.nodes().len() < self.members().len() || self.nodes().contains_key(&NodeId(0)) {
+            return Err(Refusal::rejected(
+                "Streams need node IDs below 1000. Replace the other nodes.",
+            ));
+        }
+        if let Some(source) = stream
+            .source
+            .as_ref()
+            .filter(|_| self.registry().named(&stream.name).is_none())
+        {
+            self.check_source(None, &source.server().to_string(), None)?;
+        }
+        stream.copies = COPIES_DEFAULT;
+        let (nodes, copies) = self.resolve(&stream, choice)?;
+        stream.place(&nodes);
+        (stream.founders, stream.copies) = (nodes, copies);
+        stream.founders.retain(|node, _| self.is_reachable(*node));
+        if 2 * stream.founders.len() <= stream.nodes().len() {
+            return Err(Refusal::unavailable(
+                "Too few of the stream's nodes are reachable for a quorum.",
+            ));
+        }
+        Ok(RegistryChange::Create(stream))
+    }
+
+    pub fn plan_move(&self, name: &str, choice: &NodeChoice) -> Result<RegistryChange, Refusal> {
+        let (_, stream) = self.find(name)?;
+        let (version, (nodes, copies)) = (stream.placement.version, self.resolve(stream, choice)?);
+        self.plan_change(
+            name,
+            StreamChange::Move {
+                version,
+                nodes,
+                copies,
+            },
+        )
+    }
+
+    pub fn plan_rebuild(&self, name: &str, node: NodeId) -> Result<RegistryChange, Refusal> {
+        let (id, stream) = self.find(name)?;
+        let voters = &stream.placement.voters;
+        match voters.keys().find(|member| configured(**member) == node) {
+            None => Err(Refusal::rejected(format!(
+                "Stream '{name}' is not on node {node}."
+            ))),
+            Some(_) if voters.len() == 1 || self.leader(id).is_none() => Err(Refusal::rejected(
+                format!("Stream '{name}' has no quorum of other copies to rebuild from."),
+            )),
+            Some(member) => self.plan_change(name, StreamChange::Rebuild(*member)),
+        }
+    }
+
+    pub fn plan_change(&self, name: &str, change: StreamChange) -> Result<RegistryChange, Refusal> {
+        Ok(RegistryChange::Stream(
+            self.find(name)?.0,
+            name.to_owned(),
+            change,
+        ))
+    }
+
+    pub fn plan_drain(&self, node: NodeId, is_drained: bool) -> Result<RegistryChange, Refusal> {
+        self.address(node)?;
+        let others = self
+            .eligible()
+            .into_iter()
+            .filter(|other| *other != node)
+            .count();
+        let is_stuck =
+            |stream: &&Stream| stream.nodes().contains(&node) && stream.nodes().len() > others;
+        match self.registry().streams.values().find(is_stuck) {
+            Some(stream) if is_drained => Err(Refusal::rejected(format!(
+                "Stream '{}' needs {} nodes, and only {others} would be left. Add a node first.",
+                stream.name,
+                stream.nodes().len()
+            ))),
+            Some(_) | None => Ok(RegistryChange::Drain(node, is_drained)),
+        }
+    }
+
+    /// Looks up a stream other than the default one.
+    pub fn find(&self, name: &str) -> Result<(StreamId, &Stream), Refusal> {
+        self.registry()
+            .named(name)
+            .ok_or_else(|| match parse_name(name) {
+                Ok(_) if name == DEFAULT => {
+                    Refusal::rejected("The stream 'default' cannot be moved, changed or deleted.")
+                }
+                Ok(_) => Refusal::new(
+                    ErrorCode::NotFound,
+                    format!("There is no stream '{name}'. See `kingbus stream list`."),
+                ),
+                Err(text) => Refusal::new(ErrorCode::NotFound, text),
+            })
+    }
+
+    /// Returns the next move of a stream that is on a drained or removed node, or has too few copies.
+    pub(crate) fn next_automatic_move(&self) -> Option<(StreamId, StreamChange)> {
+        let (streams, eligible) = (&self.registry().streams, self.eligible());
+        let is_moving = |(id, stream): &(&StreamId, &Stream)| {
+            let can_finish = || {
+                stream
+                    .nodes()
+                    .iter()
+                    .all(|node| self.recent(*node).is_some())
+            };
+            !stream.is_in_place() && self.leader(**id).is_some() && can_finish()
+        };
+        if streams.iter().filter(is_moving).count() >= MOVES_MAX {
+            return None;
+        }
+        streams
+            .iter()
+            .filter(|(_, stream)| stream.is_founded)
+            .find_map(|(id, stream)| {
+                let kept = &stream.nodes() & &eligible;
+                if kept.len() >= stream.copies.min(eligible.len()) {
+                    return None;
+                }
+                let mut nodes = self.choose(stream, kept, stream.copies);
+                // A drained node keeps a copy that has nowhere else to go.
+                for node in stream.nodes() {
+                    if nodes.len() < stream.nodes().len()
+                        && let Ok(address) = self.address(node)
+                    {
+                        nodes.insert(node, address);
+                    }
+                }
+                let (version, copies) = (stream.placement.version, stream.copies);
+                Some((
+                    *id,
+                    StreamChange::Move {
+                        version,
+                        nodes,
+                        copies,
+                    },
+                ))
+            })
+    }
+
+    /// Returns the zone that has a quorum of these nodes.
+    pub(crate) fn quorum_zone(&self, nodes: &BTreeSet<NodeId>) -> Option<&String> {
+        let has_quorum =
+            |node: &&NodeId| nodes.len() > 1 && 2 * self.in_zone_of(**node, nodes) > nodes.len();
+        self.registry().zones.get(nodes.iter().find(has_quorum)?)
+    }
+
+    fn resolve(&self, stream: &Stream, choice: &NodeChoice) -> Result<(Addresses, usize), Refusal> {
+        let listed = choice.nodes.as_ref().map(Vec::len);
+        let copies = choice.copies.or(listed).unwrap_or(stream.copies);
+        if ![1, 3, 5].contains(&copies) || listed.is_some_and(|listed| listed != copies) {
+            return Err(invalid(
+                "A stream has 3 or 5 copies on different nodes, or 1 without redundancy.",
+            ));
+        }
+        let Some(listed) = &choice.nodes else {
+            let nodes = self.choose(stream, BTreeSet::new(), copies);
+            let needed = choice.copies.unwrap_or(copies.min(self.members().len()));
+            return match nodes.len() {
+                found if found < needed => Err(Refusal::rejected(format!(
+                    "The stream needs {needed} nodes, but only {found} can take it. Add or undrain nodes."
+                ))),
+                _ => Ok((nodes, copies)),
+            };
+        };
+        let mut nodes = Addresses::new();
+        for node in listed {
+            if nodes.insert(*node, self.address(*node)?).is_some() {
+                return Err(invalid(format!("Node {node} is listed more than once.")));
+            }
+            if self.registry().drained.contains(node) {
+                return Err(Refusal::rejected(format!(
+                    "Node {node} is drained. Run `kingbus members undrain {node}`."
+                )));
+            }
+        }
+        Ok((nodes, copies))
+    }
+
+    /// Extends `chosen` to `copies` nodes: from the zones with the fewest copies, then the reachable
+    /// ones, and then those with the fewest other streams.
+    fn choose(&self, stream: &Stream, mut chosen: BTreeSet<NodeId>, copies: usize) -> Addresses {
+        let others = self
+            .registry()
+            .streams
+            .values()
+            .filter(|other| other.name != stream.name);
+        let others: Vec<NodeId> = others.flat_map(Stream::nodes).collect();
+        let rank = |node: NodeId, chosen: &BTreeSet<NodeId>| {
+            let load = others.iter().filter(|other| **other == node).count();
+            (
+                self.in_zone_of(node, chosen),
+                !self.is_reachable(node),
+                load,
+                !stream.has_copy_on(node),
+            )
+        };
+        while chosen.len() < copies
+            && let Some(best) = (&self.eligible() - &chosen)
+                .into_iter()
+                .min_by_key(|node| rank(*node, &chosen))
+        {
+            chosen.insert(best);
+        }
+        self.nodes()
+            .into_iter()
+            .filter(|(node, _)| chosen.contains(node))
+            .collect()
+    }
+
+    /// Counts the `nodes` in a node's zone. A node without a zone shares it with nobody.
+    fn in_zone_of(&self, node: NodeId, nodes: &BTreeSet<NodeId>) -> usize {
+        let zones = &self.registry().zones;
+        nodes
+            .iter()
+            .filter_map(|other| zones.get(other))
+            .filter(|zone| zones.get(&node) == Some(zone))
+            .count()
+    }
+
+    fn eligible(&self) -> BTreeSet<NodeId> {
+        self.nodes()
+            .into_keys()
+            .filter(|node| !self.registry().drained.contains(node))
+            .collect()
+    }
+
+    fn address(&self, node: NodeId) -> Result<String, Refusal> {
+        let text = format!("No member has cluster.id = {node}. See `kingbus members`.");
+        self.nodes()
+            .remove(&node)
+            .ok_or(Refusal::new(ErrorCode::NotFound, text))
+    }
+}

@@ -1,0 +1,221 @@
+//! Tests placement, alerts and shares. The simulator covers crashes and Raft.
+
+use kingbus_api::alert::{Alert, Kind};
+use kingbus_api::streams::{CopyStatus, CopySummary, STREAMS_MAX};
+use kingbus_base::types::{NodeId, StreamId};
+use kingbus_log::state::streams::{Registry, RegistryChange, Rejection, Stream};
+
+use crate::shares::Shares;
+use crate::{Action, CopyId, CopyState, Host, NodeChoice, Observation, Report, Saved, Share, View};
+
+/// Returns a cluster with a node in each of these zones, and this many streams.
+fn cluster(zones: &str, streams: usize) -> View {
+    let mut view = View {
+        node: NodeId(1),
+        ..View::default()
+    };
+    for (id, zone) in (1..).map(NodeId).zip(zones.chars()) {
+        view.saved.members.insert(id, format!("node{id}"));
+        view.saved.registry.zones.insert(id, zone.to_string());
+    }
+    for number in 0..streams {
+        assert_eq!(create(&mut view, &format!("s{number}")), None);
+    }
+    view
+}
+
+fn create(view: &mut View, name: &str) -> Option<Rejection> {
+    let stream = Stream {
+        name: name.to_owned(),
+        is_founded: true,
+        reached_version: 1,
+        ..Stream::default()
+    };
+    let change = view
+        .plan_create(stream, &NodeChoice::default())
+        .expect("it can be placed");
+    view.saved.registry.apply(&change);
+    view.registry().rejection
+}
+
+/// Makes node 1 report that it leads all streams, each with these alerts about node 3.
+fn report(view: &mut View, kinds: &[Kind]) {
+    let alerts = kinds.iter().map(|kind| Alert {
+        kind: *kind,
+        node: 1003,
+        for_ms: 0,
+        text: String::new(),
+    });
+    let summary = |stream: &Stream| CopySummary {
+        is_leader: true,
+        voters: stream.members().collect(),
+        alerts: alerts.clone().collect(),
+        ..CopySummary::default()
+    };
+    let copies = view
+        .registry()
+        .streams
+        .iter()
+        .map(|(id, stream)| (*id, summary(stream)))
+        .collect();
+    view.record(
+        NodeId(1),
+        Report {
+            copies,
+            ..Report::default()
+        },
+    );
+}
+
+#[test]
+fn copies_spread_over_zones_first_and_then_evenly() {
+    let mut view = cluster("aaaabbc", 40);
+    report(&mut view, &[]);
+    let all = view.overview();
+    assert_eq!(
+        all.nodes
+            .iter()
+            .map(|node| node.streams)
+            .collect::<Vec<_>>(),
+        [10, 10, 10, 10, 20, 20, 40]
+    );
+    assert_eq!(all.alerts, []);
+}
+
+#[test]
+fn two_hundred_streams_have_one_alert_per_cause() {
+    let mut view = cluster("aab", 200);
+    report(&mut view, &[Kind::NodeUnreachable]);
+    let all = view.overview();
+    let alerts: Vec<_> = all
+        .alerts
+        .iter()
+        .map(|one| (&*one.alert.name, one.alert.node, one.streams.len()))
+        .collect();
+    assert_eq!(
+        alerts,
+        [
+            ("node-unreachable", Some(3), 0),
+            ("quorum-in-one-zone", None, 200)
+        ]
+    );
+}
+
+#[test]
+fn names_and_the_limit_are_enforced() {
+    let mut view = cluster("a", STREAMS_MAX);
+    assert_eq!(create(&mut view, "s7"), Some(Rejection::NameTaken));
+    assert_eq!(create(&mut view, "default"), Some(Rejection::NameTaken));
+    assert_eq!(create(&mut view, "another"), Some(Rejection::LimitReached));
+}
+
+#[test]
+fn streams_grow_with_the_cluster_and_leave_a_removed_node() {
+    let mut view = cluster("a", 1);
+    for (members, nodes) in [(&[1, 2, 3, 4][..], [1, 2, 3]), (&[1, 1003, 4], [1, 3, 4])] {
+        view.saved.members = members
+            .iter()
+            .map(|id| (NodeId(*id), id.to_string()))
+            .collect();
+        let (id, change) = view.next_automatic_move().expect("a move");
+        view.saved
+            .registry
+            .apply(&RegistryChange::Stream(id, String::new(), change));
+        assert_eq!(
+            view.registry().streams[&id].nodes(),
+            nodes.map(NodeId).into()
+        );
+        assert_eq!(view.next_automatic_move(), None);
+    }
+    assert!(view.plan_drain(NodeId(4), true).is_err());
+}
+
+#[test]
+fn lost_registry_is_restored_and_deletes_nothing() {
+    let saved = cluster("a", 1).saved;
+    let mut host = Host::new(NodeId(1), saved.clone());
+    let registry = Registry {
+        version: 99,
+        ..Registry::default()
+    };
+    assert_eq!(
+        host.offer(Saved {
+            registry,
+            ..saved.clone()
+        }),
+        None
+    );
+    assert!(!host.has_registry(0, &[NodeId(1)]));
+    let copies = ["s0.1.1", "s0.1.1001", "newer.2.1"]
+        .map(|name| (CopyId::parse(name).expect("valid"), CopyState::Closed));
+    let now = Observation {
+        default: Some(CopyStatus {
+            is_current: true,
+            ..CopyStatus::default()
+        }),
+        copies: copies.into(),
+        ..Observation::default()
+    };
+    let [
+        Action::Open(copy, _),
+        Action::Change(change),
+        Action::Report(_),
+    ] = &host.round(&now, [])[..]
+    else {
+        panic!("other actions")
+    };
+    assert_eq!(
+        (&*copy.to_string(), &**change),
+        ("s0.1.1", &RegistryChange::Restore(saved.registry))
+    );
+}
+
+#[test]
+fn corrupt_registry_file_is_rejected() {
+    let saved = cluster("abc", 2).saved;
+    assert_eq!(Saved::decode(&saved.encode()).as_ref(), Some(&saved));
+    for at in 0..saved.encode().len() {
+        let mut bytes = saved.encode();
+        bytes[at] ^= 1;
+        assert_eq!(Saved::decode(&bytes), None);
+    }
+}
+
+#[test]
+fn busy_streams_share_bounded_memory_and_all_keep_room_for_a_purge() {
+    for busy in [1, 8, 200] {
+        let (mut shares, quiet, mut grown) = (
+            Shares::default(),
+            CopyStatus::default(),
+            CopyStatus::default(),
+        );
+        (grown.log_bytes, grown.summary.retained_bytes) = (1 << 30, 1 << 30);
+        let all = |busy| {
+            (0..200)
+                .map(|id| (StreamId(id), if id < busy { &grown } else { &quiet }))
+                .collect::<Vec<_>>()
+        };
+        shares.divide(&all(0), 0, 256 << 20);
+        let divided: Vec<Share> = shares
+            .divide(&all(busy), 100 << 30, 256 << 20)
+            .into_iter()
+            .map(|(_, share)| share)
+            .collect();
+        assert!(
+            divided
+                .iter()
+                .map(|share| share.uncommitted_bytes + share.cache_bytes)
+                .sum::<usize>()
+                <= 180 << 20
+        );
+        assert!(
+            divided[0].uncommitted_bytes > Share::MIN.uncommitted_bytes
+                && divided[0].segment_bytes == 64 << 20
+        );
+        let others: u64 = divided[1..]
+            .iter()
+            .map(|share| 2 * share.segment_bytes)
+            .sum();
+        assert_eq!(divided[0].free_bytes + others, 99 << 30);
+    }
+}

@@ -1,0 +1,329 @@
+//! Defines the registry of streams, which the default stream's log holds, and the placement that each
+//! other stream copies from it into its own log.
+//!
+//! A node's copy of a stream is a member of that stream's Raft group. A member ID is never given to a
+//! second copy: node 2's first copy of a stream is member 2, and its next one member 1002.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::streams::{DEFAULT, STREAMS_MAX};
+use kingbus_base::types::{NodeId, StreamId};
+use serde::{Deserialize, Serialize};
+
+use super::catalog::SourceDefinition;
+use super::stored;
+use crate::members::{MEMBERS_MAX, REJOIN_STEP, configured};
+
+/// Bounds the sources that wait for their streams, since the registry must fit into a purge entry.
+const PENDING_SOURCES_BYTES_MAX: usize = 128 << 10;
+
+/// Peer addresses, by node ID or by member ID.
+pub type Addresses = BTreeMap<NodeId, String>;
+
+/// All streams besides the default one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Registry {
+    /// Increases with every change.
+    pub version: u64,
+    pub last_id: StreamId,
+    pub streams: BTreeMap<StreamId, Stream>,
+    pub zones: BTreeMap<NodeId, String>,
+    pub drained: BTreeSet<NodeId>,
+    /// Why the last change had no effect.
+    pub rejection: Option<Rejection>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stream {
+    pub name: String,
+    pub port: Option<u16>,
+    /// The number of copies that it gets once the cluster has enough nodes.
+    pub copies: usize,
+    pub placement: Placement,
+    /// The initial members. All of them must vote for the first leader.
+    pub founders: Addresses,
+    /// Whether the first leader has been elected.
+    pub is_founded: bool,
+    /// The initial source, until then.
+    pub source: Option<Box<SourceDefinition>>,
+    /// The last placement that was reached.
+    pub reached_version: u64,
+    /// Members that the Raft group may still have, with the version of the placement that dropped them.
+    pub leaving: BTreeMap<NodeId, u64>,
+    /// Each node's latest member ID.
+    pub issued: BTreeMap<NodeId, NodeId>,
+}
+
+/// The voters that a stream is meant to have. The default stream has version 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    pub version: u64,
+    pub voters: Addresses,
+    pub quota_bytes: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RegistryChange {
+    Create(Stream),
+    /// Changes the stream with this ID. The name is for the timeline.
+    Stream(StreamId, String, StreamChange),
+    Zone(NodeId, Option<String>),
+    Drain(NodeId, bool),
+    /// Replaces a registry that was lost with the default stream's log by a node's own record of it.
+    Restore(Registry),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StreamChange {
+    Delete,
+    /// Places it on these nodes, unless its placement has changed since `version`.
+    Move {
+        version: u64,
+        nodes: Addresses,
+        copies: usize,
+    },
+    /// Changes the settings that are given.
+    Set {
+        port: Option<Option<u16>>,
+        quota_bytes: Option<Option<u64>>,
+    },
+    /// Replaces this member by an empty copy on the same node.
+    Rebuild(NodeId),
+    /// The Raft group has adopted this placement version, and has these members.
+    Progress {
+        version: u64,
+        members: Vec<NodeId>,
+        voters: Vec<NodeId>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rejection {
+    NameTaken,
+    PortTaken,
+    LimitReached,
+    TooManyPending,
+    NoSuchStream,
+    NotFounded,
+    Superseded,
+}
+
+impl From<Rejection> for Refusal {
+    fn from(rejection: Rejection) -> Refusal {
+        let in_progress = |text| Refusal::new(ErrorCode::InProgress, text);
+        match rejection {
+            Rejection::NameTaken => Refusal::rejected("A stream with this name already exists."),
+            Rejection::PortTaken => Refusal::rejected("Another stream already has this port."),
+            Rejection::LimitReached => Refusal::rejected(format!(
+                "The limit of {STREAMS_MAX} streams is reached. Delete one, or use another cluster."
+            )),
+            Rejection::TooManyPending => {
+                in_progress("Too many earlier changes are unfinished. See `kingbus stream list`.")
+            }
+            Rejection::NoSuchStream => {
+                Refusal::new(ErrorCode::NotFound, "The stream has been deleted.")
+            }
+            Rejection::NotFounded => in_progress(
+                "The stream is still being created. Start its nodes, or delete it and create it again.",
+            ),
+            Rejection::Superseded => in_progress("The stream has just been changed. Try again."),
+        }
+    }
+}
+
+impl Registry {
+    pub fn named(&self, name: &str) -> Option<(StreamId, &Stream)> {
+        self.streams
+            .iter()
+            .find_map(|(id, stream)| (stream.name == name).then_some((*id, stream)))
+    }
+
+    /// Whether no Raft group will ever need this copy again. One that is newer than the registry is not.
+    pub fn is_released(&self, id: StreamId, member: NodeId) -> bool {
+        self.streams.get(&id).map_or(id <= self.last_id, |stream| {
+            let was_issued = stream.issued.get(&configured(member)) >= Some(&member);
+            was_issued && stream.members().all(|other| other != member)
+        })
+    }
+
+    pub fn apply(&mut self, change: &RegistryChange) {
+        self.rejection = self.try_apply(change).err();
+        self.version += u64::from(self.rejection.is_none());
+    }
+
+    fn try_apply(&mut self, change: &RegistryChange) -> Result<(), Rejection> {
+        match change {
+            RegistryChange::Create(stream) => return self.create(stream),
+            RegistryChange::Stream(id, _, change) => return self.change(*id, change),
+            RegistryChange::Zone(node, Some(zone)) => drop(self.zones.insert(*node, zone.clone())),
+            RegistryChange::Zone(node, None) => drop(self.zones.remove(node)),
+            RegistryChange::Drain(node, true) => drop(self.drained.insert(*node)),
+            RegistryChange::Drain(node, false) => drop(self.drained.remove(node)),
+            RegistryChange::Restore(_) if self.last_id != StreamId::DEFAULT => {
+                return Err(Rejection::Superseded);
+            }
+            RegistryChange::Restore(registry) => {
+                *self = Registry {
+                    version: self.version.max(registry.version),
+                    ..registry.clone()
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn create(&mut self, new: &Stream) -> Result<(), Rejection> {
+        if new.name == DEFAULT || self.named(&new.name).is_some() {
+            return Err(Rejection::NameTaken);
+        }
+        if self.streams.len() >= STREAMS_MAX {
+            return Err(Rejection::LimitReached);
+        }
+        let pending: Vec<_> = self
+            .streams
+            .values()
+            .flat_map(|stream| &stream.source)
+            .collect();
+        if stored::encode(&[], &pending).len() > PENDING_SOURCES_BYTES_MAX {
+            return Err(Rejection::TooManyPending);
+        }
+        let id = StreamId(self.last_id.0 + 1);
+        self.check_port(id, new.port)?;
+        self.streams.insert(id, new.clone());
+        self.last_id = id;
+        Ok(())
+    }
+
+    fn change(&mut self, id: StreamId, change: &StreamChange) -> Result<(), Rejection> {
+        let mut stream = self
+            .streams
+            .get(&id)
+            .ok_or(Rejection::NoSuchStream)?
+            .clone();
+        stream.apply(change)?;
+        self.check_port(id, stream.port)?;
+        match *change == StreamChange::Delete {
+            true => self.streams.remove(&id),
+            false => self.streams.insert(id, stream),
+        };
+        Ok(())
+    }
+
+    fn check_port(&self, id: StreamId, port: Option<u16>) -> Result<(), Rejection> {
+        let mut others = self.streams.iter().filter(|(other, _)| **other != id);
+        match port.is_some() && others.any(|(_, other)| other.port == port) {
+            true => Err(Rejection::PortTaken),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Stream {
+    /// Returns the member IDs of all copies that may be needed.
+    pub fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.leaving
+            .keys()
+            .chain(self.placement.voters.keys())
+            .copied()
+    }
+
+    /// Returns the nodes that it is placed on.
+    pub fn nodes(&self) -> BTreeSet<NodeId> {
+        self.placement
+            .voters
+            .keys()
+            .copied()
+            .map(configured)
+            .collect()
+    }
+
+    pub fn has_copy_on(&self, node: NodeId) -> bool {
+        self.members().any(|member| configured(member) == node)
+    }
+
+    pub fn is_in_place(&self) -> bool {
+        self.reached_version == self.placement.version
+    }
+
+    /// Starts a new placement. A node that has a copy keeps it, even if that was about to leave.
+    pub fn place(&mut self, nodes: &Addresses) {
+        let mut voters = Addresses::new();
+        for (node, address) in nodes {
+            let kept = self
+                .members()
+                .filter(|member| configured(*member) == *node)
+                .last();
+            voters.insert(kept.unwrap_or_else(|| self.issue(*node)), address.clone());
+        }
+        self.set_voters(voters);
+    }
+
+    pub fn apply(&mut self, change: &StreamChange) -> Result<(), Rejection> {
+        match change {
+            StreamChange::Delete => {}
+            StreamChange::Move { .. } | StreamChange::Rebuild(_) if !self.is_founded => {
+                return Err(Rejection::NotFounded);
+            }
+            StreamChange::Move { .. } | StreamChange::Rebuild(_)
+                if self.leaving.len() >= MEMBERS_MAX =>
+            {
+                return Err(Rejection::TooManyPending);
+            }
+            StreamChange::Move { version, .. } if *version != self.placement.version => {
+                return Err(Rejection::Superseded);
+            }
+            StreamChange::Move { nodes, copies, .. } => {
+                self.copies = *copies;
+                self.place(nodes);
+            }
+            StreamChange::Set { port, quota_bytes } => {
+                self.port = port.unwrap_or(self.port);
+                if let Some(quota_bytes) = quota_bytes {
+                    self.placement.quota_bytes = *quota_bytes;
+                    self.placement.version += 1;
+                }
+            }
+            StreamChange::Rebuild(member) => {
+                let mut voters = self.placement.voters.clone();
+                let address = voters.remove(member).ok_or(Rejection::Superseded)?;
+                voters.insert(self.issue(configured(*member)), address);
+                self.set_voters(voters);
+            }
+            StreamChange::Progress {
+                version,
+                members,
+                voters,
+            } => {
+                (self.is_founded, self.source) = (true, None);
+                self.leaving
+                    .retain(|member, since| *since > *version || members.contains(member));
+                let is_reached = members == voters && self.placement.voters.keys().eq(voters);
+                if *version == self.placement.version && is_reached {
+                    self.reached_version = *version;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn issue(&mut self, node: NodeId) -> NodeId {
+        *self
+            .issued
+            .entry(node)
+            .and_modify(|last| last.0 += REJOIN_STEP)
+            .or_insert(node)
+    }
+
+    fn set_voters(&mut self, voters: Addresses) {
+        self.placement.version += 1;
+        let before = std::mem::replace(&mut self.placement.voters, voters);
+        self.leaving.extend(
+            before
+                .into_keys()
+                .map(|member| (member, self.placement.version)),
+        );
+        self.leaving
+            .retain(|member, _| !self.placement.voters.contains_key(member));
+    }
+}

@@ -1,0 +1,99 @@
+//! Keeps the leader's reports on the query server and the sinks, and derives their status and alerts.
+
+use std::collections::BTreeMap;
+
+use kingbus_api::alert::Kind;
+use kingbus_api::cdc::{
+    CdcReport, QueryServerHealth, QueryServerStatus, SinkReport, SinkState, SinkStatus,
+};
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::cdc::QueryServer;
+use serde::Serialize;
+
+/// A query server that lags more than this raises an alert.
+const LAG_MS_MAX: u64 = 60_000;
+
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct CdcHealth {
+    query_server: Option<QueryServerHealth>,
+    sinks: BTreeMap<String, SinkReport>,
+}
+
+impl CdcHealth {
+    pub(crate) fn record(&mut self, report: CdcReport) {
+        match report {
+            CdcReport::QueryServer(health) => self.query_server = Some(health),
+            CdcReport::Sinks(sinks) => self.sinks = sinks,
+        }
+    }
+
+    pub(crate) fn query_server(&self, applied: &Applied) -> Option<QueryServerStatus> {
+        let (user, follows_source) = match applied.catalog.cdc.query_server.as_ref()? {
+            QueryServer::Fixed(server) => (server.user.clone(), false),
+            QueryServer::Source { user, .. } => (user.clone(), true),
+        };
+        let address = applied
+            .catalog
+            .query_server()
+            .map(|one| one.server().to_string());
+        Some(QueryServerStatus {
+            address,
+            user,
+            follows_source,
+            health: self.query_server.clone(),
+        })
+    }
+
+    pub(crate) fn sinks(&self, applied: &Applied) -> Vec<SinkStatus> {
+        let all = applied.catalog.cdc.sinks.iter().map(|(name, sink)| {
+            let mut report = self.sinks.get(name).cloned().unwrap_or_default();
+            let state = match () {
+                () if sink.is_paused => SinkState::Paused,
+                () if sink.failure.is_some() => SinkState::Stopped,
+                () if report.error.is_some() => SinkState::Retrying,
+                () if sink.holder.is_some() && self.sinks.contains_key(name) => SinkState::Running,
+                () => SinkState::Starting,
+            };
+            if !sink.should_run() {
+                report.error.clone_from(&sink.failure);
+            }
+            let stored = applied
+                .catalog
+                .consumers
+                .get(name)
+                .map_or(0, |one| one.scn.number());
+            SinkStatus {
+                name: name.clone(),
+                destination: sink.definition.destination.clone(),
+                state,
+                node: sink
+                    .holder
+                    .map(|(node, _)| node.0)
+                    .filter(|_| sink.should_run()),
+                lag_transactions: applied.transactions().saturating_sub(stored),
+                report,
+            }
+        });
+        all.collect()
+    }
+
+    /// Returns the kind, the subject and the text of each alert.
+    pub(crate) fn alerts(&self, applied: &Applied) -> Vec<(Kind, String, String)> {
+        let of_sinks = self.sinks(applied).into_iter().filter_map(|sink| {
+            let (kind, verb) = match sink.state {
+                SinkState::Retrying => (Kind::SinkStalled, "cannot deliver"),
+                SinkState::Stopped => (Kind::SinkStopped, "has stopped"),
+                _ => return None,
+            };
+            let text = format!("Sink '{}' {verb}: {}", sink.name, sink.report.error?);
+            Some((kind, sink.name, text))
+        });
+        let of_server = self.query_server(applied).and_then(|server| {
+            let QueryServerHealth { error, lag_ms, .. } = server.health?;
+            let lag = (lag_ms > LAG_MS_MAX)
+                .then(|| format!("The query server lags by {} s", lag_ms / 1_000));
+            Some((Kind::QueryServerUnhealthy, String::new(), error.or(lag)?))
+        });
+        of_sinks.chain(of_server).collect()
+    }
+}

@@ -1,0 +1,154 @@
+//! Changes a stream's membership, one step at a time, until it matches the placement in its log.
+//!
+//! Each node learns of a move through the registry, at its own pace. The placement is therefore
+//! committed to the stream's own log first, so that a leader with an outdated registry cannot undo it.
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_log::members::{MemberChange, configured};
+use kingbus_log::state::catalog::{Command, SourceDefinition};
+use kingbus_log::state::streams::{Placement, Stream};
+
+use super::MembershipHandler;
+
+impl MembershipHandler<'_> {
+    /// Proposes a newer placement, and with the first one the stream's initial source.
+    pub(crate) fn adopt(&mut self, placement: Placement, source: Option<Box<SourceDefinition>>) {
+        let (node, catalog) = (self.node, &self.node.applied.catalog);
+        if !self.consensus.leads_with_all_applied()
+            || node.applied.cluster_version < Version::THIRD
+            || placement.version <= catalog.placement.version
+        {
+            return;
+        }
+        let source = source.filter(|_| catalog.placement.version == 0 && catalog.source.is_none());
+        let set_source = source.map(|source| Command::SetSource {
+            by: 0,
+            number: 0,
+            definition: Some(*source),
+        });
+        if set_source.is_none_or(|command| self.consensus.propose_command(node, &command)) {
+            self.consensus
+                .propose_command(node, &Command::Place(placement));
+        }
+    }
+
+    /// On the leader, proposes the first step toward the placement that is possible now.
+    pub(crate) fn approach_placement(&mut self) {
+        if self.node.applied.catalog.placement.version == 0 || !self.consensus.is_leader() {
+            return;
+        }
+        for step in self.placement_steps() {
+            if self.propose_change(&step).is_ok() {
+                return;
+            }
+        }
+    }
+
+    fn placement_steps(&self) -> Vec<Vec<MemberChange>> {
+        let (members, wanted) = (
+            self.node.members(),
+            &self.node.applied.catalog.placement.voters,
+        );
+        let all = members.iter().map(|member| member.id);
+        let (mut learners, mut surplus): (Vec<_>, Vec<_>) =
+            all.partition(|id| wanted.contains_key(id));
+        learners.retain(|id| !members.is_voter(*id));
+        let is_healthy = |id| self.health.is_intact(self.node, id);
+        // Broken members go first, and the leader last.
+        surplus.sort_by_key(|id| (is_healthy(*id), *id == self.node.config.id));
+        let (outgoing, unused): (Vec<NodeId>, Vec<_>) =
+            surplus.iter().partition(|id| members.is_voter(**id));
+
+        let mut steps: Vec<_> = unused
+            .into_iter()
+            .map(|id| vec![MemberChange::Remove(id)])
+            .collect();
+        for (id, address) in wanted.iter().filter(|(id, _)| members.get(**id).is_none()) {
+            let add = MemberChange::Add {
+                id: *id,
+                address: address.clone(),
+            };
+            // A node has room for one copy, so the old one leaves before the new one has caught up.
+            match surplus
+                .iter()
+                .find(|old| configured(**old) == configured(*id))
+            {
+                Some(old) if is_healthy(*old) && !learners.is_empty() => {}
+                Some(old) => steps.push(vec![MemberChange::Remove(*old), add]),
+                None => steps.push(vec![add]),
+            }
+        }
+        let removal = outgoing.first().copied().map(MemberChange::Remove);
+        for learner in learners {
+            let removal = removal
+                .clone()
+                .filter(|_| members.voters().count() >= wanted.len());
+            steps.push(
+                [MemberChange::Promote(learner)]
+                    .into_iter()
+                    .chain(removal)
+                    .collect(),
+            );
+        }
+        if wanted.keys().all(|id| members.is_voter(*id)) {
+            steps.extend(removal.map(|removal| vec![removal]));
+        }
+        steps
+    }
+
+    /// Checks that an operator's membership change neither fights a placement nor strands a stream.
+    pub(super) fn check_streams(&self, changes: &[MemberChange]) -> Result<(), Refusal> {
+        let catalog = &self.node.applied.catalog;
+        if catalog.placement.version > 0 {
+            return Err(Refusal::rejected(
+                "Use `kingbus stream move` to change the nodes of a stream.",
+            ));
+        }
+        let streams = || catalog.registry.streams.values();
+        let all = self.node.members().iter().map(|member| member.id);
+        let (removed, mut staying): (Vec<_>, Vec<_>) =
+            all.partition(|id| changes.contains(&MemberChange::Remove(*id)));
+        staying = staying.into_iter().map(configured).collect();
+        for id in changes
+            .iter()
+            .filter(|change| change.new_address().is_some())
+            .map(MemberChange::id)
+        {
+            if streams().next().is_some() && id != configured(id) {
+                return Err(Refusal::rejected(
+                    "A cluster with streams needs node IDs below 1000.",
+                ));
+            }
+        }
+        let keeps_quorum = |stream: &Stream| {
+            let left = stream
+                .members()
+                .filter(|member| staying.contains(&configured(*member)));
+            2 * left.count() > stream.members().count()
+        };
+        for id in removed {
+            let node = configured(id);
+            for stream in streams().filter(|stream| stream.has_copy_on(node)) {
+                let name = &stream.name;
+                if self.health.is_reachable(self.node, id) {
+                    return Err(Refusal::rejected(format!(
+                        "Node {id} still has streams, such as '{name}'. Run `kingbus members drain \
+                         {node}` first."
+                    )));
+                }
+                if !keeps_quorum(stream) {
+                    return Err(Refusal::new(
+                        ErrorCode::WouldLoseQuorum,
+                        format!(
+                            "Stream '{name}' needs node {id} for a quorum. Start the node, or move or \
+                         delete the stream first."
+                        ),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}

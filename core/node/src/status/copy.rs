@@ -1,0 +1,56 @@
+//! Summarizes the node for the host that runs it beside other streams.
+
+use kingbus_api::states::NodeRole;
+use kingbus_api::streams::{CopyStatus, CopySummary, SourceSummary};
+
+use super::Reporter;
+use crate::config::CONTACT_LOST_MS;
+
+impl Reporter<'_> {
+    pub(crate) fn copy_status(&self) -> CopyStatus {
+        let (node, consensus) = (self.node, self.consensus);
+        let (catalog, members) = (&node.applied.catalog, node.members());
+        let is_leader = self.membership.role(node, consensus) == NodeRole::Leader;
+        let source = catalog.source.as_ref().map(|source| {
+            let status = self.ingest.status(node, consensus);
+            SourceSummary {
+                address: source.server().to_string(),
+                identity: catalog
+                    .identity
+                    .as_ref()
+                    .map(|one| (one.server_uuid, one.version.clone())),
+                state: status.state,
+                lag_ms: status.behind_ms,
+            }
+        });
+        CopyStatus {
+            summary: CopySummary {
+                is_leader,
+                term: consensus.term(),
+                serving: self.freshness.serves(),
+                voters: members.voters().collect(),
+                source,
+                replicas: self.replicas.clients().count() as u64,
+                retained_bytes: node.retained_bytes(),
+                alerts: self.health.alerts(node),
+            },
+            members: members
+                .iter()
+                .map(|one| (one.id, one.address.clone()))
+                .collect(),
+            log_bytes: node.applied.log_bytes,
+            is_current: self
+                .freshness
+                .caught_up()
+                .is_some_and(|at| node.ms_since(at) <= CONTACT_LOST_MS),
+            is_wiped: self.peers.is_own_disk_wiped(),
+            is_stable_leader: is_leader
+                && consensus.leads_with_all_applied()
+                && !consensus.has_pending_conf_change()
+                && !members.is_joint()
+                && self.membership.is_change_known_to_quorum(node, consensus),
+            placement_version: catalog.placement.version,
+            registry_version: catalog.registry.version,
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! The stored forms of the history: a form byte, then zstd-compressed postcard.
+//!
+//! | form | cluster version | content |
+//! |---|---|---|
+//! | 1 | 1 | [`HistoryV1`] |
+//! | 2 | 3 | [`History`] itself, which adds column types, indexes and foreign keys |
+//! | 3 | 3 | [`HistoryV1`] and its [`Coverage`], for a schema that is too large for form 2 |
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::sync::Arc;
+
+use kingbus_base::buffers::CHUNK_BYTES_MAX;
+use kingbus_base::version::Version;
+use serde::{Deserialize, Serialize};
+
+use super::Name;
+use super::column::{Attributes, Column, Family};
+use super::coverage::Coverage;
+use super::definition::Definition;
+use super::grammar::IndexClause;
+use super::history::{History, State};
+use super::indexes::{IndexKind, Indexes, KeyPart};
+
+/// Size limit of a stored form before compression.
+const PLAIN_BYTES_MAX: usize = 32 << 20;
+
+impl History {
+    /// Encodes the history in the newest form that this cluster version allows and that fits in one
+    /// Raft log entry. Returns None if none fits.
+    pub fn encode(&self, version: Version) -> Option<Vec<u8>> {
+        match version >= Version::THIRD {
+            true => pack(2, self).or_else(|| pack(3, &(HistoryV1::from(self), &self.coverage))),
+            false => pack(1, &HistoryV1::from(self)),
+        }
+    }
+
+    /// Decodes any form.
+    pub fn decode(bytes: &[u8]) -> Option<History> {
+        let (form, packed) = bytes.split_first()?;
+        let mut plain = Vec::new();
+        let decoder = zstd::Decoder::new(packed).ok()?;
+        decoder
+            .take(PLAIN_BYTES_MAX as u64)
+            .read_to_end(&mut plain)
+            .ok()?;
+        match form {
+            1 => postcard::from_bytes::<HistoryV1>(&plain)
+                .ok()
+                .map(History::from),
+            2 => postcard::from_bytes(&plain).ok(),
+            3 => {
+                let (stored, coverage): (HistoryV1, _) = postcard::from_bytes(&plain).ok()?;
+                Some(History {
+                    coverage,
+                    ..stored.into()
+                })
+            }
+            _ => None,
+        }
+    }
+}
+
+fn pack(form: u8, history: &impl Serialize) -> Option<Vec<u8>> {
+    let plain = postcard::to_stdvec(history).expect("it has no type that cannot be encoded");
+    let mut bytes = vec![form];
+    zstd::stream::copy_encode(&plain[..], &mut bytes, 0).expect("writing to a vector cannot fail");
+    (plain.len() <= PLAIN_BYTES_MAX && bytes.len() <= CHUNK_BYTES_MAX).then_some(bytes)
+}
+
+#[derive(Serialize, Deserialize)]
+struct HistoryV1 {
+    until: u64,
+    folds_case: bool,
+    is_complete: bool,
+    databases: Arc<BTreeMap<String, Option<String>>>,
+    tables: BTreeMap<Name, Vec<(u64, StateV1)>>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum StateV1 {
+    Absent,
+    Unknown,
+    Known {
+        columns: Vec<ColumnV1>,
+        charset: Option<String>,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+struct ColumnV1 {
+    name: String,
+    family: Family,
+    unsigned: bool,
+    charset: Option<String>,
+    values: Vec<String>,
+    /// Its position in the declared primary key.
+    key: Option<u16>,
+}
+
+impl From<&History> for HistoryV1 {
+    fn from(history: &History) -> HistoryV1 {
+        let tables = history.tables.iter().map(|(name, states)| {
+            let states = states.iter().map(|(from, state)| (*from, state.into()));
+            (name.clone(), states.collect())
+        });
+        HistoryV1 {
+            until: history.until,
+            folds_case: history.folds_case,
+            is_complete: history.is_complete,
+            databases: history.databases.clone(),
+            tables: tables.collect(),
+        }
+    }
+}
+
+impl From<HistoryV1> for History {
+    fn from(stored: HistoryV1) -> History {
+        let tables = stored.tables.into_iter().map(|(name, states)| {
+            let states = states.into_iter().map(|(from, state)| (from, state.into()));
+            (name, states.collect())
+        });
+        History {
+            until: stored.until,
+            folds_case: stored.folds_case,
+            is_complete: stored.is_complete,
+            databases: stored.databases,
+            tables: Arc::new(tables.collect()),
+            coverage: Coverage::after(None, stored.until),
+            ..History::default()
+        }
+    }
+}
+
+impl From<&State> for StateV1 {
+    fn from(state: &State) -> StateV1 {
+        let table = match state {
+            State::Absent => return StateV1::Absent,
+            State::Unknown => return StateV1::Unknown,
+            State::Known(table) => table,
+        };
+        let key = table
+            .indexes
+            .declared_key(&table.columns)
+            .unwrap_or_default();
+        let columns = table
+            .columns
+            .iter()
+            .enumerate()
+            .map(|(at, column)| ColumnV1 {
+                name: column.name.clone(),
+                family: column.family,
+                unsigned: column.unsigned,
+                charset: column.charset.clone(),
+                values: if column.has_all_members() {
+                    column.values.clone()
+                } else {
+                    Vec::new()
+                },
+                key: key
+                    .iter()
+                    .position(|part| *part == at)
+                    .and_then(|nth| nth.try_into().ok()),
+            });
+        StateV1::Known {
+            columns: columns.collect(),
+            charset: table.charset.clone(),
+        }
+    }
+}
+
+impl From<StateV1> for State {
+    fn from(stored: StateV1) -> State {
+        let (columns, charset) = match stored {
+            StateV1::Absent => return State::Absent,
+            StateV1::Unknown => return State::Unknown,
+            StateV1::Known { columns, charset } => (columns, charset),
+        };
+        let mut key: Vec<_> = columns
+            .iter()
+            .filter(|column| column.key.is_some())
+            .collect();
+        key.sort_by_key(|column| column.key);
+        let mut indexes = Indexes::default();
+        if !key.is_empty() {
+            let parts = key
+                .iter()
+                .map(|column| Some(KeyPart::whole(&column.name)))
+                .collect();
+            indexes.add(&IndexClause {
+                name: None,
+                kind: IndexKind::Primary,
+                parts,
+            });
+        }
+        let columns = columns.into_iter().map(|column| Column {
+            name: column.name,
+            family: column.family,
+            unsigned: column.unsigned,
+            charset: column.charset,
+            values: column.values,
+            column_type: None,
+            nullable: None,
+            string_type: None,
+            attributes: Attributes::default(),
+        });
+        State::Known(Arc::new(Definition {
+            columns: columns.collect(),
+            charset,
+            indexes,
+            is_partial: true,
+            ..Definition::default()
+        }))
+    }
+}

@@ -1,0 +1,262 @@
+//! Diverts a session's commands to the query server, and relays the responses.
+
+use bytes::{Buf, BytesMut};
+use kingbus_base::reader::Reader;
+
+use super::{AwaitingReply, Output, Phase, Session};
+use crate::answer::StatementContext;
+use crate::command::{self, Command, number};
+use crate::handshake::{Response, capability};
+use crate::node_request::NodeReply;
+use crate::passthrough::{
+    self, Expected, ResponseReader, Route, Upstream, UpstreamLogin, UpstreamReply, UpstreamRequest,
+};
+use crate::prepared::Prepared;
+use crate::result::{STATUS_IN_TRANSACTION, SqlError};
+use crate::sql::{self, Statement};
+
+/// `ER_QUERY_ON_FOREIGN_DATA_SOURCE`.
+const UPSTREAM_FAILED: u16 = 1430;
+
+/// A command that waits for the query server.
+#[derive(Debug)]
+pub(super) struct Diverted {
+    /// As the client sent it, in case there is no query server.
+    payload: Vec<u8>,
+    /// The statement, if the node supports it, and whether its rows use the binary protocol.
+    statement: Option<(Statement, bool)>,
+}
+
+impl Session {
+    /// Returns how to open the upstream connection.
+    pub fn upstream_login(&self) -> &UpstreamLogin {
+        &self.upstream.login
+    }
+
+    /// Takes note that the upstream connection is open, and has executed the commands of the login.
+    pub fn upstream_opened(&mut self) {
+        self.upstream.is_open = true;
+        self.upstream.login.commands.clear();
+    }
+
+    /// Whether the session still needs the upstream connection that it has.
+    pub fn uses_upstream(&self) -> bool {
+        self.upstream.is_open && matches!(self.phase, Phase::Commands | Phase::AwaitingReply(_))
+    }
+
+    /// Moves what has arrived of the response to the session's output. Returns whether the response is
+    /// complete, or `None` if it is malformed.
+    pub fn relay(&mut self, input: &mut BytesMut) -> Option<bool> {
+        let response = self
+            .upstream
+            .response
+            .as_mut()
+            .expect("a command was forwarded");
+        let len = response.take(input)?;
+        let is_complete = response.is_complete();
+        if len > 0 {
+            self.send((input[..len].to_vec(), self.seq));
+            input.advance(len);
+        }
+        Some(is_complete)
+    }
+
+    /// Prepares the upstream connection of a client that is logging in.
+    pub(super) fn prepare_upstream(&mut self, response: &Response<'_>) {
+        let login = &mut self.upstream.login;
+        login.capabilities |= response.mirrored;
+        // MySQL 5.7 would take latin1 for the default collation of 8.0.
+        login.collation = match response.collation {
+            255 if self.conversation.is_before_8_0() => 45,
+            other => other,
+        };
+        self.reset_upstream(response.database);
+    }
+
+    /// Forgets the session's state, except for its database.
+    pub(super) fn reset_upstream(&mut self, database: Option<&[u8]>) {
+        let select = database.filter(|name| !name.is_empty());
+        let commands = select
+            .map(|name| [&[number::INIT_DB], name].concat())
+            .into_iter()
+            .collect();
+        let login = UpstreamLogin {
+            commands,
+            ..self.upstream.login
+        };
+        self.upstream = Upstream {
+            login,
+            ..Upstream::default()
+        };
+        self.conversation.upstream_status = None;
+        if self.conversation.rights.query {
+            self.prepared = Prepared::beside_upstream();
+        }
+    }
+
+    /// Starts a command if it needs the query server, and otherwise returns false.
+    pub(super) fn divert(&mut self, payload: &[u8]) -> bool {
+        let mut statement = None;
+        let request = self.upstream_request(payload, &mut statement);
+        self.upstream.answered_last = matches!(request, Some(UpstreamRequest::Forward(_)));
+        let Some(request) = request else { return false };
+        let diverted = Diverted {
+            payload: payload.to_vec(),
+            statement,
+        };
+        self.phase = Phase::AwaitingReply(AwaitingReply::Upstream(Box::new(diverted)));
+        self.outputs.push_back(Output::Upstream(request));
+        true
+    }
+
+    fn upstream_request(
+        &mut self,
+        payload: &[u8],
+        statement: &mut Option<(Statement, bool)>,
+    ) -> Option<UpstreamRequest> {
+        let has_attributes = self.agreed & capability::QUERY_ATTRIBUTES != 0;
+        let (&code, body) = payload.split_first()?;
+        let id = Reader::new(body).u32().unwrap_or(0);
+        let expected = match (code, self.upstream.parameters.get(&id).copied()) {
+            (number::QUERY, _) => {
+                let Ok(Command::Query(text)) = command::parse(payload, has_attributes) else {
+                    return None;
+                };
+                return self.query_request(text, statement);
+            }
+            (number::STMT_PREPARE, _) => {
+                let text = String::from_utf8_lossy(body);
+                match passthrough::route(&text, sql::parse(&text).ok().as_ref(), &self.upstream) {
+                    Route::Node | Route::Position => return None,
+                    Route::Server | Route::Both | Route::BeginSnapshot => Expected::Prepared,
+                }
+            }
+            (number::STMT_EXECUTE, None) => {
+                let bound = self.prepared.execute(body, has_attributes).ok()?;
+                (passthrough::route("", Some(&bound), &self.upstream) == Route::Position)
+                    .then_some(())?;
+                return self.position_request(&statement.insert((bound, true)).0);
+            }
+            (number::STMT_EXECUTE, Some(parameters)) if has_attributes => {
+                let payload = passthrough::without_attributes(payload, parameters.into())?;
+                return Some(self.forward(payload, Expected::Result));
+            }
+            (number::INIT_DB, _) => {
+                *statement = Some((
+                    Statement::Use(String::from_utf8_lossy(body).into_owned()),
+                    false,
+                ));
+                Expected::Result
+            }
+            // A pool validates a connection with a ping, and so keeps it alive.
+            (number::PING, _) if self.upstream.is_open => Expected::Result,
+            (number::STMT_EXECUTE | number::STMT_RESET, Some(_)) => Expected::Result,
+            (number::FIELD_LIST | number::SET_OPTION, _) | (number::STMT_FETCH, Some(_)) => {
+                Expected::Rows
+            }
+            (number::STMT_SEND_LONG_DATA, Some(_)) => Expected::Nothing,
+            (number::STMT_CLOSE, Some(_)) => {
+                self.upstream.parameters.remove(&id);
+                Expected::Nothing
+            }
+            _ => return None,
+        };
+        Some(self.forward(payload.to_vec(), expected))
+    }
+
+    fn query_request(
+        &mut self,
+        text: &[u8],
+        statement: &mut Option<(Statement, bool)>,
+    ) -> Option<UpstreamRequest> {
+        let command = [&[number::QUERY], text].concat();
+        let text = String::from_utf8_lossy(text);
+        *statement = sql::parse(&text).ok().map(|parsed| (parsed, false));
+        let parsed = statement.as_ref().map(|(parsed, _)| parsed);
+        match passthrough::route(&text, parsed, &self.upstream) {
+            Route::Node => None,
+            Route::Both if self.upstream.defer(&command) => None,
+            Route::Both | Route::Server => {
+                self.upstream.holds_locks =
+                    passthrough::locks(&text).unwrap_or(self.upstream.holds_locks);
+                self.upstream.in_snapshot &= parsed != Some(&Statement::Transaction(true));
+                Some(self.forward(command, Expected::Result))
+            }
+            Route::BeginSnapshot => Some(UpstreamRequest::BeginSnapshot(text.into_owned())),
+            Route::Position => self.position_request(parsed?),
+        }
+    }
+
+    /// Returns `None` if the account may not execute the statement.
+    fn position_request(&mut self, statement: &Statement) -> Option<UpstreamRequest> {
+        self.conversation.question(statement, self.unix_time).ok()?;
+        Some(UpstreamRequest::Position(self.upstream.position_of()))
+    }
+
+    fn forward(&mut self, command: Vec<u8>, expected: Expected) -> UpstreamRequest {
+        let deprecate_eof = self.agreed & capability::DEPRECATE_EOF != 0;
+        self.upstream.response = Some(ResponseReader::new(expected, deprecate_eof));
+        UpstreamRequest::Forward(command)
+    }
+
+    /// Completes the command that was diverted.
+    pub(super) fn upstream_replied(&mut self, reply: UpstreamReply, unix_time: u64) {
+        let Diverted { payload, statement } =
+            match std::mem::replace(&mut self.phase, Phase::Commands) {
+                Phase::AwaitingReply(AwaitingReply::Upstream(diverted)) => *diverted,
+                phase => return self.phase = phase,
+            };
+        self.command_bytes = 0;
+        let response = self.upstream.response.take();
+        let error = |text| SqlError::new(UPSTREAM_FAILED, "HY000", text);
+        match reply {
+            UpstreamReply::Relayed => {
+                self.relayed(&response.expect("it was forwarded"), statement, unix_time)
+            }
+            UpstreamReply::SnapshotBegun => {
+                self.upstream.in_snapshot = true;
+                self.conversation.upstream_status =
+                    Some(self.conversation.status() | STATUS_IN_TRANSACTION);
+                self.write(|writer| writer.ok());
+            }
+            UpstreamReply::Position(status) => {
+                let (statement, binary) = statement.expect("it asked for the position");
+                let told = Some(&NodeReply::Status(status));
+                self.answer(&statement, StatementContext { unix_time, told }, binary);
+            }
+            UpstreamReply::NoServer => self.dispatch(&payload, unix_time),
+            UpstreamReply::Failed(text) => self.write(|writer| writer.error(&error(text))),
+            UpstreamReply::Lost(text) if response.is_some_and(|one| one.has_begun) => {
+                self.close(text)
+            }
+            UpstreamReply::Lost(text) => self.fail(SqlError::new(UPSTREAM_FAILED, "08S01", text)),
+        }
+        self.read_all(unix_time);
+    }
+
+    fn relayed(
+        &mut self,
+        response: &ResponseReader,
+        statement: Option<(Statement, bool)>,
+        unix_time: u64,
+    ) {
+        self.questions += 1;
+        self.upstream.parameters.extend(response.prepared);
+        if let Some(status) = response.status {
+            self.conversation.upstream_status = Some(status);
+            self.upstream.in_snapshot &= status & STATUS_IN_TRANSACTION != 0;
+        }
+        if let Some((statement @ (Statement::Set(_) | Statement::Use(_)), _)) = statement
+            && !response.has_failed
+        {
+            // A later dump reads user variables. The server has already judged the statement.
+            let _ = self.conversation.answer(
+                &statement,
+                StatementContext {
+                    unix_time,
+                    told: None,
+                },
+            );
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Tests that what a request or a token excludes appears nowhere in the stream.
+
+use kingbus_core::rows::{Format, Selection};
+
+use super::*;
+
+fn without(columns: &str) -> Selection {
+    Selection::default()
+        .without_columns(columns)
+        .expect("patterns")
+}
+
+#[test]
+fn excluded_column_is_in_no_row_schema_or_statement() {
+    let store = Store::new(&[
+        query("CREATE TABLE t (id INT KEY, v LONGTEXT COMMENT 'secret')"),
+        committed(&[
+            insert("t", [1], b"secret"),
+            insert("_t_gho", [1], b"secret"),
+            query("UPDATE t SET v = 'secret'"),
+        ]),
+    ]);
+    for format in [Format::Kingbus, Format::Debezium, Format::Maxwell] {
+        for (filter, privileges) in [("d.t.V", ""), ("", "*.*.v")] {
+            let (filter, privileges, with_schema) = (
+                without(filter),
+                without(privileges),
+                format == Format::Debezium,
+            );
+            let text = store
+                .read(
+                    0,
+                    StreamOptions {
+                        filter,
+                        privileges,
+                        format,
+                        with_schema,
+                        ..tables("")
+                    },
+                )
+                .expect("readable");
+            assert!(
+                text.lines().count() == 4 && text.contains(r#"{"id":1}"#),
+                "{text}"
+            );
+            assert!(
+                !text.contains("secret") && !text.contains(r#""v""#),
+                "{text}"
+            );
+        }
+    }
+    let lines = store.lines(
+        1,
+        StreamOptions {
+            filter: without("d.t.id"),
+            ..tables("")
+        },
+    );
+    assert_eq!(summary(&lines[..1], &["/key", "/after"]), ["{v:secret}"]);
+}
+
+#[test]
+fn rows_without_column_names_are_withheld_if_a_column_is_excluded() {
+    let mut unnamed = insert("t", [1], b"secret");
+    let map = &mut unnamed[0].1;
+    map.truncate(map.len() - b"\x04\x05\x02id\x01v\x08\x01\0".len());
+    let options = StreamOptions {
+        privileges: without("d.t.v"),
+        tolerant: true,
+        ..tables("")
+    };
+    let lines = Store::new(&[committed(&[unnamed])]).lines(0, options);
+    assert_eq!(
+        summary(&lines, &["/op", "/table", "/after"]),
+        ["unreadable t"]
+    );
+}
+
+#[test]
+fn filtered_stream_has_no_account_statements() {
+    let store = Store::new(
+        &[
+            "CREATE USER u IDENTIFIED WITH 'p' AS 'hash'",
+            "GRANT ALL ON d.* TO u",
+            "DROP PROCEDURE p",
+        ]
+        .map(query),
+    );
+    assert_eq!(store.lines(0, tables("")).len(), 3);
+    assert_eq!(
+        summary(&store.lines(0, tables("d.*")), &["/text"]),
+        ["DROP PROCEDURE p"]
+    );
+}
+
+#[test]
+fn exclusion_that_names_nothing_is_reported_within_the_privileges() {
+    let store = Store::new(&["CREATE TABLE t (email TEXT)", "DROP TABLE gone, hidden"].map(query));
+    let filter = tables("!d.t,!d.gone,!d.hidden,!d.tmp*")
+        .filter
+        .without_columns("d.t.Email,d.t.emial")
+        .expect("patterns");
+    let options = StreamOptions {
+        filter,
+        privileges: tables("!d.hidden").filter,
+        history: store.history(),
+        ..tables("")
+    };
+    let warnings = summary(&store.lines(2, options), &["/text"]);
+    assert!(
+        warnings
+            .iter()
+            .filter_map(|text| text.split(' ').next())
+            .eq(["d.t.emial", "d.gone"]),
+        "{warnings:?}"
+    );
+}
+
+#[test]
+fn statement_text_is_omitted_if_it_could_have_rows_of_an_excluded_table() {
+    let store = Store::new(&[committed(&[query("INSERT INTO cards VALUES ('secret')")])]);
+    assert_eq!(
+        summary(&store.lines(0, tables("!d.cards")), &["/op", "/text"]),
+        ["statement"]
+    );
+}

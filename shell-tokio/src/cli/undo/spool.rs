@@ -1,0 +1,77 @@
+//! Keeps lines in a temporary file, and returns them last first.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+
+const BLOCK_BYTES: usize = 256 << 10;
+
+pub(super) struct Spool {
+    /// It has no name, so the rows disappear with the process.
+    file: File,
+    /// The start of each block in the file, and then the end of the last.
+    offsets: Vec<u64>,
+    /// The newest lines, each followed by its length.
+    block: Vec<u8>,
+    /// How much of the block has not been returned.
+    len: usize,
+}
+
+impl Spool {
+    pub(super) fn new() -> Result<Spool, String> {
+        Ok(Spool {
+            file: tempfile::tempfile().map_err(failed)?,
+            offsets: vec![0],
+            block: Vec::new(),
+            len: 0,
+        })
+    }
+
+    pub(super) fn push(&mut self, line: &[u8]) -> Result<(), String> {
+        if self.len >= BLOCK_BYTES {
+            self.file.write_all(&self.block).map_err(failed)?;
+            self.offsets
+                .push(self.offsets[self.offsets.len() - 1] + self.len as u64);
+            self.block.clear();
+        }
+        self.block.extend_from_slice(line);
+        self.block.extend_from_slice(&line.len().to_ne_bytes());
+        self.len = self.block.len();
+        Ok(())
+    }
+
+    /// Call it only after the last [`push`](Self::push).
+    pub(super) fn pop(&mut self) -> Result<Option<&[u8]>, String> {
+        if let (0, &[.., start, end]) = (self.len, &self.offsets[..]) {
+            self.offsets.pop();
+            self.len = (end - start) as usize;
+            self.block.resize(self.len, 0);
+            self.file
+                .read_exact_at(&mut self.block, start)
+                .map_err(failed)?;
+        }
+        Ok(self.block[..self.len]
+            .split_last_chunk()
+            .map(|(lines, len)| {
+                self.len = lines.len() - usize::from_ne_bytes(*len);
+                &lines[self.len..]
+            }))
+    }
+}
+
+fn failed(error: io::Error) -> String {
+    format!(
+        "cannot keep the rows in {}: {error}. Set TMPDIR to another directory",
+        std::env::temp_dir().display()
+    )
+}
+
+#[test]
+fn lines_come_back_in_reverse_across_blocks() {
+    let (mut spool, line) = (Spool::new().unwrap(), |nth: usize| {
+        vec![nth as u8; nth * 9_000]
+    });
+    (0..40).for_each(|nth| spool.push(&line(nth)).unwrap());
+    assert!((0..40).rev().all(|nth| spool.pop() == Ok(Some(&line(nth)))));
+    assert_eq!(spool.pop(), Ok(None));
+}

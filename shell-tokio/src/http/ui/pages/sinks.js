@@ -1,0 +1,128 @@
+// Lists and manages the sinks.
+
+import { get, post, remove, request } from '../api.js';
+import { confirm } from '../dialog.js';
+import { badge, banner, button, facts, h, message, panel, render, table, textInput } from '../dom.js';
+import { capitalize, count, duration, number } from '../format.js';
+
+/** @import { Schema } from '../api.js' */
+
+/** @type {Record<string, import('../dom.js').Tone>} */
+const TONES = { running: 'ok', retrying: 'warning', stopped: 'critical' };
+
+/**
+ * @param {import('../main.js').Visit} visit
+ * @returns {import('../main.js').Page}
+ */
+export function sinksPage({ query, signal }) {
+  const element = h('div', { class: 'stack' });
+  const load = async () => {
+    const sinks = await get('/v1/sinks');
+    const selected = sinks.find(({ name }) => name === query.get('name'));
+    const sink = selected && await (await request(pathOf(selected.name), {}, { signal })).json();
+    render(element, panel('Destinations', button('Add a sink', add), sinkTable(sinks)),
+      sink && details(sink));
+  };
+  return { element, load, loadIntervalMs: 1000 };
+}
+
+/**
+ * @param {string} name
+ * @returns {`/v1/sinks/${string}`}
+ */
+function pathOf(name, action = '') {
+  return `/v1/sinks/${encodeURIComponent(name)}${action}`;
+}
+
+/** @param {Schema<'SinkStatus'>[]} sinks */
+function sinkTable(sinks) {
+  return table(sinks, [
+    ['Name', ({ name }) => h('a', { href: `#/sinks?name=${encodeURIComponent(name)}` }, name), 'name'],
+    ['Destination', ({ destination }) => destination],
+    ['State', ({ state, report }) => [
+      badge(TONES[state] ?? 'notice', capitalize(state)), ' ', message(report.error ?? report.warning ?? ''),
+    ], 'wide'],
+    ['Lag', (sink) =>
+      `${count(sink.lag_transactions, 'transaction')}, ${duration(sink.report.lag_ms / 1000)}`],
+    ['Records/s', ({ report }) => number(report.records_per_s)],
+    ['Actions', ({ name, state }) => h('div', { class: 'summary' },
+      state === 'paused' || state === 'stopped'
+        ? button('Resume', () => resume(name))
+        : button('Pause', () => pause(name)),
+      button('Reset', () => reset(name)), button('Remove', () => drop(name))), 'nowrap'],
+  ], 'No sink delivers row changes to Kafka or to a webhook.');
+}
+
+/** @param {Schema<'SinkDetails'>} sink */
+function details({ status: { name, node, report }, position, snapshot, settings }) {
+  const given = Object.entries(settings).filter(([, value]) => value !== null);
+  return panel(`Sink ${name}`, null, facts([
+    ['Runs on', node && `Node ${node}`],
+    ['Position', position],
+    ['Snapshot', snapshot],
+    ['Delivered', count(report.records, 'record')],
+    ['Failed attempts', number(report.errors)],
+    ['Dead letters', number(report.dead_letters)],
+    ['Settings', given.map(([setting, value]) => h('div', { class: 'mono' }, `${setting} = ${value}`))],
+  ]));
+}
+
+/** @param {string} placeholder The default position. */
+function startInputs(placeholder) {
+  const [after, snapshot] = [textInput(placeholder), h('input', { type: 'checkbox' })];
+  return {
+    labels: [
+      h('label', {}, 'Start after', after),
+      h('label', { class: 'check' }, snapshot, 'Snapshot: also deliver the existing rows'),
+    ],
+    values: () => ({ after: after.value.trim() || null, snapshot: snapshot.checked }),
+  };
+}
+
+function add() {
+  const [name, tables] = [textInput('orders'), textInput('all')];
+  const destination = textInput('HOST:PORT,... or https://...');
+  const format = h('select', {}, ['', 'debezium', 'kingbus', 'maxwell'].map((value) =>
+    h('option', { value }, value || 'default')));
+  const start = startInputs('latest');
+  confirm('Add a sink', 'Add', [
+    h('label', {}, 'Name', name), h('label', {}, 'Kafka brokers or webhook URL', destination),
+    h('label', {}, 'Tables', tables), h('label', {}, 'Format', format), ...start.labels,
+    h('p', {}, message('For TLS, SASL and topic options, use `kingbus sink add`.')),
+  ], async () => {
+    const to = destination.value.trim();
+    const kind = to.includes('://') ? 'url' : 'kafka';
+    const settings = { [kind]: to, tables: tables.value, format: format.value };
+    /** @type {Schema<'SinkDetails'>} */
+    const sink = await post('/v1/sinks', { name: name.value.trim(), ...start.values(), settings });
+    const { secret } = sink.settings;
+    return `Added the sink.${secret ? ` Its signing secret is shown only once: \`${secret}\`` : ''}`;
+  });
+}
+
+/** @param {string} name */
+function pause(name) {
+  const body = h('p', {}, 'Delivery stops. Binlog is kept for the sink, within the retention limits.');
+  confirm(`Pause ${name}?`, 'Pause', body, () =>
+    post(pathOf(name, '/pause')).then(() => 'The sink is paused.'));
+}
+
+/** @param {string} name */
+function resume(name) {
+  confirm(`Resume ${name}?`, 'Resume', h('p', {}, 'Delivery continues at the stored position.'), () =>
+    post(pathOf(name, '/resume')).then(() => 'The sink has resumed.'));
+}
+
+/** @param {string} name */
+function reset(name) {
+  const start = startInputs('the stored position');
+  const warning = banner('warning', 'An earlier position repeats changes, and a later one skips them.');
+  confirm(`Reset ${name}?`, 'Reset', [warning, ...start.labels], () =>
+    post(pathOf(name, '/reset'), start.values()).then(() => 'The sink has been reset.'));
+}
+
+/** @param {string} name */
+function drop(name) {
+  const body = h('p', {}, 'Its settings and position are deleted. Delivered records are kept.');
+  confirm(`Remove ${name}?`, 'Remove', body, () => remove(pathOf(name)).then(() => 'Removed the sink.'));
+}

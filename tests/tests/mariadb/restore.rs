@@ -1,0 +1,94 @@
+//! Restores a MariaDB backup from the archive, and imports the dumped files.
+
+use std::fs;
+
+use kingbus_tests::check::{checksums, follow};
+use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::mysqld::{Server, Version};
+use kingbus_tests::scratch::Scratch;
+
+use super::assert_replicates;
+use crate::archive::in_directory;
+use crate::restore::{add_account, assert_fails, restore};
+
+const INSERT: &str = "INSERT INTO shop.t (n) VALUES (RAND())";
+
+pub fn archive_restores_a_backup(version: Version) {
+    let scratch = Scratch::new("mariadb-restore");
+    let [source, server] =
+        ["source", "restored"].map(|name| Server::start_version(&scratch, name, version, &[]));
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    cluster.nodes[0].archive(&(in_directory(&scratch.directory("archive")) + "required = true\n"));
+    cluster.start_all();
+    cluster.follow(source.port(), "0-5-4");
+    cluster.nodes[0].wait_output(
+        &["status"],
+        "the start position 0-5-4 is not in the history",
+    );
+    cluster.follow(source.port(), "earliest");
+    source.run(&[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.t (id SERIAL, n DOUBLE)",
+        INSERT,
+    ]);
+    let backup = scratch.path().join("backup.sql");
+    source.back_up(&backup);
+    source.run(&[
+        INSERT,
+        "SET gtid_domain_id = 4, gtid_seq_no = 50",
+        "UPDATE shop.t SET n = 0",
+        "FLUSH BINARY LOGS",
+    ]);
+    source.run(&["UPDATE shop.t SET n = n + 1", INSERT]);
+    let expected = checksums(&source);
+    source.run(&["TRUNCATE shop.t", "FLUSH BINARY LOGS", INSERT]);
+    cluster.wait_executed(&source.executed());
+    cluster.purge("binlog.000003");
+    let node = &cluster.nodes[0];
+    node.succeeds(&[
+        "archive",
+        "verify",
+        "--config",
+        &node.config().to_string_lossy(),
+    ]);
+
+    let dump = fs::read_to_string(&backup).expect("a backup");
+    fs::write(&backup, format!("SET sql_log_bin = 0;\n{dump}")).expect("written");
+    server.run_file(&backup);
+
+    add_account(&server);
+    assert_fails(
+        restore(node, &server, &["--before", "2"]),
+        &["from after the target"],
+    );
+    let mistake = format!("0-{}-7", source.port());
+    assert!(
+        restore(node, &server, &["--before", &mistake])
+            .expect("restored")
+            .contains("with 1 worker")
+    );
+    assert_eq!(checksums(&server), expected);
+    assert!(
+        server
+            .rows::<mysql::Row>("SHOW ALL SLAVES STATUS")
+            .is_empty()
+    );
+
+    let files = scratch.directory("files").display().to_string();
+    node.succeeds(&["dump", "--to", &files]);
+    drop(cluster);
+    let scratch = Scratch::new("mariadb-import");
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    let node = &cluster.nodes[0];
+    node.succeeds(&[
+        "import",
+        "--config",
+        &node.config().to_string_lossy(),
+        &files,
+    ]);
+    cluster.start_all();
+    cluster.follow(source.port(), "earliest");
+    source.run(&[INSERT]);
+    follow(&server, &cluster.ports());
+    assert_replicates(&source, &server);
+}
