@@ -516,6 +516,26 @@ fn version_3_is_written_to_the_byte() {
 }
 
 #[test]
+fn version_4_state_round_trips_and_a_version_3_binary_reports_the_version() {
+    let mut base = of_third(None, Some(7)).base.expect("it has one");
+    base.applied.cluster_version = Version::FOURTH;
+    base.applied.catalog.cdc.indexed_tables = Some("shop.*".to_owned());
+    let checkpoint = checkpoint(base.state());
+    assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
+    assert_eq!(
+        Base::decode(&base.encode(), Version::FOURTH),
+        Ok(*base.clone())
+    );
+    let (by, number) = (1, 9);
+    let purge = Command::Purge { by, number, base };
+    for command in [purge, Command::SetClusterVersion(Version::FOURTH)] {
+        let bytes = command.encode();
+        assert!(Command::decode(&bytes, Version::THIRD).is_err_and(|e| e.is_later()));
+        assert_eq!(Command::decode(&bytes, Version::FOURTH), Ok(command));
+    }
+}
+
+#[test]
 fn version_2_binary_rejects_only_the_commands_that_need_version_3() {
     let policy = |attaches| Command::ChangeFailover {
         by: 2,

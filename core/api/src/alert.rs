@@ -231,9 +231,12 @@ impl Kind {
 
     /// Returns the lowest cluster version in which every node can decode this kind.
     pub fn version(self) -> Version {
-        match self > Kind::DataLost {
-            true => Version::THIRD,
-            false => Version::SECOND,
+        if self > Kind::ArchiveCorrupt {
+            Version::FOURTH
+        } else if self > Kind::DataLost {
+            Version::THIRD
+        } else {
+            Version::SECOND
         }
     }
 

@@ -4,7 +4,8 @@
 //! |---|---|---|
 //! | 1 | 0.1 | |
 //! | 2 | 0.2 | the version itself; persistent refusals; skipped GTIDs; compression; future voters |
-//! | 3 | 0.3 | the intents of the failover reconciler; the query server and privilege, snapshots, sinks |
+//! | 3 | 0.3 | the intents of the failover reconciler |
+//! | 4 | 0.4 | the query server, snapshots, sinks, streams, MariaDB; column types in the schema history |
 //!
 //! The Raft log records the cluster version, and each message carries the sender's highest
 //! supported version. The leader raises the cluster version to the highest that all members
@@ -32,8 +33,11 @@ impl Version {
     /// Adds the intents of the failover reconciler.
     pub const THIRD: Version = Version(3);
 
+    /// Adds the state of change data capture, streams and MariaDB sources.
+    pub const FOURTH: Version = Version(4);
+
     /// The highest version that this binary supports.
-    pub const LAST: Version = Version::THIRD;
+    pub const LAST: Version = Version::FOURTH;
 
     pub fn next(self) -> Version {
         Version(self.0 + 1)

@@ -10,7 +10,7 @@ use kingbus_binlog::gtid::Uuid;
 use super::record::Kind;
 use super::scan::{Read, scan};
 use crate::state::base::Base;
-use crate::state::stored::{self, v1, v2, v3};
+use crate::state::stored::{self, v1, v2, v4};
 
 /// The start of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl LogStart {
                     first,
                     base: Some(base.into()),
                 };
-                v3::encode(1, &start, &base.applied)
+                v4::encode(1, &start, &base.applied)
             }
             Some(_) | None => {
                 let base = base.as_ref().map(v1::Base::from);
@@ -52,7 +52,7 @@ impl LogStart {
                     LogStart { first, base }
                 }
                 (version, body) => {
-                    let (v2::LogStart { first, base }, extensions) = v3::decode(version, body)?;
+                    let (v2::LogStart { first, base }, extensions) = v4::decode(version, body)?;
                     let mut base = base.map(Base::from);
                     if let Some(base) = &mut base {
                         extensions.restore(&mut base.applied);

@@ -28,7 +28,7 @@ pub struct Privileges {
     pub query: bool,
 }
 
-/// Cluster version 2 stores three booleans. Version 3 adds `query` as the second bit of the last one.
+/// Cluster version 2 stores three booleans. Version 4 adds `query` as the second bit of the last one.
 #[derive(Serialize, Deserialize)]
 struct StoredPrivileges(bool, bool, u8);
 

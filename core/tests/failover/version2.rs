@@ -124,7 +124,7 @@ fn intents_reach_the_log_when_the_version_rises() {
         .expect("the old node is removed");
     topology.cluster.machines.remove(&OLD_NODE);
     topology.wait(3_000);
-    assert_eq!(topology.version(), Version::THIRD);
+    assert_eq!(topology.version(), Version::LAST);
 
     // Only the log can tell the next leader that it has to keep the former source read-only.
     topology.transfer_leadership();

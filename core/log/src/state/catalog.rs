@@ -21,7 +21,7 @@ use super::consumers::{ConsumerChange, Consumers};
 use super::failover_state::{FailoverChange, FailoverState};
 use super::intents::Intents;
 use super::schemas::NewSchemas;
-use super::stored::{self, v1, v2, v3};
+use super::stored::{self, v1, v2, v3, v4};
 use super::streams::{Placement, Registry, RegistryChange};
 use crate::chunk::BODY_BYTES_MAX;
 
@@ -335,19 +335,33 @@ impl Command {
         let v1_default = |command: v1::Command| stored::encode(&[KIND, 1], &command);
         let of_second = |command: v2::Command| stored::encode(&[KIND, 2], &command);
         let of_third = |command: v3::Command| stored::encode(&[KIND, 3], &command);
+        let of_fourth = |command: v4::Command| stored::encode(&[KIND, 4], &command);
         match self {
+            Command::SetClusterVersion(version) if *version >= Version::FOURTH => {
+                of_fourth(v4::Command::SetClusterVersion(*version))
+            }
+            Command::Purge { by, number, base }
+                if let Some(extensions) = v4::Extensions::of(&base.applied) =>
+            {
+                of_fourth(v4::Command::Purge {
+                    by: *by,
+                    number: *number,
+                    base: Box::new((&**base).into()),
+                    extensions,
+                })
+            }
             Command::SetIntents(intents) => of_third(v3::Command::SetIntents(intents.clone())),
-            Command::Cdc { by, number, change } => of_third(v3::Command::Cdc {
+            Command::Cdc { by, number, change } => of_fourth(v4::Command::Cdc {
                 by: *by,
                 number: *number,
                 change: change.clone(),
             }),
-            Command::Registry { by, number, change } => of_third(v3::Command::Registry {
+            Command::Registry { by, number, change } => of_fourth(v4::Command::Registry {
                 by: *by,
                 number: *number,
                 change: change.clone(),
             }),
-            Command::Place(placement) => of_third(v3::Command::Place(placement.clone())),
+            Command::Place(placement) => of_fourth(v4::Command::Place(placement.clone())),
             Command::StandDown(reason) => of_third(v3::Command::StandDown(*reason)),
             Command::UpdateSource { by, number, update } => of_third(v3::Command::UpdateSource {
                 by: *by,
@@ -470,7 +484,8 @@ impl Command {
         match stored::version("a command", body, 1, supported_version)? {
             (Version::FIRST, body) => stored::decode::<v1::Command>(body).map(Command::from),
             (Version::SECOND, body) => stored::decode::<v2::Command>(body).map(Command::from),
-            (_, body) => stored::decode::<v3::Command>(body).map(Command::from),
+            (Version::THIRD, body) => stored::decode::<v3::Command>(body).map(Command::from),
+            (_, body) => stored::decode::<v4::Command>(body).map(Command::from),
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Defines the replicated state of change data capture: the query server, snapshots, sinks and the
-//! tables of the row index. These types are stored as they are, from cluster version 3 on.
+//! tables of the row index. These types are stored as they are, from cluster version 4 on.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -17,7 +17,7 @@ use super::catalog::SourceDefinition;
 /// In [`NewSchemas::replaces`]: there is no history, and tracking has not been stopped.
 pub const NO_HISTORY: Index = Index(0);
 
-/// The mode of schema tracking. Recorded since cluster version 3.
+/// The mode of schema tracking. Recorded since cluster version 4.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Tracking {
     /// The history, if there is one, was requested by an operator. It pins the binlog that it needs.
@@ -70,7 +70,7 @@ pub struct Schemas {
 impl Applied {
     /// Applies a command that stores or removes the history. `span` is the body of its entry.
     pub(super) fn set_schemas(&mut self, new: Option<&NewSchemas>, span: Span) {
-        let records_tracking = self.cluster_version >= Version::THIRD;
+        let records_tracking = self.cluster_version >= Version::FOURTH;
         let may_start = records_tracking && self.schema_tracking != Tracking::Stopped;
         let tracking = match (new.map(|new| new.replaces), self.schemas) {
             (None, _) => Tracking::Stopped,
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn stopped_tracking_survives_a_purge() {
         let applied = Applied {
-            cluster_version: Version::THIRD,
+            cluster_version: Version::FOURTH,
             schema_tracking: Tracking::Stopped,
             ..Applied::default()
         };

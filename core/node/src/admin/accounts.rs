@@ -74,7 +74,7 @@ impl RequestHandler<'_> {
             }
             AccountOperation::Alter { .. } | AccountOperation::Drop { .. } => false,
         };
-        if names_query && self.node.applied.cluster_version < Version::THIRD {
+        if names_query && self.node.applied.cluster_version < Version::FOURTH {
             let text =
                 "A node runs an older version without the query privilege. Upgrade all nodes.";
             return self.refuse(token, ErrorCode::UpgradeRequired, text);

@@ -11,7 +11,7 @@ use crate::io::{Effect, Event};
 
 impl RequestHandler<'_> {
     pub(crate) fn change_cdc(&mut self, token: u64, change: Box<CdcChange>) {
-        if self.node.applied.cluster_version < Version::THIRD {
+        if self.node.applied.cluster_version < Version::FOURTH {
             let text =
                 "A node runs an older version that does not support this. Upgrade all nodes.";
             return self.refuse(token, ErrorCode::UpgradeRequired, text);

@@ -10,7 +10,7 @@ use crate::io::{Effect, Event};
 
 impl RequestHandler<'_> {
     pub(crate) fn change_registry(&mut self, token: u64, change: Box<RegistryChange>) {
-        if self.node.applied.cluster_version < Version::THIRD {
+        if self.node.applied.cluster_version < Version::FOURTH {
             let text = "Streams are available once all nodes have started with this version.";
             return self.refuse(token, ErrorCode::UpgradeRequired, text);
         }

@@ -226,7 +226,7 @@ impl Health {
         out: &mut Effects,
         message: &ControlMessage,
     ) {
-        if consensus.is_leader() && node.applied.cluster_version >= Version::THIRD {
+        if consensus.is_leader() && node.applied.cluster_version >= Version::FOURTH {
             peers.send_control(node, consensus, out, message, self.reports.keys().copied());
         }
     }

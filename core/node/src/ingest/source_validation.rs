@@ -59,8 +59,8 @@ impl IngestHandler<'_> {
                  run `kingbus stream create` for this one"
             ));
         }
-        if flavor.is_mariadb() && applied.cluster_version < Version::THIRD {
-            return Err("MariaDB requires cluster version 3. Upgrade all nodes first".to_owned());
+        if flavor.is_mariadb() && applied.cluster_version < Version::FOURTH {
+            return Err("MariaDB requires cluster version 4. Upgrade all nodes first".to_owned());
         }
         Ok(())
     }

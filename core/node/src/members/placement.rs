@@ -17,7 +17,7 @@ impl MembershipHandler<'_> {
     pub(crate) fn adopt(&mut self, placement: Placement, source: Option<Box<SourceDefinition>>) {
         let (node, catalog) = (self.node, &self.node.applied.catalog);
         if !self.consensus.leads_with_all_applied()
-            || node.applied.cluster_version < Version::THIRD
+            || node.applied.cluster_version < Version::FOURTH
             || placement.version <= catalog.placement.version
         {
             return;

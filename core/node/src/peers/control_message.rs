@@ -77,7 +77,8 @@ pub(crate) enum ControlMessage {
     Timeline(TimelineMessage),
     /// The report of the leader's schema tracker.
     Schema(Box<SchemaReport>),
-    /// The sender follows the receiver, but cannot respond until the term is on its disk.
+    /// The sender follows the receiver, but cannot respond until the term is on its disk. A new member
+    /// does not know the cluster version yet, so this is sent at any version. Older binaries ignore it.
     AwaitingDisk,
     /// The leader's report on the query server or the sinks.
     Cdc(CdcReport),

@@ -40,7 +40,7 @@ pub struct Conditions {
 impl Conditions {
     /// Returns `None` if nothing may be read now. `is_stored`: the Raft log refers to a history.
     pub fn of(status: &Status, is_stored: bool) -> Option<Conditions> {
-        let is_old_format = Version(status.cluster_version) < Version::THIRD;
+        let is_old_format = Version(status.cluster_version) < Version::FOURTH;
         let may_read = status.source.state == SourceState::Streaming
             && status.serving
             && status.disk.state == DiskState::Ok
@@ -195,7 +195,7 @@ pub fn definition_wait_ms(status: &Status) -> u64 {
     let is_expected = !matches!(
         status.source.state,
         SourceState::Unconfigured | SourceState::Paused
-    ) && Version(status.cluster_version) >= Version::THIRD
+    ) && Version(status.cluster_version) >= Version::FOURTH
         && schema.is_some_and(|schema| !schema.stopped && schema.report.error.is_none());
     let mut sources = status
         .nodes
@@ -243,12 +243,12 @@ mod tests {
     #[test]
     fn nothing_is_read_or_awaited_while_paused_stopped_or_upgrading() {
         for (state, stopped, version, disk, expected) in [
-            ("streaming", false, 3, "ok", (true, true)),
-            ("streaming", false, 3, "nearly full", (false, true)),
-            ("failed", false, 3, "ok", (false, true)),
-            ("paused", false, 3, "ok", (false, false)),
-            ("streaming", true, 3, "ok", (false, false)),
-            ("streaming", false, 2, "ok", (false, false)),
+            ("streaming", false, 4, "ok", (true, true)),
+            ("streaming", false, 4, "nearly full", (false, true)),
+            ("failed", false, 4, "ok", (false, true)),
+            ("paused", false, 4, "ok", (false, false)),
+            ("streaming", true, 4, "ok", (false, false)),
+            ("streaming", false, 3, "ok", (false, false)),
         ] {
             let status = serde_json::json!({
                 "node": 1, "role": "leader", "term": 1, "commit": 1, "applied": 1, "last": 1, "first": 1,
@@ -341,7 +341,7 @@ mod tests {
             let bytes = tracked(&[("t", "a INT")]).encode(version).expect("small");
             History::decode(&bytes).map(Arc::new)
         };
-        let (old, mut schedule) = (stored(Version::SECOND), Schedule::default());
+        let (old, mut schedule) = (stored(Version::THIRD), Schedule::default());
         let mixed = Some(Conditions {
             generation: 0,
             is_old_format: true,
@@ -355,7 +355,7 @@ mod tests {
         };
         assert_eq!(schedule.next(60_000, STREAMING, old.as_ref()), Some(all));
         assert_eq!(
-            schedule.next(60_000, STREAMING, stored(Version::THIRD).as_ref()),
+            schedule.next(60_000, STREAMING, stored(Version::FOURTH).as_ref()),
             None
         );
     }

@@ -3,8 +3,8 @@
 //! | form | cluster version | content |
 //! |---|---|---|
 //! | 1 | 1 | [`HistoryV1`] |
-//! | 2 | 3 | [`History`] itself, which adds column types, indexes and foreign keys |
-//! | 3 | 3 | [`HistoryV1`] and its [`Coverage`], for a schema that is too large for form 2 |
+//! | 2 | 4 | [`History`] itself, which adds column types, indexes and foreign keys |
+//! | 3 | 4 | [`HistoryV1`] and its [`Coverage`], for a schema that is too large for form 2 |
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -29,7 +29,7 @@ impl History {
     /// Encodes the history in the newest form that this cluster version allows and that fits in one
     /// Raft log entry. Returns None if none fits.
     pub fn encode(&self, version: Version) -> Option<Vec<u8>> {
-        match version >= Version::THIRD {
+        match version >= Version::FOURTH {
             true => pack(2, self).or_else(|| pack(3, &(HistoryV1::from(self), &self.coverage))),
             false => pack(1, &HistoryV1::from(self)),
         }

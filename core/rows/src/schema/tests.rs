@@ -347,7 +347,7 @@ fn first_form_is_written_below_cluster_version_3_and_can_be_continued() {
     let mut history = History::default();
     follow(&mut history, "CREATE TABLE t (a INT UNSIGNED KEY)");
     let [first, second] =
-        [Version::SECOND, Version::THIRD].map(|version| history.encode(version).expect("small"));
+        [Version::THIRD, Version::FOURTH].map(|version| history.encode(version).expect("small"));
     assert_eq!(History::decode(&second), Some(history));
     let released = b"\x01\0\0\0\x01\x01d\x01t\x01\x01\x02\x01\x01a\0\x04\x01\0\0\x01\0\0";
     assert_eq!(

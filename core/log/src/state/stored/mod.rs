@@ -8,6 +8,7 @@
 pub mod v1;
 pub mod v2;
 pub mod v3;
+pub mod v4;
 
 use kingbus_base::version::{Unreadable, Version};
 use serde::Serialize;

@@ -1,6 +1,5 @@
 //! Defines the stored formats of cluster version 3, which adds the failover reconciler's intents, the
-//! content of the last transaction, the commit times of the current file, standing down, who
-//! started or stopped the schema history, the query server, snapshots, sinks and streams.
+//! content of the last transaction, the commit times of the current file, and standing down.
 //!
 //! State is stored as in version 2, followed by an [`Extension`] for the state and one for its base.
 //! They are omitted while they are all empty.
@@ -13,13 +12,10 @@ use super::v2;
 use crate::state::applied::Applied;
 use crate::state::base::Base;
 use crate::state::catalog::{self, SourceUpdate, StandDown};
-use crate::state::cdc::{Cdc, CdcChange};
 use crate::state::commit_times::CommitTimes;
 use crate::state::failover_state::{FailoverChange, Policy};
 use crate::state::intents::Intents;
 use crate::state::meta::LastTransaction;
-use crate::state::schemas::Tracking;
-use crate::state::streams::{Placement, Registry, RegistryChange};
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 pub struct Extension {
@@ -28,10 +24,6 @@ pub struct Extension {
     stood_down: Option<StandDown>,
     last: Option<LastTransaction>,
     commit_times: Option<CommitTimes>,
-    schema_tracking: Tracking,
-    cdc: Cdc,
-    registry: Registry,
-    placement: Placement,
 }
 
 /// The extensions of a state and of its base.
@@ -59,17 +51,6 @@ pub enum Command {
         number: u64,
         update: Box<SourceUpdate>,
     },
-    Cdc {
-        by: u64,
-        number: u64,
-        change: Box<CdcChange>,
-    },
-    Registry {
-        by: u64,
-        number: u64,
-        change: Box<RegistryChange>,
-    },
-    Place(Placement),
 }
 
 impl Extensions {
@@ -81,10 +62,6 @@ impl Extensions {
             stood_down: applied.catalog.stood_down,
             last: applied.last.filter(|last| last.tail.is_some()),
             commit_times: applied.commit_times,
-            schema_tracking: applied.schema_tracking,
-            cdc: applied.catalog.cdc.clone(),
-            registry: applied.catalog.registry.clone(),
-            placement: applied.catalog.placement.clone(),
         });
         Extensions(all.collect())
     }
@@ -113,10 +90,6 @@ impl Extension {
         applied.catalog.stood_down = self.stood_down;
         applied.last = self.last.or(applied.last);
         applied.commit_times = self.commit_times;
-        applied.schema_tracking = self.schema_tracking;
-        applied.catalog.cdc = self.cdc;
-        applied.catalog.registry = self.registry;
-        applied.catalog.placement = self.placement;
     }
 }
 
@@ -162,11 +135,6 @@ impl From<Command> for catalog::Command {
                 change: FailoverChange::Policy(policy),
             },
             Command::SetIntents(intents) => catalog::Command::SetIntents(intents),
-            Command::Cdc { by, number, change } => catalog::Command::Cdc { by, number, change },
-            Command::Registry { by, number, change } => {
-                catalog::Command::Registry { by, number, change }
-            }
-            Command::Place(placement) => catalog::Command::Place(placement),
             Command::StandDown(reason) => catalog::Command::StandDown(reason),
             Command::UpdateSource { by, number, update } => {
                 catalog::Command::UpdateSource { by, number, update }

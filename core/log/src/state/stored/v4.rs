@@ -1,0 +1,140 @@
+//! Defines the stored formats of cluster version 4, which adds the mode of schema tracking, the query
+//! server, snapshots, sinks and streams.
+//!
+//! State is stored as in version 3, followed by an [`Extension`] for the state and one for its base.
+//! They are omitted while they are all empty.
+
+use kingbus_base::version::{Unreadable, Version};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{v2, v3};
+use crate::state::applied::Applied;
+use crate::state::base::Base;
+use crate::state::catalog;
+use crate::state::cdc::{Cdc, CdcChange};
+use crate::state::schemas::Tracking;
+use crate::state::streams::{Placement, Registry, RegistryChange};
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub struct Extension {
+    schema_tracking: Tracking,
+    cdc: Cdc,
+    registry: Registry,
+    placement: Placement,
+}
+
+/// The extensions of a state and of its base: those of version 3, then those of version 4.
+#[derive(Serialize, Deserialize)]
+pub struct Extensions(v3::Extensions, Vec<Extension>);
+
+#[derive(Serialize, Deserialize)]
+pub enum Command {
+    Purge {
+        by: u64,
+        number: u64,
+        base: Box<v2::Base>,
+        extensions: Extensions,
+    },
+    SetClusterVersion(Version),
+    Cdc {
+        by: u64,
+        number: u64,
+        change: Box<CdcChange>,
+    },
+    Registry {
+        by: u64,
+        number: u64,
+        change: Box<RegistryChange>,
+    },
+    Place(Placement),
+}
+
+impl Extensions {
+    /// Returns `None` if version 3 can represent the state.
+    pub fn of(applied: &Applied) -> Option<Extensions> {
+        let base = applied.base.as_ref().map(|base| &base.applied);
+        let all = [applied].into_iter().chain(base).map(|applied| Extension {
+            schema_tracking: applied.schema_tracking,
+            cdc: applied.catalog.cdc.clone(),
+            registry: applied.catalog.registry.clone(),
+            placement: applied.catalog.placement.clone(),
+        });
+        let all: Vec<Extension> = all.collect();
+        let is_needed = all.iter().any(|one| *one != Extension::default());
+        is_needed.then(|| Extensions(v3::Extensions::of(applied), all))
+    }
+
+    /// Completes a state that was decoded from its version 2 part.
+    pub fn restore(self, applied: &mut Applied) {
+        self.0.restore(applied);
+        let mut extensions = self.1.into_iter();
+        extensions.next().unwrap_or_default().restore(applied);
+        if let Some(base) = &mut applied.base {
+            extensions
+                .next()
+                .unwrap_or_default()
+                .restore(&mut base.applied);
+        }
+    }
+}
+
+impl Extension {
+    fn restore(self, applied: &mut Applied) {
+        applied.schema_tracking = self.schema_tracking;
+        applied.catalog.cdc = self.cdc;
+        applied.catalog.registry = self.registry;
+        applied.catalog.placement = self.placement;
+    }
+}
+
+/// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
+/// contains the version 2 part of `applied`.
+pub fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
+    let Some(extensions) = Extensions::of(applied) else {
+        return v3::encode(first, body, applied);
+    };
+    assert!(
+        applied.cluster_version >= Version::FOURTH,
+        "the state needs cluster version 4"
+    );
+    super::encode(
+        &[first + applied.cluster_version.0 - 1],
+        &(body, extensions),
+    )
+}
+
+/// Decodes the output of [`encode`], without its prefix byte.
+pub fn decode<T: DeserializeOwned>(
+    version: Version,
+    body: &[u8],
+) -> Result<(T, Extensions), Unreadable> {
+    match v3::decode(version, body) {
+        Ok((value, extensions)) => Ok((value, Extensions(extensions, Vec::new()))),
+        Err(_) if version >= Version::FOURTH => super::decode(body),
+        Err(error) => Err(error),
+    }
+}
+
+impl From<Command> for catalog::Command {
+    fn from(command: Command) -> catalog::Command {
+        match command {
+            Command::Purge {
+                by,
+                number,
+                base,
+                extensions,
+            } => {
+                let mut base: Box<Base> = Box::new((*base).into());
+                extensions.restore(&mut base.applied);
+                catalog::Command::Purge { by, number, base }
+            }
+            Command::SetClusterVersion(version) => catalog::Command::SetClusterVersion(version),
+            Command::Cdc { by, number, change } => catalog::Command::Cdc { by, number, change },
+            Command::Registry { by, number, change } => {
+                catalog::Command::Registry { by, number, change }
+            }
+            Command::Place(placement) => catalog::Command::Place(placement),
+        }
+    }
+}
