@@ -7,6 +7,7 @@ use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::{Index, NodeId, SegmentId, Span, Term};
 use kingbus_core::binlog::event::{Header, kind};
 use kingbus_core::binlog::gtid::{GtidSet, Tsid, Uuid};
+use kingbus_core::failover::mysql::FIXED_CLOCK_S;
 use kingbus_core::log::Recovered;
 use kingbus_core::log::members::{Member, Members};
 use kingbus_core::log::state::applied::Applied;
@@ -26,6 +27,8 @@ struct Alone {
     members: Members,
     /// Number of intervals in the GTID set before the only binlog file that can be purged.
     pieces: u64,
+    /// Whether a file with the date 2033 follows the old file.
+    has_misdated: bool,
     /// How many times the index was queried for files.
     searches: u64,
 }
@@ -52,6 +55,7 @@ impl Alone {
             node: Node::new(config, Recovered::default()),
             members,
             pieces: PIECES_MANY,
+            has_misdated: false,
             searches: 0,
         }
     }
@@ -101,11 +105,19 @@ impl Alone {
             } => Some(DiskInput::Written { seq: *seq }),
             DiskEffect::ReadFiles { token, .. } => Some(DiskInput::Files {
                 token: *token,
-                files: vec![file()],
+                files: [file()]
+                    .into_iter()
+                    .chain(self.has_misdated.then(misdated_file))
+                    .collect(),
             }),
-            DiskEffect::ReadBody { token, .. } => Some(DiskInput::Body {
+            DiskEffect::ReadBody { token, span } => Some(DiskInput::Body {
                 token: *token,
-                body: head_of_file().into(),
+                body: head_of_file(if *span == file().span {
+                    BEGUN as u32
+                } else {
+                    FIXED_CLOCK_S
+                })
+                .into(),
             }),
             DiskEffect::ReadCheckpoint { token, .. } => Some(DiskInput::Checkpoint {
                 token: *token,
@@ -185,9 +197,20 @@ fn file() -> BinlogFile {
 /// Creation time of that file, in Unix seconds.
 const BEGUN: u64 = 1_700_000_000;
 
-fn head_of_file() -> Vec<u8> {
+/// Returns a file that an earlier version has rotated in a switchover.
+fn misdated_file() -> BinlogFile {
+    let mut misdated = BinlogFile {
+        ordinal: 3,
+        first: Index(4),
+        ..file()
+    };
+    misdated.span.offset += 100;
+    misdated
+}
+
+fn head_of_file(timestamp: u32) -> Vec<u8> {
     let head = Header {
-        timestamp: BEGUN as u32,
+        timestamp,
         kind: kind::FORMAT_DESCRIPTION,
         server_id: 1,
         len: 100,
@@ -247,6 +270,16 @@ fn file_is_purged_once_it_is_old_enough() {
         ..Limits::default()
     });
     assert_eq!(alone.status_after(BEGUN + 3_000).first, 1);
+    assert_eq!(alone.status_after(BEGUN + 3_600).first, file().first.0);
+}
+
+#[test]
+fn file_dated_2033_does_not_keep_older_files() {
+    let mut alone = Alone::with_an_old_file(Limits {
+        seconds: Some(3_600),
+        ..Limits::default()
+    });
+    alone.has_misdated = true;
     assert_eq!(alone.status_after(BEGUN + 3_600).first, file().first.0);
 }
 

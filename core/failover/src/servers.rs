@@ -48,6 +48,8 @@ pub(crate) struct Watch {
     pub(crate) store_at_visits: [Option<GtidSet>; 2],
     /// The channel that was last identified as ours.
     pub(crate) own_channel: Option<String>,
+    /// Whether this leader has renewed the dates of the variables that kingbus has persisted there.
+    pub(crate) is_redated: bool,
 }
 
 /// How a server responded to the latest visit.

@@ -4,7 +4,7 @@ use kingbus_api::dump::split_until;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::mysql::{
-    Action, Channel, Observation, Question, StoreAccount, printable, without_literals,
+    Action, Channel, Details, Observation, Question, StoreAccount, printable, without_literals,
 };
 use kingbus_source::{Release, Reply};
 
@@ -143,7 +143,7 @@ impl<'a> Server<'a> {
     }
 
     fn ask(&mut self, question: Question) -> Result<(), String> {
-        let Some(sql) = question.sql(&self.seen, false) else {
+        let Some(sql) = question.sql(&self.seen, Details::default()) else {
             return Ok(());
         };
         let reply = (self.connection)(&sql)?;

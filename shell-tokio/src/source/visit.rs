@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use kingbus_core::api::streams::login_name;
 use kingbus_core::failover::mysql::{
-    Conversation, Next, Observation, StoreAccount, Visit, VisitResult,
+    Conversation, Details, Next, Observation, StoreAccount, Visit, VisitResult,
 };
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::source::{Client, ClientOutput};
@@ -38,7 +38,7 @@ pub async fn inspect(
 ) -> Result<Observation, String> {
     let visit = Visit {
         change: None,
-        with_sessions: false,
+        details: Details::default(),
     };
     let result = run(identity, config, server, &visit, None).await;
     result.observed.map_err(|unobserved| unobserved.text)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kingbus_core::failover::mysql::{
-    Action, Change, ChangeError, Conversation, Next, Observation, StoreAccount, Visit,
+    Action, Change, ChangeError, Conversation, Details, Next, Observation, StoreAccount, Visit,
 };
 use kingbus_core::source::Reply;
 use kingbus_tests::mysqld::Version;
@@ -186,7 +186,10 @@ impl<S: Subject> Player<S> {
     ) -> Option<Observation> {
         let visit = Visit {
             change,
-            with_sessions: true,
+            details: Details {
+                sessions: true,
+                authors: true,
+            },
         };
         let mut conversation = Conversation::new(&visit, &self.store);
         let login = self.subject.connect(&account(revoked));

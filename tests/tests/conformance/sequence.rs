@@ -180,6 +180,10 @@ fn episodes(rng: &mut Rng) -> Vec<Vec<Step>> {
             Send(Role::App, WRITE),
             Step::Restart,
             Step::StaleFence,
+            Change(vec![
+                Repersist("rpl_semi_sync_source_timeout"),
+                Unpersist("read_only"),
+            ]),
             Change(remove()),
         ],
         vec![

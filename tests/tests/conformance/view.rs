@@ -42,9 +42,17 @@ pub fn add_settings(view: &mut View, seen: &Observation, version: Version) {
     for (name, value) in seen.variables.iter().filter(|(name, _)| is_compared(name)) {
         set(view, name, value);
     }
+    let is_persisted = |name: &&String| seen.persisted.iter().any(|all| all.contains_key(*name));
+    let own: Vec<_> = seen
+        .set_by_kingbus
+        .iter()
+        .flatten()
+        .filter(is_persisted)
+        .collect();
     let values = [
         ("persisted", format!("{:?}", seen.persisted)),
         ("set at runtime", format!("{:?}", seen.set_at_runtime)),
+        ("set by kingbus", format!("{own:?}")),
         ("old semi-sync", seen.has_old_semi_sync.to_string()),
         ("privileges", format!("{:?}", seen.privileges)),
         ("group", format!("{:?}", seen.group)),

@@ -9,6 +9,8 @@ use kingbus_log::state::intents::{Persisted, SemiSyncSettings};
 use kingbus_source::Release;
 use serde::Serialize;
 
+use super::observation::{ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
+
 const CHANNELS: Release = Release([5, 7, 6]);
 const REPLICA_KEYWORDS: Release = Release([8, 0, 23]);
 
@@ -19,6 +21,10 @@ pub enum Action {
     Unfence,
     /// Make `read_only` and `super_read_only` have these values after a restart.
     Persist(Persisted),
+    /// Persist a variable's running value again, which renews its date. The name is that of MySQL 8.4.
+    Repersist(&'static str),
+    /// Remove `read_only` or `super_read_only` from the persisted variables.
+    Unpersist(&'static str),
     /// Set `offline_mode`, which disconnects and refuses unprivileged clients.
     SetOffline(bool),
     /// End a session.
@@ -99,12 +105,14 @@ impl Dialect {
         } else {
             "GLOBAL"
         };
+        format!("SET {scope} {} = {value}", self.spelled(name))
+    }
+
+    /// Returns the server's name for `read_only`, `super_read_only` or a semi-sync variable of MySQL 8.4.
+    pub fn spelled(self, name: &str) -> String {
         match self.has_old_semi_sync {
-            true => format!(
-                "SET {scope} rpl_semi_sync_master_{} = {value}",
-                name.replace("replica", "slave")
-            ),
-            false => format!("SET {scope} rpl_semi_sync_source_{name} = {value}"),
+            true => name.replace("source", "master").replace("replica", "slave"),
+            false => name.to_owned(),
         }
     }
 }
@@ -118,12 +126,15 @@ impl Action {
             // This also clears `super_read_only`.
             Action::Unfence => "SET GLOBAL read_only = OFF".to_owned(),
             Action::Persist(values) => return persist(*values, dialect),
+            Action::Repersist(name) => {
+                let name = dialect.spelled(name);
+                format!("SET PERSIST {name} = @@GLOBAL.{name}")
+            }
+            Action::Unpersist(name) => format!("RESET PERSIST IF EXISTS {name}"),
             Action::SetOffline(is_on) => format!("SET GLOBAL offline_mode = {}", on_off(*is_on)),
             Action::Kill(session) => format!("KILL {session}"),
             Action::EnableSemiSync(settings) => return enable_semi_sync(*settings, dialect),
-            Action::DisableSemiSync { persist } => {
-                dialect.set_semi_sync(*persist, "enabled", "OFF")
-            }
+            Action::DisableSemiSync { persist } => dialect.set_semi_sync(*persist, ENABLED, "OFF"),
             Action::Start(name, threads) => {
                 format!("START {replica}{}{}", threads.sql(), dialect.channel(name))
             }
@@ -176,10 +187,10 @@ fn persist(values: Persisted, dialect: Dialect) -> Vec<String> {
 
 fn enable_semi_sync(settings: SemiSyncSettings, dialect: Dialect) -> Vec<String> {
     let mut all = vec![
-        dialect.set_semi_sync(true, "timeout", settings.timeout_ms),
+        dialect.set_semi_sync(true, TIMEOUT, settings.timeout_ms),
         dialect.set_semi_sync(
             true,
-            "wait_no_replica",
+            WAIT_NO_REPLICA,
             on_off(settings.waits_without_replica),
         ),
     ];
@@ -189,9 +200,9 @@ fn enable_semi_sync(settings: SemiSyncSettings, dialect: Dialect) -> Vec<String>
         } else {
             "'AFTER_SYNC'"
         };
-        all.push(dialect.set_semi_sync(true, "wait_point", point));
+        all.push(dialect.set_semi_sync(true, WAIT_POINT, point));
     }
-    all.push(dialect.set_semi_sync(true, "enabled", "ON"));
+    all.push(dialect.set_semi_sync(true, ENABLED, "ON"));
     all
 }
 
@@ -238,6 +249,8 @@ impl fmt::Display for Action {
             Action::Fence => f.write_str("make it read-only"),
             Action::Unfence => f.write_str("clear read_only"),
             Action::Persist(_) => f.write_str("persist its role if it has SET PERSIST"),
+            Action::Repersist(name) => write!(f, "renew the date of the persisted {name}"),
+            Action::Unpersist(name) => write!(f, "remove the persisted {name}"),
             Action::SetOffline(is_on) => write!(f, "set offline_mode to {}", on_off(*is_on)),
             Action::Kill(session) => write!(f, "kill session {session}"),
             Action::EnableSemiSync(_) => f.write_str("enable semi-sync"),

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::action::{Action, Dialect, StoreAccount};
 use super::observation::Observation;
-use super::questions::{LOCK, Question};
+use super::questions::{Details, LOCK, Question};
 use super::{printable, without_literals};
 
 /// `ER_PARSE_ERROR`, whose message quotes the statement.
@@ -33,8 +33,7 @@ const CHANGE_MS_MAX: u64 = 10_000;
 #[derive(Clone, Debug, Serialize)]
 pub struct Visit {
     pub change: Option<Change>,
-    /// Whether to list the client sessions, which is too expensive to do all the time.
-    pub with_sessions: bool,
+    pub details: Details,
 }
 
 /// Actions that were planned for one run of a server.
@@ -99,7 +98,7 @@ pub struct Conversation {
     /// The step whose reply is awaited.
     current: Option<Step>,
     seen: Result<Observation, String>,
-    with_sessions: bool,
+    details: Details,
     error: Option<ChangeError>,
 }
 
@@ -131,7 +130,8 @@ impl Conversation {
                 .actions
                 .iter()
                 .flat_map(|one| one.statements(change.dialect, store));
-            steps.extend([Step::Ask(Question::Status), Step::CheckBoot(change.boot)]);
+            steps.extend(Question::BOOT.map(Step::Ask));
+            steps.push_back(Step::CheckBoot(change.boot));
             steps.extend(
                 [Step::Lock, Step::Permit]
                     .into_iter()
@@ -140,12 +140,13 @@ impl Conversation {
             steps.extend(statements.map(Step::Execute));
             steps.extend(change.needs_lock.then_some(Step::Unlock));
         }
-        steps.extend(Question::ALL.map(Step::Ask));
+        steps.extend(Question::BOOT.map(Step::Ask));
+        steps.extend(Question::STATE.map(Step::Ask));
         Conversation {
             steps,
             current: None,
             seen: Ok(Observation::default()),
-            with_sessions: visit.with_sessions,
+            details: visit.details,
             error: None,
         }
     }
@@ -161,7 +162,7 @@ impl Conversation {
             && let Some(step) = self.steps.pop_front()
         {
             let next = match &step {
-                Step::Ask(question) => question.sql(seen, self.with_sessions).map(Next::Query),
+                Step::Ask(question) => question.sql(seen, self.details).map(Next::Query),
                 Step::Unlock => Some(Next::Query(format!("DO RELEASE_LOCK('{LOCK}')"))),
                 _ if self.error.is_some() => None,
                 Step::CheckBoot(boot) => {
@@ -226,6 +227,6 @@ impl Conversation {
         let text = format!("`{statement}` failed with error {code}: {message}");
         self.error = Some(ChangeError::Rejected { code, text });
         // The sessions show what blocked the statement.
-        self.with_sessions = true;
+        self.details.sessions = true;
     }
 }

@@ -10,8 +10,9 @@ mod questions;
 pub use action::{Action, Dialect, StoreAccount, Threads};
 pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
 pub use observation::{Channel, FOREVER_MS, Group, Observation, Session};
+pub(crate) use observation::{ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 pub use privileges::Privilege;
-pub use questions::Question;
+pub use questions::{Details, FIXED_CLOCK_S, Question};
 
 /// `ER_LOCK_WAIT_TIMEOUT`.
 pub(crate) const LOCK_WAIT_TIMEOUT: u16 = 1205;

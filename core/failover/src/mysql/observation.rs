@@ -17,10 +17,10 @@ use super::action::Dialect;
 /// A semi-sync timeout from this value on outlasts any failover.
 pub const FOREVER_MS: u64 = 3_600_000;
 
-const ENABLED: &str = "rpl_semi_sync_source_enabled";
-const TIMEOUT: &str = "rpl_semi_sync_source_timeout";
-const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
-const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
+pub(crate) const ENABLED: &str = "rpl_semi_sync_source_enabled";
+pub(crate) const TIMEOUT: &str = "rpl_semi_sync_source_timeout";
+pub(crate) const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
+pub(crate) const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
 
 /// The state of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +41,8 @@ pub struct Observation {
     pub persisted: Option<BTreeMap<String, String>>,
     /// Variables whose current value does not come from an option file or the command line.
     pub set_at_runtime: BTreeSet<String>,
+    /// Variables that kingbus was the last to set, if they were requested.
+    pub set_by_kingbus: Option<BTreeSet<String>>,
     /// Whether the semi-sync plugin names its variables with `master` and `slave`.
     pub has_old_semi_sync: bool,
     /// Read after `variables`, so it is final if the server is read-only and does not replicate.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_source::{Release, Reply};
+use serde::Serialize;
 
 use super::observation::{Channel, Group, Observation, Session};
 use super::privileges::{Privilege, parse_grant};
@@ -24,11 +25,14 @@ const ACCESS_DENIED: &str = "1045";
 /// The errors for a missing privilege: on a database, on a table, on a column, and global.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 
-/// The server computes `Uptime` from the session's timestamp. With a fixed timestamp, it changes only
-/// when the server restarts. `wait_timeout` ends the session of a suspended node before another leader
-/// can have given up on the server.
-const SESSION: &str = "SET SESSION timestamp = 2000000000, lock_wait_timeout = 1, wait_timeout = 4, \
-    autocommit = 1, time_zone = 'SYSTEM', sql_mode = 'NO_BACKSLASH_ESCAPES'";
+/// `wait_timeout` ends the session of a suspended node before another leader can have given up on the
+/// server.
+const SESSION: &str = "SET SESSION lock_wait_timeout = 1, wait_timeout = 4, autocommit = 1, \
+    time_zone = 'SYSTEM', sql_mode = 'NO_BACKSLASH_ESCAPES'";
+
+/// A server computes `Uptime` from the session's clock, so with this fixed time it changes only at a
+/// restart. The clock also dates binlog files and persisted variables, so it is fixed for one query only.
+pub const FIXED_CLOCK_S: u32 = 2_000_000_000;
 
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_semi_sync_%' OR Variable_name \
     IN ('read_only', 'super_read_only', 'offline_mode', 'server_id', 'gtid_mode', 'log_bin', \
@@ -48,6 +52,10 @@ const PERSISTED: &str = "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_s
 
 const SET_AT_RUNTIME: &str = "SELECT VARIABLE_NAME FROM performance_schema.variables_info \
     WHERE VARIABLE_NAME LIKE 'rpl_semi_sync_%' AND VARIABLE_SOURCE IN ('DYNAMIC', 'PERSISTED')";
+
+/// A date in the future identifies those of an account that kingbus used earlier.
+const SET_BY_KINGBUS: &str = "SELECT VARIABLE_NAME FROM performance_schema.variables_info \
+    WHERE SET_USER = SUBSTRING_INDEX(CURRENT_USER(), '@', 1) OR SET_TIME > NOW() + INTERVAL 1 DAY";
 
 const MARIADB_SET_AT_RUNTIME: &str = "SELECT VARIABLE_NAME FROM information_schema.system_variables \
     WHERE VARIABLE_NAME LIKE 'RPL_SEMI_SYNC_%' AND GLOBAL_VALUE_ORIGIN = 'SQL'";
@@ -72,6 +80,15 @@ const WRITES: [&str; 10] = [
     "OPTIMIZE",
 ];
 
+/// The parts of an observation that are too expensive to read at every visit.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Details {
+    /// The client sessions.
+    pub sessions: bool,
+    /// Which variables kingbus has set.
+    pub authors: bool,
+}
+
 /// A query about a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
@@ -81,9 +98,14 @@ pub enum Question {
     /// The same for a server without a UUID.
     MariadbIdentity,
     Variables,
+    FixClock,
     Status,
+    ResetClock,
+    /// Replaces the fixed clock, which `secure_timestamp` can forbid.
+    MariadbBoot,
     Persisted,
     SetAtRuntime,
+    SetByKingbus,
     Channels,
     Gtids,
     Grants,
@@ -96,14 +118,22 @@ pub enum Question {
 }
 
 impl Question {
-    /// The queries of an observation, in order.
-    pub(super) const ALL: [Question; 13] = [
+    /// The queries that identify a server and its boot. Every observation starts with them.
+    pub(super) const BOOT: [Question; 6] = [
         Question::Identity,
         Question::MariadbIdentity,
-        Question::Variables,
+        Question::FixClock,
         Question::Status,
+        Question::ResetClock,
+        Question::MariadbBoot,
+    ];
+
+    /// The other queries of an observation, in order.
+    pub(super) const STATE: [Question; 11] = [
+        Question::Variables,
         Question::Persisted,
         Question::SetAtRuntime,
+        Question::SetByKingbus,
         Question::Channels,
         Question::Gtids,
         Question::Grants,
@@ -114,11 +144,11 @@ impl Question {
     ];
 
     /// Returns the SQL, or `None` if the answers so far show that the query does not apply.
-    pub fn sql(self, seen: &Observation, with_sessions: bool) -> Option<String> {
+    pub fn sql(self, seen: &Observation, details: Details) -> Option<String> {
         let can_persist = seen.release() >= PERSIST && seen.is_on("persisted_globals_load");
         let sql = match self {
             Question::Session if injected(Bug::FenceUnbounded) => {
-                "SET SESSION timestamp = 2000000000"
+                "SET SESSION wait_timeout = 28800"
             }
             Question::Session => SESSION,
             Question::Identity => {
@@ -132,7 +162,16 @@ impl Question {
                         "SELECT VERSION(), @@GLOBAL.server_id, CURRENT_USER(), IS_USED_LOCK('{LOCK}')"
                     )
                 };
-                return seen.version.is_empty().then(sql);
+                return (seen.version.is_empty() || seen.is_mariadb()).then(sql);
+            }
+            Question::FixClock | Question::ResetClock if seen.is_mariadb() => return None,
+            Question::FixClock => return Some(format!("SET SESSION timestamp = {FIXED_CLOCK_S}")),
+            Question::ResetClock => "SET SESSION timestamp = DEFAULT",
+            Question::MariadbBoot if seen.is_mariadb() => {
+                return Some(format!(
+                    "SELECT {FIXED_CLOCK_S} - UNIX_TIMESTAMP() + CAST(VARIABLE_VALUE AS SIGNED) \
+                     FROM information_schema.global_status WHERE VARIABLE_NAME = 'UPTIME'"
+                ));
             }
             Question::Variables if seen.is_mariadb() => {
                 return Some([VARIABLES, MARIADB_VARIABLES].concat());
@@ -149,6 +188,7 @@ impl Question {
             Question::Status => STATUS,
             Question::Persisted if can_persist => PERSISTED,
             Question::SetAtRuntime if can_persist && seen.semi_sync().is_some() => SET_AT_RUNTIME,
+            Question::SetByKingbus if can_persist && details.authors => SET_BY_KINGBUS,
             Question::Channels => return Some(format!("SHOW {} STATUS", seen.dialect().replica())),
             Question::Gtids => "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged",
             Question::Grants => "SHOW GRANTS",
@@ -157,9 +197,11 @@ impl Question {
             Question::Membership if seen.group.is_some() => {
                 "SELECT group_replication_get_write_concurrency()"
             }
-            Question::Sessions if with_sessions && seen.has(Privilege::Process) => SESSIONS,
+            Question::Sessions if details.sessions && seen.has(Privilege::Process) => SESSIONS,
             // It needs the binlog's lock, which a rotation holds while it waits for stuck commits.
-            Question::BinlogFilters if with_sessions && seen.waiting_commits() > 0 => return None,
+            Question::BinlogFilters if details.sessions && seen.waiting_commits() > 0 => {
+                return None;
+            }
             Question::BinlogFilters
                 if seen.release() >= SHOW_BINARY_LOG_STATUS && !seen.is_mariadb() =>
             {
@@ -168,6 +210,8 @@ impl Question {
             Question::BinlogFilters => "SHOW MASTER STATUS",
             Question::Persisted
             | Question::SetAtRuntime
+            | Question::SetByKingbus
+            | Question::MariadbBoot
             | Question::Membership
             | Question::Sessions => {
                 return None;
@@ -208,7 +252,7 @@ impl Question {
     fn parse(self, seen: &mut Observation, columns: &[String], rows: &[Vec<String>]) -> Option<()> {
         let firsts = || rows.iter().filter_map(|row| row.first());
         match self {
-            Question::Session => {}
+            Question::Session | Question::FixClock | Question::ResetClock => {}
             Question::Identity | Question::MariadbIdentity => {
                 let [version, uuid, account, holder] = rows.first()?.as_slice() else {
                     return None;
@@ -232,7 +276,11 @@ impl Question {
                 seen.status = pairs(rows)?;
                 seen.boot = seen.status.get("uptime")?.parse::<i128>().ok()? as i64;
             }
+            Question::MariadbBoot => seen.boot = firsts().next()?.parse().ok()?,
             Question::Persisted => seen.persisted = Some(pairs(rows)?),
+            Question::SetByKingbus => {
+                seen.set_by_kingbus = Some(firsts().map(|name| modern(name)).collect())
+            }
             Question::SetAtRuntime => {
                 seen.set_at_runtime = firsts().map(|name| modern(name)).collect()
             }

@@ -8,6 +8,7 @@ mod fence;
 mod observe;
 mod operation;
 mod promotion;
+mod redate;
 mod replication;
 mod start;
 
@@ -100,17 +101,14 @@ impl<'a> Planner<'a> {
     }
 
     pub(crate) fn run(mut self) {
-        let (view, intents) = (self.view, self.view.intents);
-        let progress = &self.state.progress;
-        let is_busy = intents.operation.is_some()
-            || intents.promotion.is_some()
-            || self.state.request.is_some();
+        let (view, progress) = (self.view, &self.state.progress);
+
         let has_news = self
             .state
             .servers
             .values()
             .any(|watch| watch.finished_at == view.now);
-        if !is_busy
+        if self.is_calm()
             && !has_news
             && progress.step.1.is_none()
             && view.ms_since(progress.planned_at) < IDLE_MS
@@ -136,6 +134,9 @@ impl<'a> Planner<'a> {
                 (None, None) => self.watch_source(),
             }
             self.correct_drift();
+            if self.is_calm() && self.next.is_none() {
+                self.redate_variables();
+            }
         }
         self.refuse_request();
         self.run_after_hook();
@@ -289,7 +290,7 @@ impl<'a> Planner<'a> {
     }
 
     fn visit(&mut self, server: &Server, change: Option<Change>) {
-        let with_sessions = self.needs_sessions(server);
+        let details = self.details(server);
         let (Some(definition), Some(watch)) = (
             self.view.definition(server),
             self.state.servers.get_mut(server),
@@ -308,13 +309,7 @@ impl<'a> Planner<'a> {
         });
         let task = match server.is_service() {
             true => Task::Resolve(server.host.clone()),
-            false => Task::Visit(
-                Box::new(definition.clone()),
-                Visit {
-                    change,
-                    with_sessions,
-                },
-            ),
+            false => Task::Visit(Box::new(definition.clone()), Visit { change, details }),
         };
         self.state.out.push_back(Output::Run(number, task));
     }
@@ -340,6 +335,12 @@ impl<'a> Planner<'a> {
         self.view
             .source()
             .expect("the rules run only with a source")
+    }
+
+    /// Whether no operation is in progress or requested.
+    fn is_calm(&self) -> bool {
+        let intents = self.view.intents;
+        intents.operation.is_none() && intents.promotion.is_none() && self.state.request.is_none()
     }
 
     fn step_ms(&self) -> u64 {

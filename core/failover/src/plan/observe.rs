@@ -5,6 +5,7 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Phase};
 
 use super::Planner;
+use crate::mysql::Details;
 use crate::servers::{Reach, Watch};
 use crate::view::Stream;
 
@@ -134,8 +135,15 @@ impl Planner<'_> {
         is_down || awaits_promotion || intents.operation.is_some() || intents.promotion.is_some()
     }
 
+    pub(super) fn details(&self, server: &Server) -> Details {
+        Details {
+            sessions: self.needs_sessions(server),
+            authors: self.watch(server).is_some_and(|watch| !watch.is_redated),
+        }
+    }
+
     /// Whether the client sessions of this server can hold up a fence.
-    pub(super) fn needs_sessions(&self, server: &Server) -> bool {
+    fn needs_sessions(&self, server: &Server) -> bool {
         let intents = self.view.intents;
         let is_preparing = |cause, phase| cause == Cause::Switchover && phase == Phase::Preparing;
         let is_next = intents

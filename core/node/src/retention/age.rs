@@ -11,6 +11,7 @@ use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Index;
 use kingbus_binlog::event::Header;
+use kingbus_failover::mysql::FIXED_CLOCK_S;
 use kingbus_log::state::index::{BinlogFile, Row};
 use serde::Serialize;
 
@@ -174,9 +175,14 @@ impl RetentionHandler<'_> {
         let file = &ages.files[middle];
         let head = Header::parse(file.header_in(body).0).expect("a file begins with an event");
         let changes = ages.dated.iter().filter(|(first, _)| *first <= file.first);
-        let begun = changes.fold(u64::from(head.timestamp), |begun, (_, last)| {
-            begun.max(*last)
-        });
+        let follows_change = ages.dated.iter().any(|(first, _)| *first == file.first);
+        let created = match head.timestamp {
+            // A switchover by an earlier version gave a file this date.
+            FIXED_CLOCK_S if follows_change => 0,
+            FIXED_CLOCK_S => return self.skip_header(ages),
+            timestamp => u64::from(timestamp),
+        };
+        let begun = changes.fold(created, |begun, (_, last)| begun.max(*last));
         let is_expired = match &ages.request {
             PurgeRequest::Time { unix_s, .. } => begun <= *unix_s,
             PurgeRequest::Limit(_) | PurgeRequest::File { .. } => {
@@ -202,14 +208,19 @@ impl RetentionHandler<'_> {
     /// otherwise let the disks fill up.
     pub(crate) fn header_unreadable(&mut self, why: &str) {
         match std::mem::take(&mut self.retention.stage) {
-            Stage::AgeSearch(mut ages) if matches!(ages.request, PurgeRequest::Limit(_)) => {
-                ages.files.remove(usize::midpoint(ages.low, ages.high));
-                ages.high -= 1;
-                self.read_next_header(ages);
+            Stage::AgeSearch(ages) if matches!(ages.request, PurgeRequest::Limit(_)) => {
+                self.skip_header(ages)
             }
             Stage::AgeSearch(ages) => self.fail(ages.request, ErrorCode::Rejected, why),
             other => self.retention.stage = other,
         }
+    }
+
+    /// Continues without the header that was read last. The file before it expires with the next one.
+    fn skip_header(&mut self, mut ages: Box<AgeSearch>) {
+        ages.files.remove(usize::midpoint(ages.low, ages.high));
+        ages.high -= 1;
+        self.read_next_header(ages);
     }
 
     /// Purges the files that were found to be old enough.

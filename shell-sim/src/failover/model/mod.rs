@@ -125,6 +125,8 @@ pub enum Change {
     Variable(&'static str, String),
     /// A channel was started, stopped, changed or removed.
     Channel(String),
+    /// This was dated by a session whose clock is fixed.
+    Misdated(&'static str),
 }
 
 /// A MySQL server.

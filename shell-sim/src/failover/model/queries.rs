@@ -43,6 +43,15 @@ impl Server {
             "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.persisted_variables ",
         ) {
             self.pairs(sql, self.variables.persisted.iter().cloned())
+        } else if starts(
+            "SELECT VARIABLE_NAME FROM performance_schema.variables_info WHERE SET_USER",
+        ) {
+            let all = self.variables.authors.iter();
+            let own = all.filter(|(_, user)| **user == self.sessions[&id].user);
+            rows(
+                &["VARIABLE_NAME"],
+                own.map(|(name, _)| vec![self.spelled(name)]).collect(),
+            )
         } else if starts("SELECT VARIABLE_NAME FROM performance_schema.variables_info ") {
             let names = self
                 .variables

@@ -46,6 +46,7 @@ impl Server {
                 .kill_statement(id, SessionId(rest.parse().ok()?))
                 .map(|()| None),
             ("FLUSH", "LOCAL BINARY LOGS") => {
+                self.check_clock(id, "a binlog file");
                 self.require(id, "RELOAD").map(|()| Some(Work::Rotating))
             }
             ("BEGIN" | "COMMIT" | "ROLLBACK", "") => Ok(self.transaction(id, verb)),
@@ -107,6 +108,7 @@ impl Server {
         let session = self.session(id);
         for assignment in assignments.split(", ") {
             match (scope, assignment.split_once(" = ")?) {
+                ("SESSION", ("timestamp", "DEFAULT")) => session.timestamp = None,
                 ("SESSION", ("timestamp", seconds)) => {
                     session.timestamp = Some(seconds.parse().ok()?)
                 }

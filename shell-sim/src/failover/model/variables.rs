@@ -50,6 +50,9 @@ pub(super) struct Variables {
     pub(super) persisted: Vec<(&'static str, String)>,
     /// Those whose value comes from a statement or from `mysqld-auto.cnf`.
     pub(super) set_at_runtime: BTreeSet<&'static str>,
+    /// The user who last set each variable, and the same for its persisted value.
+    pub(super) authors: BTreeMap<&'static str, String>,
+    persisted_by: BTreeMap<&'static str, String>,
 }
 
 impl Server {
@@ -140,6 +143,7 @@ impl Server {
         (self.is_semi_sync_active, self.variables.is_read_only) = (false, false);
         let persisted = self.variables.persisted.clone();
         self.variables.set_at_runtime = persisted.iter().map(|(name, _)| *name).collect();
+        self.variables.authors = self.variables.persisted_by.clone();
         for (name, value) in options.variables.iter().chain(&persisted) {
             if self.variables.global.contains_key(name) {
                 self.assign(name, value);
@@ -181,7 +185,9 @@ impl Server {
         let name =
             *known.ok_or_else(|| error(1193, format!("Unknown system variable '{name}'")))?;
         self.require(id, "SYSTEM_VARIABLES_ADMIN")?;
-        let value = match (self.variable(name), value.trim_matches('\'')) {
+        let running = self.variable(name).to_owned();
+        let value = match (running.as_str(), value.trim_matches('\'')) {
+            (running, value) if value.starts_with("@@GLOBAL.") => running,
             ("ON" | "OFF", value @ ("0" | "1")) => on_off(value == "1"),
             (_, value) => value,
         };
@@ -201,7 +207,11 @@ impl Server {
         }
         self.assign(name, value);
         self.variables.set_at_runtime.insert(name);
+        let user = self.sessions[&id].user.clone();
+        self.variables.authors.insert(name, user.clone());
         if persists {
+            self.check_clock(id, name);
+            self.variables.persisted_by.insert(name, user);
             self.variables.persisted.retain(|(one, _)| *one != name);
             self.variables.persisted.push((name, value.to_owned()));
         }
@@ -213,7 +223,15 @@ impl Server {
         }
         self.require(id, "SYSTEM_VARIABLES_ADMIN")?;
         self.variables.persisted.retain(|(one, _)| *one != name);
+        self.variables.persisted_by.remove(name);
         Ok(())
+    }
+
+    /// Records something that gets its date from a session's clock, if that is fixed.
+    pub(super) fn check_clock(&mut self, id: SessionId, what: &'static str) {
+        if self.sessions[&id].timestamp.is_some() {
+            self.record(id, Change::Misdated(what));
+        }
     }
 
     pub(super) fn record(&mut self, id: SessionId, change: Change) {

@@ -86,6 +86,10 @@ impl World {
                 Change::Variable("read_only" | "super_read_only", value) if value == "ON" => {
                     self.became_read_only(server);
                 }
+                Change::Misdated(what) => self.fail(
+                    "no_side_effects",
+                    format!("{what} on {} has a false date", name(server)),
+                ),
                 _ => {}
             }
         }
