@@ -425,11 +425,7 @@ impl Checker<'_> {
             let text = "Was added with --no-semi-sync, so its commits would not wait for kingbus.";
             self.checks.warn(CheckCode::SemiSync, text.to_owned());
         } else if is_used && !self.seen.has_semi_sync_plugin() {
-            let name = if self.seen.release().0 < [8, 0, 26] {
-                "master"
-            } else {
-                "source"
-            };
+            let name = self.seen.release().semi_sync_role();
             let text = format!(
                 "Has no semi-sync plugin, so its commits would not wait for kingbus. Add \
                  plugin-load-add=semisync_{name}.so to its option file and restart it."

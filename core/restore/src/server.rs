@@ -12,8 +12,7 @@ use kingbus_source::{Release, Reply};
 pub type Connection<'a> = &'a mut dyn FnMut(&str) -> Result<Reply, String>;
 
 /// `wait_timeout` releases the lock of a client that has vanished.
-const SESSION: &str =
-    "SET SESSION autocommit = 1, wait_timeout = 60, sql_mode = 'NO_BACKSLASH_ESCAPES'";
+const SESSION: &str = "SET SESSION  wait_timeout = 60, sql_mode = 'NO_BACKSLASH_ESCAPES'";
 
 /// Unlike tables, all schemas and events are visible with the global EVENT privilege.
 const ANY_SCHEMA: &str = "SELECT SCHEMA_NAME FROM information_schema.schemata WHERE SCHEMA_NAME NOT IN \
@@ -29,9 +28,6 @@ const WORKER_ERROR: &str = "SELECT LAST_ERROR_MESSAGE FROM \
 
 /// `ER_PARSE_ERROR`, whose message quotes the statement and so perhaps a password.
 const PARSE_ERROR: u16 = 1064;
-
-/// The first release in which variables are named `replica_*`.
-const REPLICA_VARIABLES: Release = Release([8, 0, 26]);
 
 /// A server and what was last seen of it.
 pub struct Server<'a> {
@@ -178,7 +174,7 @@ pub(crate) fn is_of_restore(channel: &Channel) -> bool {
 
 /// Returns the name that a release has for a variable of MySQL 8.4.
 pub(crate) fn name_in(release: Release, name: &str) -> String {
-    match release >= REPLICA_VARIABLES && !release.flavor().is_mariadb() {
+    match release.has_replica_variables() {
         true => name.to_owned(),
         false => name.replace("replica", "slave"),
     }

@@ -8,15 +8,22 @@ use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::packet::{Inbound, write_packet};
 use mysql_common::constants::CapabilityFlags;
 
-use super::Settings;
 use super::login::{self, Login};
 use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
+use super::{Failure, Settings};
 
 const COM_QUIT: u8 = 0x01;
 const COM_QUERY: u8 = 0x03;
 
 /// Longest response payload; the largest contain GTID sets.
 const PAYLOAD_BYTES_MAX: usize = 8 << 20;
+
+/// Overrides the global settings and the effects of `init_connect` that would change or cut short a result.
+/// MariaDB ignores the first comment, and MySQL the second.
+pub const SESSION_SETUP: &str = "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci, autocommit = 1, \
+    completion_type = 'NO_CHAIN', sql_select_limit = 18446744073709551615, sql_big_selects = 1, \
+    sql_safe_updates = 0, sql_auto_is_null = 0 \
+    /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0 */";
 
 /// The state machine of a connection for statements. The caller enforces timeouts.
 #[derive(Debug)]
@@ -44,7 +51,8 @@ pub enum ClientOutput {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     Done,
-    /// A result set. NULL is an empty string.
+    /// A result set as text, in which NULL is an empty string. [`RowReader`](crate::RowReader) reads
+    /// users' data instead, as it arrives and unchanged.
     Rows {
         columns: Vec<String>,
         rows: Vec<Vec<String>>,
@@ -79,7 +87,7 @@ impl Client {
     }
 
     /// Consumes the complete packets in `input`. An error ends the connection.
-    pub fn receive(&mut self, input: &mut BytesMut) -> Result<(), String> {
+    pub fn receive(&mut self, input: &mut BytesMut) -> Result<(), Failure> {
         while let Some(payload) = self.inbound.feed(input) {
             let payload = payload.map_err(|error| format!("unreadable response: {error}"))?;
             let seq = payload.seq.wrapping_add(1);
@@ -92,14 +100,18 @@ impl Client {
                 continue;
             };
             if let Some(error) = ServerError::parse(&payload.bytes) {
-                return Err(format!("login refused with {error}"));
+                // The remedies for a source may not apply to this server.
+                let text = format!("login refused with {error}");
+                return Err(Failure {
+                    text,
+                    ..login::refused(&error, &self.settings, false)
+                });
             }
-            let next = login.payload(&self.settings, &payload.bytes);
-            match next.map_err(|failure| failure.text)? {
+            match login.payload(&self.settings, &payload.bytes)? {
                 login::Next::Wait => {}
                 login::Next::Send(answer) => self.send(seq, &answer),
                 login::Next::Encrypt { .. } if !input.is_empty() => {
-                    return Err("unexpected data before the TLS handshake".to_owned());
+                    return Err("unexpected data before the TLS handshake".into());
                 }
                 login::Next::Encrypt { request, answer } => {
                     self.send(seq, &request);

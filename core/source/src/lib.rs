@@ -37,7 +37,7 @@ mod stored_binlog;
 
 pub use assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 pub use chunks::{FEW_BYTES, FEW_CHUNKS, UNCOMMITTED_BYTES_MAX};
-pub use client::{Client, ClientOutput, Reply};
+pub use client::{Client, ClientOutput, Reply, SESSION_SETUP};
 pub use header_reader::HeaderReader;
 pub use previous_gtids::{History, HistoryMismatch};
 pub use release::Release;
@@ -213,6 +213,12 @@ impl From<String> for Failure {
             answered: false,
             cause: None,
         }
+    }
+}
+
+impl From<Failure> for String {
+    fn from(failure: Failure) -> String {
+        failure.text
     }
 }
 

@@ -346,7 +346,7 @@ fn unknown_plugin(name: &[u8], settings: &Settings) -> Failure {
 
 /// Explains a rejected login and its remedy. Account errors are retried rarely, because a source
 /// may count failed logins.
-fn refused(error: &ServerError, settings: &Settings, encrypted: bool) -> Failure {
+pub(super) fn refused(error: &ServerError, settings: &Settings, encrypted: bool) -> Failure {
     let user = &settings.user;
     let (remedy, retry) = match error.code {
         ACCESS_DENIED | ACCESS_DENIED_WITHOUT_PASSWORD if encrypted => (

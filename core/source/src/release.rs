@@ -1,4 +1,5 @@
-//! Describes the differences between MySQL releases that matter to a replica.
+//! Describes what each release of MySQL and MariaDB can do, and how it spells it. No other module compares
+//! version numbers to decide that.
 
 use kingbus_binlog::Flavor;
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,83 @@ impl Release {
             Flavor::MariaDb
         } else {
             Flavor::MySql
+        }
+    }
+
+    /// Whether this is MySQL of at least that release.
+    fn is_mysql_since(self, release: [u32; 3]) -> bool {
+        !self.flavor().is_mariadb() && self.0 >= release
+    }
+
+    /// Whether replication statements accept `FOR CHANNEL`.
+    pub fn has_channels(self) -> bool {
+        self.0 >= [5, 7, 6]
+    }
+
+    /// Whether semi-sync has a `wait_point`.
+    pub fn has_wait_point(self) -> bool {
+        self.0 >= [5, 7, 2]
+    }
+
+    /// Whether `gtid_mode` can be changed without a restart.
+    pub fn has_online_gtid_mode(self) -> bool {
+        self.is_mysql_since([5, 7, 6])
+    }
+
+    /// Whether every build has TLS 1.2. Earlier ones from Oracle use yaSSL.
+    pub fn has_modern_tls(self) -> bool {
+        self.0 >= [5, 7, 28]
+    }
+
+    pub fn has_set_persist(self) -> bool {
+        self.is_mysql_since([8, 0, 0])
+    }
+
+    pub fn has_dynamic_privileges(self) -> bool {
+        self.is_mysql_since([8, 0, 0])
+    }
+
+    /// Whether it has `CHANGE REPLICATION SOURCE TO`, `START REPLICA` and asynchronous connection failover.
+    pub fn has_replica_keywords(self) -> bool {
+        self.is_mysql_since([8, 0, 23])
+    }
+
+    /// Whether variables and plugins can be named with `source` and `replica`.
+    pub fn has_replica_variables(self) -> bool {
+        self.is_mysql_since([8, 0, 26])
+    }
+
+    /// Returns `REPLICA` or `SLAVE`.
+    pub fn replica_keyword(self) -> &'static str {
+        if self.has_replica_keywords() {
+            "REPLICA"
+        } else {
+            "SLAVE"
+        }
+    }
+
+    /// Returns the statement that configures a channel, and the prefix of its options.
+    pub fn change_source(self) -> (&'static str, &'static str) {
+        match self.has_replica_keywords() {
+            true => ("CHANGE REPLICATION SOURCE TO", "SOURCE"),
+            false => ("CHANGE MASTER TO", "MASTER"),
+        }
+    }
+
+    /// Returns the statement that shows the binlog's position and filters.
+    pub fn show_binlog_status(self) -> &'static str {
+        match self.is_mysql_since([8, 2, 0]) {
+            true => "SHOW BINARY LOG STATUS",
+            false => "SHOW MASTER STATUS",
+        }
+    }
+
+    /// Returns the word in the name of the source's semi-sync plugin.
+    pub fn semi_sync_role(self) -> &'static str {
+        if self.has_replica_variables() {
+            "source"
+        } else {
+            "master"
         }
     }
 
@@ -83,6 +161,23 @@ mod tests {
             ("8.99999999999.1", [8, 0, 1]),
         ] {
             assert_eq!(Release::of(version), Release(release), "{version}");
+        }
+    }
+
+    #[test]
+    fn mariadb_keeps_the_old_terms_despite_its_higher_numbers() {
+        for (version, keyword, role) in [
+            ("5.7.44-log", "SLAVE", "master"),
+            ("8.0.25", "REPLICA", "master"),
+            ("8.0.26", "REPLICA", "source"),
+            ("11.8.3-MariaDB", "SLAVE", "master"),
+            ("26.4.1", "REPLICA", "source"),
+        ] {
+            let release = Release::of(version);
+            assert_eq!(
+                (release.replica_keyword(), release.semi_sync_role()),
+                (keyword, role)
+            );
         }
     }
 

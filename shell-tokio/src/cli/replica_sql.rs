@@ -38,21 +38,17 @@ impl Dialect {
 
     /// Whether the release has `CHANGE REPLICATION SOURCE TO` and asynchronous connection failover.
     pub fn is_current(self) -> bool {
-        self.0 >= Release([8, 0, 23]) && !self.0.flavor().is_mariadb()
+        self.0.has_replica_keywords()
     }
 
     /// Returns `REPLICA` or `SLAVE`.
     pub fn replica(self) -> &'static str {
-        if self.is_current() {
-            "REPLICA"
-        } else {
-            "SLAVE"
-        }
+        self.0.replica_keyword()
     }
 
     /// Returns the name of the variable `replica_net_timeout`.
     pub fn net_timeout(self) -> &'static str {
-        match self.0 >= Release([8, 0, 26]) {
+        match self.0.has_replica_variables() {
             true => "replica_net_timeout",
             false => "slave_net_timeout",
         }
@@ -74,16 +70,8 @@ impl Dialect {
                  MASTER_SSL=1, MASTER_SSL_VERIFY_SERVER_CERT=0, MASTER_CONNECT_RETRY=1;\n"
             );
         }
-        // Earlier builds from Oracle use yaSSL, which has no TLS 1.2.
-        let has_tls = self.0 >= Release([5, 7, 28]);
-        let (mut text, prefix) = (
-            String::new(),
-            if self.is_current() {
-                "SOURCE"
-            } else {
-                "MASTER"
-            },
-        );
+        let (has_tls, (verb, prefix)) = (self.0.has_modern_tls(), self.0.change_source());
+        let mut text = String::new();
         if !self.is_current() {
             text += "-- For MySQL before 8.0.23. For a newer replica, use --replica-version.\n";
         }
@@ -91,13 +79,8 @@ impl Dialect {
             text += "-- Not encrypted: most builds before 5.7.28 have no TLS 1.2. If yours has, \
                      use MASTER_SSL=1.\n";
         }
-        text += if self.is_current() {
-            "CHANGE REPLICATION SOURCE TO"
-        } else {
-            "CHANGE MASTER TO"
-        };
         text += &format!(
-            " {prefix}_HOST={host}, {prefix}_PORT={port}, {prefix}_USER={user},\n  \
+            "{verb} {prefix}_HOST={host}, {prefix}_PORT={port}, {prefix}_USER={user},\n  \
              {prefix}_PASSWORD={password}, {prefix}_AUTO_POSITION=1, {prefix}_SSL={}",
             u8::from(has_tls)
         );

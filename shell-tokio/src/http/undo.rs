@@ -24,7 +24,7 @@ use super::signature::Text;
 use super::streaming::StreamingBody;
 use super::{Port, change_range, inspection};
 use crate::changes::{Output, Reader, Streams, read_lines};
-use crate::query::sql_client::SqlClient;
+use crate::query::sql_client::{Options, SqlClient};
 
 /// A larger undo needs the command, which keeps its rows in a file.
 const SQL_BYTES_MAX: usize = 4 << 20;
@@ -159,7 +159,7 @@ async fn facts(streams: &Streams, name: &Name) -> Result<TableFacts, Refusal> {
     };
     for server in catalog.query_server().into_iter().chain(catalog.source) {
         let asked = timeout(FACTS_TIMEOUT, async {
-            let mut client = SqlClient::connect(&server, &streams.keys).await?;
+            let mut client = SqlClient::connect(&server, &streams.keys, Options::default()).await?;
             let results = client.rows_of_each(undo::statements_for_facts(name)).await;
             client.close().await;
             results

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::sql_client::SqlClient;
+use self::sql_client::{Options, SqlClient, late};
 use crate::node::handle::NodeHandle;
 use crate::secret::Keys;
 
@@ -56,7 +56,12 @@ impl QuerySession {
                 "this node already has {SESSIONS_MAX} connections to it"
             ))
         })?;
-        let mut client = in_time(SqlClient::connect_like(&server, keys, like)).await?;
+        let options = Options {
+            like,
+            ..Options::default()
+        };
+        let connect = async { Ok(SqlClient::connect(&server, keys, options).await?) };
+        let mut client = in_time(connect).await?;
         let identity = <[String; 4]>::try_from(in_time(identify(&mut client)).await?);
         let [id, uuid, comment, gtid_mode] = identity.unwrap_or_default();
         if comment.starts_with("kingbus") || gtid_mode != "ON" {
@@ -116,7 +121,7 @@ impl QuerySession {
             self.id,
         );
         in_time(async move {
-            let mut other = SqlClient::connect(&server, &keys).await?;
+            let mut other = SqlClient::connect(&server, &keys, Options::default()).await?;
             // Behind a load balancer, the ID may be someone else's.
             if identify(&mut other).await?.get(1) == Some(&uuid) {
                 other.query(&format!("KILL QUERY {id}")).await?;
@@ -185,14 +190,8 @@ pub fn not_configured() -> Refusal {
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, String>>) -> Result<T, Refusal> {
-    let late = |_| {
-        Err(format!(
-            "no response within {} s",
-            RESPONSE_TIMEOUT.as_secs()
-        ))
-    };
     timeout(RESPONSE_TIMEOUT, call)
         .await
-        .unwrap_or_else(late)
+        .unwrap_or_else(|_| Err(late(RESPONSE_TIMEOUT)))
         .map_err(unavailable)
 }

@@ -1,5 +1,6 @@
-//! Executes statements on a MySQL server.
+//! Executes statements on a MySQL server. Every connection that does not replicate uses this client.
 
+use std::borrow::Cow;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use kingbus_core::protocol::auth::Password;
 use kingbus_core::protocol::encryption::SslMode;
 use kingbus_core::rows::snapshot::Rows;
 use kingbus_core::server::UpstreamLogin;
-use kingbus_core::source::{Client, ClientOutput, Reply, Settings};
+use kingbus_core::source::{Client, ClientOutput, Failure, Reply, SESSION_SETUP, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -23,16 +24,34 @@ use crate::tls::{self, Stream};
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// `STOP REPLICA` waits for the transactions that are being applied.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
-
 const READ_BYTES: usize = 64 << 10;
+
+/// How a session differs from others.
+#[derive(Clone, Copy)]
+pub struct Options<'a> {
+    /// The limit for each call.
+    pub timeout: Duration,
+    /// One of this node's clients. The session gets its capabilities and collation, and keeps the server's
+    /// default settings.
+    pub like: Option<&'a UpstreamLogin>,
+}
+
+impl Default for Options<'_> {
+    fn default() -> Self {
+        Options {
+            // `STOP REPLICA` waits for the transactions that are being applied.
+            timeout: Duration::from_secs(600),
+            like: None,
+        }
+    }
+}
 
 /// A logged-in session. Its errors start with the server's address.
 pub struct SqlClient {
     client: Client,
     stream: Stream,
     address: String,
+    timeout: Duration,
     /// What has been received and not consumed.
     pub input: BytesMut,
     /// This machine's address on the connection.
@@ -40,56 +59,79 @@ pub struct SqlClient {
 }
 
 impl SqlClient {
-    pub async fn connect(server: &SourceDefinition, keys: &Keys) -> Result<SqlClient, String> {
-        Self::connect_like(server, keys, None).await
-    }
-
-    /// Connects with the capabilities and collation of one of this node's clients.
-    pub async fn connect_like(
+    pub async fn connect(
         server: &SourceDefinition,
         keys: &Keys,
-        like: Option<&UpstreamLogin>,
-    ) -> Result<SqlClient, String> {
-        let address = server.server().to_string();
-        let at = |text: String| format!("{address}: {text}");
-        let mut settings = login_settings(server, keys).map_err(at)?;
+        options: Options<'_>,
+    ) -> Result<SqlClient, Failure> {
+        let (limit, mut answered) = (options.timeout.min(LOGIN_TIMEOUT), false);
         let attempts = async {
-            loop {
-                let stream = connect(&address).await.map_err(at)?;
-                let local = os::keep_alive(&stream)
-                    .and(stream.local_addr())
-                    .map_err(|error| at(error.to_string()))?
-                    .ip();
-                let mut client = Client::new(settings.clone());
-                like.inspect(|login| client.mirror(login.capabilities, login.collation));
-                let mut session = SqlClient {
-                    client,
-                    stream: Stream::Plain(stream),
-                    address: address.clone(),
-                    input: BytesMut::new(),
-                    local,
-                };
-                if session.response().await? == ClientOutput::LoggedIn {
-                    return Ok(session);
-                }
-                let Stream::Plain(plain) = session.stream else {
-                    unreachable!("a connection is encrypted once")
-                };
-                match tls::encrypt(plain, &server.host, &server.encryption, keys).await {
-                    Ok(stream) => {
-                        session.stream = stream;
-                        return session.response().await.map(|_| session);
-                    }
-                    Err(_) if settings.ssl_mode == SslMode::Preferred => {
-                        settings.ssl_mode = SslMode::Disabled
-                    }
-                    Err(text) => return Err(at(format!("the TLS handshake failed: {text}"))),
+            let mut session = Self::log_in(server, keys, options, &mut answered).await?;
+            if options.like.is_none() {
+                session.client.query(SESSION_SETUP);
+                if let ClientOutput::Reply(Reply::Error { code, message }) =
+                    session.response(&mut answered).await?
+                {
+                    return Err(
+                        format!("cannot set up the session: error {code}: {message}").into(),
+                    );
                 }
             }
+            Ok(session)
         };
-        timeout(LOGIN_TIMEOUT, attempts)
+        let result = timeout(limit, attempts)
             .await
-            .unwrap_or_else(|_| Err(at("no response".to_owned())))
+            .unwrap_or_else(|_| Err(late(limit).into()));
+        result.map_err(|failure: Failure| {
+            Failure {
+                answered,
+                ..failure
+            }
+            .at(&server.server().to_string())
+        })
+    }
+
+    /// Sets `answered` unless nothing contradicts that the server is dead.
+    async fn log_in(
+        server: &SourceDefinition,
+        keys: &Keys,
+        options: Options<'_>,
+        answered: &mut bool,
+    ) -> Result<SqlClient, Failure> {
+        let (address, mut server) = (server.server().to_string(), Cow::Borrowed(server));
+        loop {
+            let stream = connect(&address).await?;
+            let local = os::keep_alive(&stream).and(stream.local_addr());
+            let mut client =
+                Client::new(login_settings(&server, keys).inspect_err(|_| *answered = true)?);
+            options
+                .like
+                .inspect(|login| client.mirror(login.capabilities, login.collation));
+            let mut session = SqlClient {
+                client,
+                stream: Stream::Plain(stream),
+                address: address.clone(),
+                timeout: options.timeout,
+                input: BytesMut::new(),
+                local: local.map_err(|error| error.to_string())?.ip(),
+            };
+            if session.response(answered).await? == ClientOutput::LoggedIn {
+                return Ok(session);
+            }
+            let Stream::Plain(plain) = session.stream else {
+                unreachable!("a connection is encrypted once")
+            };
+            match tls::encrypt(plain, &server.host, &server.encryption, keys).await {
+                Ok(stream) => {
+                    session.stream = stream;
+                    return session.response(answered).await.map(|_| session);
+                }
+                Err(text) => {
+                    let failed = || format!("the TLS handshake failed: {text}");
+                    server = Cow::Owned(unencrypted(&server).ok_or_else(failed)?);
+                }
+            }
+        }
     }
 
     pub fn flavor(&self) -> Flavor {
@@ -122,10 +164,11 @@ impl SqlClient {
 
     pub async fn command(&mut self, payload: &[u8]) -> Result<Reply, String> {
         self.client.command(payload);
-        match timeout(STATEMENT_TIMEOUT, self.response()).await {
+        match timeout(self.timeout, self.response(&mut true)).await {
             Ok(Ok(ClientOutput::Reply(reply))) => Ok(reply),
-            Ok(Err(text)) => Err(text),
-            Ok(Ok(_)) | Err(_) => Err(self.error("no response")),
+            Ok(Ok(_)) => Err(self.error("an unexpected response")),
+            Ok(Err(failure)) => Err(self.error(failure.text)),
+            Err(_) => Err(self.error(late(self.timeout))),
         }
     }
 
@@ -133,19 +176,17 @@ impl SqlClient {
     pub async fn send(&mut self, payload: &[u8]) -> Result<(), String> {
         self.client.command(payload);
         match self.client.poll() {
-            Some(ClientOutput::Send(bytes)) => self.write(&bytes).await,
+            Some(ClientOutput::Send(bytes)) => {
+                self.write(&bytes).await.map_err(|text| self.error(text))
+            }
             _ => Err(self.error("an unexpected response")),
         }
     }
 
-    /// Waits for more input. Cancel safe.
+    /// Waits for more input. Cancel safe. The caller enforces a timeout, because only it knows how long a
+    /// response may take.
     pub async fn receive(&mut self) -> Result<(), String> {
-        self.input.reserve(READ_BYTES);
-        match self.stream.read_buf(&mut self.input).await {
-            Ok(0) => Err(self.error("the server closed the connection")),
-            Ok(_) => Ok(()),
-            Err(error) => Err(self.error(error)),
-        }
+        self.read().await.map_err(|text| self.error(text))
     }
 
     /// Ends the session, so that the server does not log it as aborted.
@@ -158,18 +199,26 @@ impl SqlClient {
     }
 
     /// Runs the connection until it has something other than bytes to send.
-    async fn response(&mut self) -> Result<ClientOutput, String> {
+    async fn response(&mut self, answered: &mut bool) -> Result<ClientOutput, Failure> {
         loop {
             match self.client.poll() {
                 Some(ClientOutput::Send(bytes)) => self.write(&bytes).await?,
                 Some(other) => return Ok(other),
                 None => {
-                    self.receive().await?;
-                    self.client
-                        .receive(&mut self.input)
-                        .map_err(|text| self.error(text))?;
+                    self.read().await?;
+                    *answered = true;
+                    self.client.receive(&mut self.input)?;
                 }
             }
+        }
+    }
+
+    async fn read(&mut self) -> Result<(), String> {
+        self.input.reserve(READ_BYTES);
+        match self.stream.read_buf(&mut self.input).await {
+            Ok(0) => Err("the server closed the connection".to_owned()),
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.to_string()),
         }
     }
 
@@ -178,15 +227,27 @@ impl SqlClient {
             self.stream.write_all(bytes).await?;
             self.stream.flush().await
         };
-        let written = timeout(STATEMENT_TIMEOUT, write).await;
-        written
-            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-            .map_err(|error| self.error(error))
+        match timeout(self.timeout, write).await {
+            Ok(written) => written.map_err(|error| error.to_string()),
+            Err(_) => Err(late(self.timeout)),
+        }
     }
 
     fn error(&self, what: impl std::fmt::Display) -> String {
         format!("{}: {what}", self.address)
     }
+}
+
+pub fn late(limit: Duration) -> String {
+    format!("no response within {} s", limit.as_secs())
+}
+
+/// Returns the same server with TLS disabled, as a fallback when the handshake fails, as it may with an old
+/// server. Returns `None` unless the mode is `preferred`.
+pub fn unencrypted(server: &SourceDefinition) -> Option<SourceDefinition> {
+    let mut plain = server.clone();
+    plain.encryption.mode = SslMode::Disabled;
+    (server.encryption.mode == SslMode::Preferred).then_some(plain)
 }
 
 /// Returns the payload of a COM_QUERY.

@@ -39,10 +39,7 @@ fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
         };
         out.extend(warning.map(|text| format!("  {text}.\n")));
     } else if !facts.semi_sync {
-        let word = match has_new_names(&facts.version) {
-            true => "source",
-            false => "master",
-        };
+        let word = Release::of(&facts.version).semi_sync_role();
         out += &format!(
             "  Its commits do not wait for kingbus. To change that, run INSTALL PLUGIN \
              rpl_semi_sync_{word} SONAME 'semisync_{word}.so'; and then enable semi-sync as in \
@@ -56,12 +53,6 @@ fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
     out
 }
 
-/// Whether the semi-sync plugin uses "source" rather than "master" in its names, as it does since
-/// 8.0.26.
-fn has_new_names(version: &str) -> bool {
-    Release::of(version) >= Release([8, 0, 26])
-}
-
 /// Says how to enable GTIDs on a server of this release.
 fn enable_gtids(release: Release) -> String {
     let statements = |scope: &str| {
@@ -72,8 +63,8 @@ fn enable_gtids(release: Release) -> String {
     };
     let settings = "gtid_mode=ON and enforce_gtid_consistency=ON";
     match release {
-        Release([major, ..]) if major >= 8 => statements("PERSIST"),
-        _ if release >= Release([5, 7, 6]) => {
+        _ if release.has_set_persist() => statements("PERSIST"),
+        _ if release.has_online_gtid_mode() => {
             format!(
                 "{}\n  Then add {settings} to its my.cnf, or a restart turns them off",
                 statements("GLOBAL")
@@ -104,33 +95,4 @@ fn with_remedy(failure: Failure, user: &str) -> String {
         None => return text,
     };
     format!("{text}\n  On the source: {remedy}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn gtids_are_enabled_in_the_syntax_of_the_source() {
-        let remedy = |version| enable_gtids(Release::of(version));
-        assert!(remedy("8.0.11").starts_with("SET PERSIST"));
-        let old = remedy("5.7.20-log");
-        assert!(
-            old.starts_with("SET GLOBAL") && old.contains("my.cnf") && !old.contains("PERSIST")
-        );
-        assert!(!remedy("5.6.51").contains("SET "));
-    }
-
-    #[test]
-    fn names_of_semi_sync_changed_with_8_0_26() {
-        for (version, new) in [
-            ("5.7.44-log", false),
-            ("8.0.25", false),
-            ("8.0.26-commercial", true),
-            ("8.4.0", true),
-            ("9.7.1", true),
-        ] {
-            assert_eq!(has_new_names(version), new, "{version}");
-        }
-    }
 }

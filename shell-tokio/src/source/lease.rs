@@ -2,19 +2,17 @@
 
 use std::time::Duration;
 
-use bytes::BytesMut;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::SourceInput;
 use kingbus_core::source::lease::{Claim, Lease, Step};
-use kingbus_core::source::{Client, ClientOutput};
-use tokio::io::AsyncReadExt;
+
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::{CONNECT_TIMEOUT, CloseReason, Identity, SourceStream, connect, lost, settings};
+use super::Identity;
 use crate::node::inbox::Inbox;
-use crate::tls::Stream;
+use crate::query::sql_client::{CONNECT_TIMEOUT, Options, SqlClient};
 
 struct Holder {
     lease: Lease,
@@ -49,8 +47,8 @@ pub(super) fn hold(
 
 impl Holder {
     async fn run(mut self) {
-        while let Err(reason) = self.session().await {
-            let step = self.lease.session_failed(&reason.failure().text);
+        while let Err(error) = self.session().await {
+            let step = self.lease.session_failed(&error);
             if !self.take(step).await {
                 return;
             }
@@ -58,35 +56,18 @@ impl Holder {
     }
 
     /// Runs one session until the lease is no longer wanted.
-    async fn session(&mut self) -> Result<(), CloseReason> {
-        let mut client = Client::new(settings(&self.identity, &self.definition)?);
-        let stream = connect(&self.definition.server().to_string()).await?;
-        let mut wire = SourceStream {
-            stream: Stream::Plain(stream),
-            definition: &self.definition,
-            keys: &self.identity.keys,
+    async fn session(&mut self) -> Result<(), String> {
+        let options = Options {
+            timeout: CONNECT_TIMEOUT,
+            like: None,
         };
-        let (mut input, mut is_over) = (BytesMut::new(), false);
+        let mut client = SqlClient::connect(&self.definition, &self.identity.keys, options).await?;
         loop {
-            match client.poll() {
-                Some(ClientOutput::Send(bytes)) => wire.send(&bytes).await.map_err(lost)?,
-                Some(ClientOutput::Encrypt) => wire.encrypt().await?,
-                Some(ClientOutput::LoggedIn) => client.query(&self.lease.statement()),
-                Some(ClientOutput::Reply(reply)) => {
-                    let step = self.lease.receive(&reply);
-                    is_over = !self.take(step).await;
-                    match is_over {
-                        true => client.quit(),
-                        false => client.query(&self.lease.statement()),
-                    }
-                }
-                None if is_over => return Ok(()),
-                None => match timeout(CONNECT_TIMEOUT, wire.stream.read_buf(&mut input)).await {
-                    Ok(Ok(0)) => return Err(lost("the server closed the connection")),
-                    Ok(Ok(_)) => client.receive(&mut input).map_err(lost)?,
-                    Ok(Err(error)) => return Err(lost(error)),
-                    Err(_) => return Err(lost("timed out")),
-                },
+            let reply = client.query(&self.lease.statement()).await?;
+            let step = self.lease.receive(&reply);
+            if !self.take(step).await {
+                client.close().await;
+                return Ok(());
             }
         }
     }

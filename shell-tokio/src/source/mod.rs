@@ -27,7 +27,7 @@ use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::{SourceEffect, SourceInput};
-use kingbus_core::protocol::encryption::SslMode;
+
 use kingbus_core::source::lease::Claim;
 use kingbus_core::source::{Failure, Input, Output, Retry, Session, Settings};
 use tokio::io::AsyncReadExt;
@@ -44,7 +44,7 @@ use crate::metrics::histogram;
 use crate::node::handle::NodeHandle;
 use crate::node::inbox::{Inbox, NodeGone};
 use crate::os::TcpStream;
-use crate::query::sql_client::{self, CONNECT_TIMEOUT};
+use crate::query::sql_client::{self, CONNECT_TIMEOUT, unencrypted};
 use crate::secret::Keys;
 use crate::tls::Stream;
 
@@ -169,13 +169,7 @@ impl Connector {
             SourceEffect::Probe { epoch, definition } => {
                 let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
                 self.looking = Some(Task(tokio::spawn(async move {
-                    let mut looked = fetch_facts(epoch, &identity, &definition).await;
-                    if let (Err(CloseReason::NotEncrypted(_)), Some(definition)) =
-                        (&looked, unencrypted(&definition))
-                    {
-                        looked = fetch_facts(epoch, &identity, &definition).await;
-                    }
-                    let input = match looked.map_err(CloseReason::failure) {
+                    let input = match fetch_facts(epoch, &identity, &definition).await {
                         Ok(facts) => SourceInput::Probed { epoch, facts },
                         // The leader must know that the source is alive.
                         Err(failure) if epoch == Epoch(0) && failure.answered => {
@@ -475,15 +469,6 @@ async fn leave(mut session: Session, wire: &mut SourceStream<'_>) -> CloseReason
         }
     }
     CloseReason::Told
-}
-
-/// Returns the same source with TLS disabled, as a fallback when the handshake fails, as it may
-/// with an old server. Returns `None` unless the mode is `preferred`.
-fn unencrypted(definition: &SourceDefinition) -> Option<SourceDefinition> {
-    let mut definition = definition.clone();
-    let preferred = definition.encryption.mode == SslMode::Preferred;
-    definition.encryption.mode = SslMode::Disabled;
-    preferred.then_some(definition)
 }
 
 fn lost(error: impl ToString) -> CloseReason {

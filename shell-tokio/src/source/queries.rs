@@ -12,7 +12,7 @@ use super::{
     read, session, settings, unencrypted,
 };
 use crate::os;
-use crate::query::sql_client::SqlClient;
+use crate::query::sql_client::{Options, SqlClient, late};
 use crate::secret::Keys;
 use crate::tls::Stream;
 
@@ -36,19 +36,18 @@ pub(super) async fn fetch_facts(
     epoch: Epoch,
     identity: &Identity,
     definition: &SourceDefinition,
-) -> Result<SourceFacts, CloseReason> {
+) -> Result<SourceFacts, Failure> {
     // This connection receives nothing that could be acknowledged.
     let definition = SourceDefinition {
         semi_sync: false,
         ..definition.clone()
     };
-    let late = || Err(CloseReason::Lost("timed out".into()));
-    timeout(
+    let fetched = timeout(
         CONNECT_TIMEOUT,
         ask(epoch, identity, &definition, FollowUp::Quit),
     )
-    .await
-    .unwrap_or_else(|_| late())
+    .await;
+    fetched.unwrap_or_else(|_| Err(late(CONNECT_TIMEOUT).into()))
 }
 
 /// Reads the header events of a MariaDB binlog file.
@@ -59,7 +58,7 @@ pub(super) async fn fetch_header(
 ) -> Result<Input, CloseReason> {
     let fetch = async {
         let (mut client, (mut reader, command)) = (
-            SqlClient::connect(source, keys).await?,
+            SqlClient::connect(source, keys, Options::default()).await?,
             HeaderReader::new(file),
         );
         client.rows(HeaderReader::SETUP).await?;
@@ -92,6 +91,24 @@ enum FollowUp {
 
 /// Logs in, fetches the server's state and performs `then`.
 async fn ask(
+    epoch: Epoch,
+    identity: &Identity,
+    definition: &SourceDefinition,
+    then: FollowUp,
+) -> Result<SourceFacts, Failure> {
+    let result = match (
+        ask_once(epoch, identity, definition, then).await,
+        unencrypted(definition),
+    ) {
+        (Err(CloseReason::NotEncrypted(_)), Some(plain)) => {
+            ask_once(epoch, identity, &plain, then).await
+        }
+        (result, _) => result,
+    };
+    result.map_err(CloseReason::failure)
+}
+
+async fn ask_once(
     epoch: Epoch,
     identity: &Identity,
     definition: &SourceDefinition,
@@ -152,20 +169,6 @@ pub async fn test_connection(
     identity: &Identity,
     source: &SourceDefinition,
 ) -> Result<SourceFacts, Failure> {
-    let mut tried = test_with_timeout(identity, source).await;
-    if let (Err(CloseReason::NotEncrypted(_)), Some(source)) = (&tried, unencrypted(source)) {
-        tried = test_with_timeout(identity, &source).await;
-    }
-    tried.map_err(|over| {
-        over.failure()
-            .at(&format!("{}:{}", source.host, source.port))
-    })
-}
-
-async fn test_with_timeout(
-    identity: &Identity,
-    source: &SourceDefinition,
-) -> Result<SourceFacts, CloseReason> {
     let both = async {
         let facts = ask(Epoch(0), identity, source, FollowUp::Quit).await?;
         // The source must not wait for acknowledgements from this connection.
@@ -176,11 +179,7 @@ async fn test_with_timeout(
         ask(Epoch(0), identity, &source, FollowUp::Dump).await?;
         Ok(facts)
     };
-    let late = |_| {
-        let seconds = TRY_TIMEOUT.as_secs();
-        Err(CloseReason::Lost(
-            format!("no response within {seconds} s").into(),
-        ))
-    };
-    timeout(TRY_TIMEOUT, both).await.unwrap_or_else(late)
+    let tested = timeout(TRY_TIMEOUT, both).await;
+    let tested = tested.unwrap_or_else(|_| Err(Failure::from(late(TRY_TIMEOUT))));
+    tested.map_err(|failure| failure.at(&source.server().to_string()))
 }

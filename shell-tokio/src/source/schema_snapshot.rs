@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::schema_tracker::{SchemaTracker, status, write};
 use crate::node::handle::NodeHandle;
 use crate::query::mariadb;
-use crate::query::sql_client::SqlClient;
+use crate::query::sql_client::{Options, SqlClient};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -66,7 +66,9 @@ impl SchemaTracker {
             let source = node.schemas().await.map_err(String::from)?.source;
             let source =
                 source.ok_or("no source is configured. Run `kingbus source set`".to_owned())?;
-            let client = SqlClient::connect(&source, &self.keys).await?;
+            let client = SqlClient::connect(&source, &self.keys, Options::default())
+                .await
+                .map_err(String::from)?;
             let mut session = Session {
                 tracker: self,
                 node,

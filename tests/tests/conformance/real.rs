@@ -264,7 +264,7 @@ impl Connection {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
                 Err(error) => return Err(error.to_string()),
             }
-            self.client.receive(&mut self.input)?;
+            self.client.receive(&mut self.input).map_err(String::from)?;
         }
     }
 }

@@ -11,9 +11,6 @@ use serde::Serialize;
 
 use super::observation::{ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 
-const CHANNELS: Release = Release([5, 7, 6]);
-const REPLICA_KEYWORDS: Release = Release([8, 0, 23]);
-
 /// One change to a server. Channels are identified by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Action {
@@ -86,14 +83,11 @@ impl Dialect {
     }
 
     pub fn replica(self) -> &'static str {
-        match self.release >= REPLICA_KEYWORDS && !self.release.flavor().is_mariadb() {
-            true => "REPLICA",
-            false => "SLAVE",
-        }
+        self.release.replica_keyword()
     }
 
     fn channel(self, name: &str) -> String {
-        match self.release >= CHANNELS && !injected(Bug::AllChannelsReset) {
+        match self.release.has_channels() && !injected(Bug::AllChannelsReset) {
             true => format!(" FOR CHANNEL {}", quoted(name)),
             false => String::new(),
         }
@@ -194,7 +188,7 @@ fn enable_semi_sync(settings: SemiSyncSettings, dialect: Dialect) -> Vec<String>
             on_off(settings.waits_without_replica),
         ),
     ];
-    if dialect.release >= CHANNELS {
+    if dialect.release.has_wait_point() {
         let point = if settings.after_commit {
             "'AFTER_COMMIT'"
         } else {
@@ -208,10 +202,7 @@ fn enable_semi_sync(settings: SemiSyncSettings, dialect: Dialect) -> Vec<String>
 
 fn connect(name: &str, dialect: Dialect, store: &StoreAccount) -> String {
     let is_mariadb = dialect.release.flavor().is_mariadb();
-    let (verb, source) = match dialect.release >= REPLICA_KEYWORDS && !is_mariadb {
-        true => ("CHANGE REPLICATION SOURCE TO", "SOURCE"),
-        false => ("CHANGE MASTER TO", "MASTER"),
-    };
+    let (verb, source) = dialect.release.change_source();
     let options = [
         ("HOST", quoted(&store.host)),
         ("PORT", store.port.to_string()),

@@ -4,9 +4,6 @@ use kingbus_source::Release;
 
 use super::observation::Observation;
 
-/// The first release with dynamic privileges.
-const DYNAMIC_PRIVILEGES: Release = Release([8, 0, 0]);
-
 /// A global privilege that failover uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Privilege {
@@ -59,7 +56,9 @@ impl Privilege {
     fn name_in(self, release: Release) -> &'static str {
         match self.names() {
             _ if release.flavor().is_mariadb() => self.names_in_mariadb(),
-            (_, true) if release < DYNAMIC_PRIVILEGES && self != Privilege::ReplicationClient => {
+            (_, true)
+                if !release.has_dynamic_privileges() && self != Privilege::ReplicationClient =>
+            {
                 "SUPER"
             }
             (name, _) => name,

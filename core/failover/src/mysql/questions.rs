@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::{GtidSet, Uuid};
-use kingbus_source::{Release, Reply};
+use kingbus_source::Reply;
 use serde::Serialize;
 
 use super::observation::{Channel, Group, Observation, Session};
@@ -13,9 +13,6 @@ use super::{printable, without_literals};
 
 /// The user-level lock that a session holds for as long as it may change the server.
 pub(super) const LOCK: &str = "kingbus_failover";
-
-const PERSIST: Release = Release([8, 0, 0]);
-const SHOW_BINARY_LOG_STATUS: Release = Release([8, 2, 0]);
 
 /// `ER_CANT_INITIALIZE_UDF`, with which a group's functions reject a member that is not online.
 const MEMBER_IS_OFFLINE: u16 = 1123;
@@ -27,8 +24,8 @@ const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 
 /// `wait_timeout` ends the session of a suspended node before another leader can have given up on the
 /// server.
-const SESSION: &str = "SET SESSION lock_wait_timeout = 1, wait_timeout = 4, autocommit = 1, \
-    time_zone = 'SYSTEM', sql_mode = 'NO_BACKSLASH_ESCAPES'";
+const SESSION: &str = "SET SESSION lock_wait_timeout = 1, wait_timeout = 4, time_zone = 'SYSTEM', \
+    sql_mode = 'NO_BACKSLASH_ESCAPES'";
 
 /// A server computes `Uptime` from the session's clock, so with this fixed time it changes only at a
 /// restart. The clock also dates binlog files and persisted variables, so it is fixed for one query only.
@@ -145,7 +142,7 @@ impl Question {
 
     /// Returns the SQL, or `None` if the answers so far show that the query does not apply.
     pub fn sql(self, seen: &Observation, details: Details) -> Option<String> {
-        let can_persist = seen.release() >= PERSIST && seen.is_on("persisted_globals_load");
+        let can_persist = seen.release().has_set_persist() && seen.is_on("persisted_globals_load");
         let sql = match self {
             Question::Session if injected(Bug::FenceUnbounded) => {
                 "SET SESSION wait_timeout = 28800"
@@ -202,12 +199,7 @@ impl Question {
             Question::BinlogFilters if details.sessions && seen.waiting_commits() > 0 => {
                 return None;
             }
-            Question::BinlogFilters
-                if seen.release() >= SHOW_BINARY_LOG_STATUS && !seen.is_mariadb() =>
-            {
-                "SHOW BINARY LOG STATUS"
-            }
-            Question::BinlogFilters => "SHOW MASTER STATUS",
+            Question::BinlogFilters => seen.release().show_binlog_status(),
             Question::Persisted
             | Question::SetAtRuntime
             | Question::SetByKingbus

@@ -53,7 +53,7 @@ pub(super) fn check_source(report: &mut Report, source: &SourceEvidence, status:
 fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {
     let is_old = match seen.has_semi_sync_plugin() {
         true => seen.has_old_semi_sync,
-        false => seen.release().0 < [8, 0, 26],
+        false => !seen.release().has_replica_variables(),
     };
     let (source, replica) = match is_old {
         true => ("master", "slave"),
@@ -228,7 +228,7 @@ pub(super) fn check_candidate(
 
 /// Says how to change a global variable permanently.
 fn set(seen: &Observation, name: &str, value: &str) -> String {
-    match seen.release().0 >= [8, 0, 0] && !seen.is_mariadb() {
+    match seen.release().has_set_persist() {
         true => format!("Run `SET PERSIST {name} = {value}`."),
         false => format!("Run `SET GLOBAL {name} = {value}`, and add it to my.cnf."),
     }

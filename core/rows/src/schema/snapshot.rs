@@ -13,8 +13,8 @@ const TEXT_BYTES_MAX: usize = 128 << 20;
 /// killed query.
 const TRANSIENT_ERRORS: [u16; 4] = [1053, 1205, 1213, 1317];
 
-const PREPARE: &str = "SET SESSION sql_mode = '', sql_quote_show_create = ON, lock_wait_timeout = 5, \
-                       autocommit = ON /*!80030 , show_gipk_in_create_table_and_information_schema = ON */";
+const PREPARE: &str = "SET SESSION sql_mode = '', sql_quote_show_create = ON, lock_wait_timeout = 5 \
+                       /*!80030 , show_gipk_in_create_table_and_information_schema = ON */";
 const DATABASES: &str =
     "SELECT schema_name, default_character_set_name FROM information_schema.schemata";
 const TABLES: &str = "SELECT table_schema, table_name FROM information_schema.tables \

@@ -11,9 +11,8 @@ use crate::{Selection, sql};
 
 /// Prepares a session to return values as they are stored, and to take no locks.
 pub const SESSION: [&str; 2] = [
-    "SET character_set_client = utf8mb4, character_set_connection = utf8mb4, character_set_results = binary, \
-     time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES', autocommit = 1, sql_big_selects = 1, \
-     sql_select_limit = 18446744073709551615, max_sort_length = 8192, lock_wait_timeout = 30",
+    "SET character_set_results = binary, time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES', \
+      max_sort_length = 8192, lock_wait_timeout = 30",
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY",
 ];
 

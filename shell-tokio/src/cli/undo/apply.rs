@@ -20,7 +20,7 @@ use crate::cli::client::note;
 use crate::cli::progress;
 use crate::config::new_source::NewSource;
 use crate::os;
-use crate::query::sql_client::SqlClient;
+use crate::query::sql_client::{Options, SqlClient};
 use crate::secret::{Keys, Secret, hex};
 
 const BATCH_BYTES_MAX: usize = 32 << 20;
@@ -70,7 +70,7 @@ impl Server {
             .build();
         let runtime =
             runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
-        let connect = || runtime.block_on(SqlClient::connect(&server, &keys));
+        let connect = || runtime.block_on(SqlClient::connect(&server, &keys, Options::default()));
         Ok(Server {
             writer: connect()?,
             observer: connect()?,
