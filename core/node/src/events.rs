@@ -62,6 +62,8 @@ pub enum Event {
     SchemaHistoryChanged,
     /// The query server, a snapshot request, a sink or the row index has changed.
     CdcChanged,
+    /// An operator has configured a server, and may have fixed its account.
+    ServerConfigured,
     /// The registry of streams, or this stream's placement, has changed.
     StreamsChanged,
     /// The state of replication from the source changed.

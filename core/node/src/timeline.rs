@@ -62,6 +62,7 @@ impl Observer {
             | Event::ArchivePosition(_)
             | Event::SchemaHistoryChanged
             | Event::CdcChanged
+            | Event::ServerConfigured
             | Event::StreamsChanged
             | Event::SchemaHistoryDue
             | Event::DiskChanged { .. }

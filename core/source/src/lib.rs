@@ -25,6 +25,7 @@ mod dump;
 mod header_reader;
 pub mod lease;
 mod login;
+mod login_backoff;
 pub mod mariadb;
 mod previous_gtids;
 mod release;
@@ -39,6 +40,7 @@ pub use assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 pub use chunks::{FEW_BYTES, FEW_CHUNKS, UNCOMMITTED_BYTES_MAX};
 pub use client::{Client, ClientOutput, Reply, SESSION_SETUP};
 pub use header_reader::HeaderReader;
+pub use login_backoff::LoginBackoff;
 pub use previous_gtids::{History, HistoryMismatch};
 pub use release::Release;
 pub use row_reader::RowReader;
@@ -150,8 +152,8 @@ pub struct Failure {
     pub retry: Retry,
     /// Whether the server sent anything on this connection, which proves that it is alive.
     pub answered: bool,
-    /// The misconfiguration of the source that caused it, if known. Only connection tests use this
-    /// and the node never does, so recordings omit it.
+    /// The misconfiguration of the source that caused it, if known. The node never uses this,
+    /// so recordings omit it.
     #[serde(skip)]
     pub cause: Option<Misconfiguration>,
 }
@@ -159,7 +161,9 @@ pub struct Failure {
 /// A problem that the source's administrator has to fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Misconfiguration {
-    /// The login was refused. The account may not exist.
+    /// The user or the password was rejected, which a server may count against the account.
+    AccessDenied,
+    /// The login was refused for another reason. The account may not exist.
     LoginRefused,
     /// The account may not register as a replica.
     RegistrationRefused {

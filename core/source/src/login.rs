@@ -383,7 +383,10 @@ pub(super) fn refused(error: &ServerError, settings: &Settings, encrypted: bool)
     };
     Failure {
         retry,
-        cause: Some(Misconfiguration::LoginRefused),
+        cause: Some(match error.code {
+            ACCESS_DENIED | ACCESS_DENIED_WITHOUT_PASSWORD => Misconfiguration::AccessDenied,
+            _ => Misconfiguration::LoginRefused,
+        }),
         ..format!("the source refused the login of '{user}': {error}; {remedy}").into()
     }
 }

@@ -197,7 +197,8 @@ impl SnapshotReader {
                 "the source has binlog_row_image = {image}. Set it to FULL"
             )));
         }
-        let mut session = QuerySession::open(server, &self.keys, None).await?;
+        let mut session =
+            QuerySession::open(server, &self.keys, &self.node.host.logins, None).await?;
         for statement in SESSION {
             rows(&mut session, statement).await?;
         }

@@ -10,6 +10,7 @@ use kingbus_core::node::doctor::{Evidence, NodeSettings, SourceEvidence, diagnos
 use super::source::leaders_source;
 use super::{Port, cross_site};
 use crate::config::Config;
+use crate::node::logins::Logins;
 use crate::os;
 use crate::source::{Identity, check, inspect};
 
@@ -20,6 +21,7 @@ pub(super) async fn doctor(port: Port) -> Result<Json<Vec<Diagnosis>>, Response>
         server_uuid: port.own.server_uuid,
         port: 0,
         keys: port.keys.clone(),
+        logins: Logins::default(),
         config: None,
     };
     let source = async {

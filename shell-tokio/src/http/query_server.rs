@@ -11,6 +11,7 @@ use super::errors::Failure;
 use super::signature::JsonBody;
 use super::{Done, Port};
 use crate::config::new_source::NewSource;
+use crate::node::logins::Logins;
 use crate::query::QuerySession;
 use crate::secret::{Keys, Secret};
 
@@ -54,7 +55,7 @@ pub(super) async fn put(port: Port, body: JsonBody<NewQueryServer>) -> Result<Js
     let server = catalog
         .query_server()
         .ok_or("No source is configured. Run `kingbus source set` first.")?;
-    QuerySession::open(server, &port.keys, None).await?;
+    QuerySession::open(server, &port.keys, &Logins::default(), None).await?;
     port.change_cdc(CdcChange::SetQueryServer(catalog.cdc.query_server))
         .await
 }

@@ -159,7 +159,13 @@ async fn facts(streams: &Streams, name: &Name) -> Result<TableFacts, Refusal> {
     };
     for server in catalog.query_server().into_iter().chain(catalog.source) {
         let asked = timeout(FACTS_TIMEOUT, async {
-            let mut client = SqlClient::connect(&server, &streams.keys, Options::default()).await?;
+            let mut client = SqlClient::connect(
+                &server,
+                &streams.keys,
+                &streams.node.host.logins,
+                Options::default(),
+            )
+            .await?;
             let results = client.rows_of_each(undo::statements_for_facts(name)).await;
             client.close().await;
             results

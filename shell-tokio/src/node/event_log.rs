@@ -78,6 +78,7 @@ pub fn write(event: &Event) {
         | Event::Timeline { .. }
         | Event::SchemaHistoryChanged
         | Event::CdcChanged
+        | Event::ServerConfigured
         | Event::StreamsChanged
         | Event::SchemaHistoryDue => {}
     }

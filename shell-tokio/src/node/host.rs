@@ -9,6 +9,8 @@ use kingbus_core::base::types::NodeId;
 use kingbus_core::host::Host;
 use tokio::sync::Notify;
 
+use crate::node::logins::Logins;
+
 #[derive(Debug, Default)]
 pub struct HostHandle {
     host: Mutex<Host>,
@@ -18,6 +20,7 @@ pub struct HostHandle {
     pub wake: Notify,
     /// The chunk buffers of all source connections but the default stream's.
     pub buffers: Buffers,
+    pub logins: Logins,
 }
 
 impl HostHandle {

@@ -8,6 +8,7 @@ pub mod host;
 pub mod identity;
 pub mod inbox;
 pub mod journal;
+pub mod logins;
 pub mod recording;
 pub mod rejoin;
 pub mod sampler;

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::sql_client::{Options, SqlClient, late};
 use crate::node::handle::NodeHandle;
+use crate::node::logins::Logins;
 use crate::secret::Keys;
 
 /// One node takes at most this many of the server's connections. MySQL allows 151 by default.
@@ -39,6 +40,7 @@ pub struct QuerySession {
     pub server: SourceDefinition,
     pub uuid: String,
     keys: Keys,
+    logins: Logins,
     id: u64,
     /// Whether a statement may be running. A server does not notice a closed connection until that ends, and
     /// keeps its locks meanwhile.
@@ -49,6 +51,7 @@ impl QuerySession {
     pub async fn open(
         server: SourceDefinition,
         keys: &Keys,
+        logins: &Logins,
         like: Option<&UpstreamLogin>,
     ) -> Result<QuerySession, Refusal> {
         let permit = SESSIONS.try_acquire().map_err(|_| {
@@ -60,7 +63,7 @@ impl QuerySession {
             like,
             ..Options::default()
         };
-        let connect = async { Ok(SqlClient::connect(&server, keys, options).await?) };
+        let connect = async { Ok(SqlClient::connect(&server, keys, logins, options).await?) };
         let mut client = in_time(connect).await?;
         let identity = <[String; 4]>::try_from(in_time(identify(&mut client)).await?);
         let [id, uuid, comment, gtid_mode] = identity.unwrap_or_default();
@@ -76,6 +79,7 @@ impl QuerySession {
             server,
             uuid,
             keys: keys.clone(),
+            logins: logins.clone(),
             id: id.parse().unwrap_or(0),
             is_busy: false,
         })
@@ -120,8 +124,9 @@ impl QuerySession {
             self.uuid.clone(),
             self.id,
         );
+        let logins = self.logins.clone();
         in_time(async move {
-            let mut other = SqlClient::connect(&server, &keys, Options::default()).await?;
+            let mut other = SqlClient::connect(&server, &keys, &logins, Options::default()).await?;
             // Behind a load balancer, the ID may be someone else's.
             if identify(&mut other).await?.get(1) == Some(&uuid) {
                 other.query(&format!("KILL QUERY {id}")).await?;

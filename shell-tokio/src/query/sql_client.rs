@@ -17,6 +17,7 @@ use kingbus_core::source::{Client, ClientOutput, Failure, Reply, SESSION_SETUP, 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+use crate::node::logins::Logins;
 use crate::os::{self, TcpStream};
 use crate::secret::Keys;
 use crate::tls::{self, Stream};
@@ -62,11 +63,21 @@ impl SqlClient {
     pub async fn connect(
         server: &SourceDefinition,
         keys: &Keys,
+        logins: &Logins,
         options: Options<'_>,
     ) -> Result<SqlClient, Failure> {
         let (limit, mut answered) = (options.timeout.min(LOGIN_TIMEOUT), false);
         let attempts = async {
-            let mut session = Self::log_in(server, keys, options, &mut answered).await?;
+            let login = logins
+                .begin(server, keys)
+                .await
+                .inspect_err(|_| answered = true)?;
+            let mut result = Self::log_in(server, keys, options, &mut answered).await;
+            match &mut result {
+                Ok(_) => login.succeeded(),
+                Err(failure) => login.failed(failure),
+            }
+            let mut session = result?;
             if options.like.is_none() {
                 session.client.query(SESSION_SETUP);
                 if let ClientOutput::Reply(Reply::Error { code, message }) =

@@ -251,6 +251,9 @@ impl Driver {
                     self.outlets.requests.publish(self.node.copy_status());
                     self.outlets.requests.host.wake.notify_one();
                 }
+                if event == Event::ServerConfigured {
+                    self.outlets.requests.host.logins.end_pauses();
+                }
                 self.outlets.requests.journal.observe(&event);
                 self.outlets.requests.events.publish(&event);
             }

@@ -98,6 +98,7 @@ impl OpenStream {
             server_uuid: self.identity.server_uuid,
             port: self.ports.mysql.number(),
             keys: process.credentials.keys.clone(),
+            logins: node.host.logins.clone(),
             config: Some(self.reloads),
         };
         let outlets = EffectSinks {

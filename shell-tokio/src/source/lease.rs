@@ -61,7 +61,8 @@ impl Holder {
             timeout: CONNECT_TIMEOUT,
             like: None,
         };
-        let mut client = SqlClient::connect(&self.definition, &self.identity.keys, options).await?;
+        let Identity { keys, logins, .. } = &self.identity;
+        let mut client = SqlClient::connect(&self.definition, keys, logins, options).await?;
         loop {
             let reply = client.query(&self.lease.statement()).await?;
             let step = self.lease.receive(&reply);

@@ -43,6 +43,7 @@ pub use self::visit::inspect;
 use crate::metrics::histogram;
 use crate::node::handle::NodeHandle;
 use crate::node::inbox::{Inbox, NodeGone};
+use crate::node::logins::{Login, Logins};
 use crate::os::TcpStream;
 use crate::query::sql_client::{self, CONNECT_TIMEOUT, unencrypted};
 use crate::secret::Keys;
@@ -74,6 +75,7 @@ pub struct Identity {
     pub port: u16,
     /// Keys for decrypting the password.
     pub keys: Keys,
+    pub logins: Logins,
     /// The configuration that failover tasks need.
     pub config: ConfigHandle,
 }
@@ -141,6 +143,7 @@ impl Connector {
                     orders: received,
                     given: VecDeque::new(),
                     claim,
+                    login: None,
                     lease: None,
                     _counted: self.node.source_connections.clone(),
                     node: self.node.clone(),
@@ -216,6 +219,8 @@ struct Connection {
     /// When each uncommitted chunk was passed to the node.
     given: VecDeque<(u64, Instant)>,
     claim: Claim,
+    /// `None` once the login has succeeded.
+    login: Option<Login>,
     /// Keeps the lease, once the login has succeeded.
     lease: Option<watch::Receiver<bool>>,
     node: Arc<NodeHandle>,
@@ -269,7 +274,13 @@ impl From<NodeGone> for CloseReason {
 
 impl Connection {
     async fn run(mut self, identity: Identity, definition: SourceDefinition) {
-        let mut over = self.attempt(&identity, &definition).await;
+        let mut over = match identity.logins.begin(&definition, &identity.keys).await {
+            Ok(login) => {
+                self.login = Some(login);
+                self.attempt(&identity, &definition).await
+            }
+            Err(failure) => CloseReason::Lost(failure),
+        };
         if let CloseReason::NotEncrypted(text) = &over
             && let Some(definition) = unencrypted(&definition)
         {
@@ -279,7 +290,7 @@ impl Connection {
             );
             over = self.attempt(&identity, &definition).await;
         }
-        let failure = match over {
+        let mut failure = match over {
             CloseReason::Told => return,
             CloseReason::Lost(failure) => failure,
             over @ CloseReason::NotEncrypted(_) => Failure {
@@ -287,6 +298,9 @@ impl Connection {
                 ..over.failure()
             },
         };
+        if let Some(login) = self.login.take() {
+            login.failed(&mut failure);
+        }
         let (epoch, failure) = (self.epoch, failure.at(&self.address));
         let failed = SourceInput::Failed { epoch, failure };
         // The send fails only if the node has stopped.
@@ -351,11 +365,12 @@ impl Connection {
             session.step(input);
             if let Some(file) = session.missing_header() {
                 let asked = Instant::now();
-                let header = fetch_header(wire.definition, wire.keys, file).await?;
+                let header = fetch_header(identity, wire.definition, file).await?;
                 session.step(header);
                 began += asked.elapsed();
             }
-            if self.lease.is_none() && session.is_logged_in() {
+            if let Some(login) = self.login.take_if(|_| session.is_logged_in()) {
+                login.succeeded();
                 let asked = Instant::now();
                 self.await_lease(identity, wire.definition).await?;
                 // The source was not asked anything meanwhile, so this is not a timeout.
@@ -533,6 +548,7 @@ mod tests {
             orders,
             given: VecDeque::new(),
             claim: Claim::default(),
+            login: None,
             lease: None,
             _counted: Arc::default(),
             node: Arc::new(NodeHandle::new(crate::node::inbox::queues().0)),

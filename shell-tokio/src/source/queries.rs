@@ -26,6 +26,7 @@ impl Identity {
             server_uuid: Uuid(os::random()),
             port: 0,
             keys: keys.clone(),
+            logins: Default::default(),
             config: Default::default(),
         }
     }
@@ -52,13 +53,14 @@ pub(super) async fn fetch_facts(
 
 /// Reads the header events of a MariaDB binlog file.
 pub(super) async fn fetch_header(
+    identity: &Identity,
     source: &SourceDefinition,
-    keys: &Keys,
     file: &str,
 ) -> Result<Input, CloseReason> {
     let fetch = async {
         let (mut client, (mut reader, command)) = (
-            SqlClient::connect(source, keys, Options::default()).await?,
+            SqlClient::connect(source, &identity.keys, &identity.logins, Options::default())
+                .await?,
             HeaderReader::new(file),
         );
         client.rows(HeaderReader::SETUP).await?;
@@ -96,6 +98,7 @@ async fn ask(
     definition: &SourceDefinition,
     then: FollowUp,
 ) -> Result<SourceFacts, Failure> {
+    let login = identity.logins.begin(definition, &identity.keys).await?;
     let result = match (
         ask_once(epoch, identity, definition, then).await,
         unencrypted(definition),
@@ -105,7 +108,12 @@ async fn ask(
         }
         (result, _) => result,
     };
-    result.map_err(CloseReason::failure)
+    let mut result = result.map_err(CloseReason::failure);
+    match &mut result {
+        Ok(_) => login.succeeded(),
+        Err(failure) => login.failed(failure),
+    }
+    result
 }
 
 async fn ask_once(

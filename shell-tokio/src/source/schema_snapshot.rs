@@ -66,9 +66,10 @@ impl SchemaTracker {
             let source = node.schemas().await.map_err(String::from)?.source;
             let source =
                 source.ok_or("no source is configured. Run `kingbus source set`".to_owned())?;
-            let client = SqlClient::connect(&source, &self.keys, Options::default())
-                .await
-                .map_err(String::from)?;
+            let client =
+                SqlClient::connect(&source, &self.keys, &node.host.logins, Options::default())
+                    .await
+                    .map_err(String::from)?;
             let mut session = Session {
                 tracker: self,
                 node,

@@ -45,18 +45,19 @@ pub(super) async fn run(
             like: None,
         },
     );
-    let (answered, text) = match SqlClient::connect(server, &identity.keys, options).await {
-        Err(failure) => (failure.answered, failure.text),
-        Ok(client) => {
-            let account = store_account(config, identity.port, client.local);
-            let conversation = Conversation::new(visit, &account);
-            match timeout_at(deadline, converse(client, conversation, permit)).await {
-                Ok(Ok(result)) => return result,
-                Ok(Err(text)) => (true, text),
-                Err(_) => (true, late(timeout)),
+    let (answered, text) =
+        match SqlClient::connect(server, &identity.keys, &identity.logins, options).await {
+            Err(failure) => (failure.answered, failure.text),
+            Ok(client) => {
+                let account = store_account(config, identity.port, client.local);
+                let conversation = Conversation::new(visit, &account);
+                match timeout_at(deadline, converse(client, conversation, permit)).await {
+                    Ok(Ok(result)) => return result,
+                    Ok(Err(text)) => (true, text),
+                    Err(_) => (true, late(timeout)),
+                }
             }
-        }
-    };
+        };
     // The reconciler names the server itself.
     let address = format!("{}: ", server.server());
     Box::new(VisitResult::interrupted(

@@ -91,6 +91,13 @@ impl Node {
     /// Answers the request that proposed a command, and notifies the components that it concerns.
     fn command_applied(&mut self, command: &Command) {
         self.failover.command_applied(command);
+        if let Command::SetSource { by: 1.., .. }
+        | Command::UpdateSource { by: 1.., .. }
+        | Command::Follow { by: 1.., .. }
+        | Command::ChangeFailover { by: 1.., .. } = command
+        {
+            self.out.push_back(Effect::Event(Event::ServerConfigured));
+        }
         match command {
             Command::SetSource { by, number, .. }
             | Command::Follow { by, number, .. }

@@ -89,6 +89,8 @@ pub struct Account {
     pub password: String,
     /// Global privileges, as `SHOW GRANTS` spells them.
     pub privileges: BTreeSet<String>,
+    /// The consecutive logins with a wrong password, after enough of which a server can lock it.
+    pub failed_logins: u32,
 }
 
 /// An item of the binlog.
@@ -195,6 +197,7 @@ impl Server {
     pub fn create_account(&mut self, user: &str, password: &str, privileges: &[&str]) {
         let account = Account {
             password: password.to_owned(),
+            failed_logins: 0,
             privileges: privileges.iter().map(|name| (*name).to_owned()).collect(),
         };
         self.accounts.insert(user.to_owned(), account);

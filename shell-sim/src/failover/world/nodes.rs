@@ -1,6 +1,6 @@
 //! Runs the real nodes on simulated disks, and carries their messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
@@ -14,6 +14,7 @@ use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Event, Input, PeerInput, Serving,
 };
 use kingbus_core::node::{Config, Node};
+use kingbus_core::source::LoginBackoff;
 
 use super::streams::Stream;
 use super::{Process, World};
@@ -44,6 +45,8 @@ pub(in crate::failover) struct Host {
     pub(super) stream: Option<Stream>,
     /// The numbers of its tasks that have not finished.
     pub(super) running: BTreeSet<u64>,
+    /// The state of its logins to each server.
+    pub(super) logins: BTreeMap<usize, LoginBackoff>,
     status: Option<Box<Status>>,
 }
 
@@ -62,6 +65,7 @@ impl Host {
             applied: 0,
             stream: None,
             running: BTreeSet::new(),
+            logins: BTreeMap::new(),
             status: None,
         }
     }
@@ -131,6 +135,7 @@ impl World {
         let host = &mut self.hosts[node];
         (host.node, host.leads, host.serves) = (None, None, false);
         host.running.clear();
+        host.logins.clear();
         host.disk.crash(&host.settings, IndexLoss::AllKept);
     }
 

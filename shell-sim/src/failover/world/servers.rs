@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::source::{Failure, Reply, Retry};
+use kingbus_core::source::{Failure, Misconfiguration, Reply, Retry};
 
 use super::World;
 use super::binlog::Binlog;
@@ -19,6 +19,9 @@ pub(super) const APPLICATION: &str = "app";
 pub(super) const ROOT: &str = "root";
 
 pub(in crate::failover) const FOREIGN_CHANNEL: &str = "reports";
+/// A common value of `FAILED_LOGIN_ATTEMPTS`.
+const FAILED_LOGINS_MAX: u32 = 10;
+
 pub(super) const MYSQL_PORT: u16 = 3306;
 pub(super) const NODE_PORT: u16 = 3307;
 
@@ -186,21 +189,38 @@ impl World {
         number.expect("only the model servers are configured") - 1
     }
 
-    /// Logs in as kingbus.
-    pub(super) fn log_in(&mut self, server: usize) -> Result<SessionId, Failure> {
+    /// Logs in as kingbus, unless the node is backing off.
+    pub(super) fn log_in(&mut self, node: usize, server: usize) -> Result<SessionId, Failure> {
+        let backoff = self.hosts[node].logins.entry(server).or_default();
+        backoff.check(self.now_ms)?;
         let model = &mut self.machines[server].server;
         if !model.is_up() {
             return Err("connection refused".into());
         }
-        model.connect(KINGBUS, "").map_err(|reply| Failure {
-            answered: true,
-            retry: if matches!(reply, Reply::Error { code: 1045, .. }) {
-                Retry::Seldom
-            } else {
-                Retry::Soon
-            },
-            ..format!("{reply:?}").into()
-        })
+        let mut result = model.connect(KINGBUS, "").map_err(|reply| {
+            let is_denied = matches!(reply, Reply::Error { code: 1045, .. });
+            Failure {
+                answered: true,
+                retry: if is_denied {
+                    Retry::Seldom
+                } else {
+                    Retry::Soon
+                },
+                cause: is_denied.then_some(Misconfiguration::AccessDenied),
+                ..format!("{reply:?}").into()
+            }
+        });
+        match &mut result {
+            Ok(_) => backoff.succeeded(),
+            Err(failure) => backoff.failed(failure, self.now_ms),
+        }
+        if model.accounts[KINGBUS].failed_logins >= FAILED_LOGINS_MAX {
+            self.fail(
+                "no_side_effects",
+                format!("{} would lock the account", name(server)),
+            );
+        }
+        result
     }
 
     /// Closes a node's end of a connection.

@@ -100,7 +100,7 @@ impl World {
         if self.visit(id).is_none() {
             return;
         }
-        let result = self.log_in(server);
+        let result = self.log_in(process.node, server);
         self.visit(id).expect("it runs").session = result.as_ref().ok().copied();
         self.send_to_node(server, process, move |world| {
             if let Some(visit) = world.visit(id) {

@@ -29,6 +29,7 @@ use super::progress::show;
 use super::status::fetch_status;
 use crate::http::binlogs::Place;
 use crate::http::restore_point::RestorePoint;
+use crate::node::logins::Logins;
 use crate::os;
 use crate::query::sql_client::{Options, SqlClient};
 use crate::secret::{Keys, Secret, hex};
@@ -198,7 +199,12 @@ fn session<T>(
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| format!("Cannot start the runtime: {error}"))?;
-    let mut client = runtime.block_on(SqlClient::connect(server, keys, Options::default()))?;
+    let mut client = runtime.block_on(SqlClient::connect(
+        server,
+        keys,
+        &Logins::default(),
+        Options::default(),
+    ))?;
     let local = client.local;
     let mut connection = |statement: &str| runtime.block_on(client.query(statement));
     let result = Server::inspect(&mut connection, &stored).and_then(|server| work(server, local));

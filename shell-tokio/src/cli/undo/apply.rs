@@ -19,6 +19,7 @@ use super::spool::Spool;
 use crate::cli::client::note;
 use crate::cli::progress;
 use crate::config::new_source::NewSource;
+use crate::node::logins::Logins;
 use crate::os;
 use crate::query::sql_client::{Options, SqlClient};
 use crate::secret::{Keys, Secret, hex};
@@ -70,7 +71,14 @@ impl Server {
             .build();
         let runtime =
             runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
-        let connect = || runtime.block_on(SqlClient::connect(&server, &keys, Options::default()));
+        let connect = || {
+            runtime.block_on(SqlClient::connect(
+                &server,
+                &keys,
+                &Logins::default(),
+                Options::default(),
+            ))
+        };
         Ok(Server {
             writer: connect()?,
             observer: connect()?,

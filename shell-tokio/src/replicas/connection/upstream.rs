@@ -92,9 +92,14 @@ impl Connection<'_> {
             (None, None) => Err(UpstreamReply::NoServer),
             (None, Some(server)) => {
                 let login = line.session.upstream_login().clone();
-                let mut session = QuerySession::open(server, &self.port.keys, Some(&login))
-                    .await
-                    .map_err(failed)?;
+                let mut session = QuerySession::open(
+                    server,
+                    &self.port.keys,
+                    &self.port.node.host.logins,
+                    Some(&login),
+                )
+                .await
+                .map_err(failed)?;
                 for command in &login.commands {
                     if let Reply::Error { code, message } = session
                         .command(command)
