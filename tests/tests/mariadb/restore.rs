@@ -19,7 +19,7 @@ pub fn archive_restores_a_backup(version: Version) {
         ["source", "restored"].map(|name| Server::start_version(&scratch, name, version, &[]));
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     cluster.nodes[0].archive(&(in_directory(&scratch.directory("archive")) + "required = true\n"));
-    cluster.start_all();
+    cluster.bootstrap();
     cluster.follow(source.port(), "0-5-4");
     cluster.nodes[0].wait_output(
         &["status"],
@@ -86,7 +86,7 @@ pub fn archive_restores_a_backup(version: Version) {
         &node.config().to_string_lossy(),
         &files,
     ]);
-    cluster.start_all();
+    cluster.bootstrap();
     cluster.follow(source.port(), "earliest");
     source.run(&[INSERT]);
     follow(&server, &cluster.ports());

@@ -15,7 +15,7 @@ fn stream_follows_zones_moves_and_drains() {
     for (node, zone) in cluster.nodes.iter().zip("xxyz".chars()) {
         configure(node, "[cluster]", &format!("zone = '{zone}'"));
     }
-    cluster.start_all();
+    cluster.bootstrap();
     let [first, second, third, fourth] = &mut cluster.nodes[..] else {
         unreachable!()
     };

@@ -24,7 +24,7 @@ fn three_versions_beside_a_hundred_scripted_sources() {
         ));
         node.archive(&format!("url = '{}'\n", archive.display()));
     }
-    cluster.start_all();
+    cluster.bootstrap();
     let mut shards: Vec<_> = versions
         .iter()
         .enumerate()
