@@ -14,7 +14,7 @@ const REDIRECTS_MAX: usize = 5;
 /// Posts `body` to `url`. An HTTPS server is verified against the system's CA certificates. Any
 /// status but 2xx is an error.
 pub(super) async fn post(url: &str, body: &Value, timeout: Duration) -> Result<(), String> {
-    let posted = send(Client::builder().timeout(timeout), url, body).await;
+    let posted = send(move || Client::builder().timeout(timeout), url, body).await;
     // The rest of the URL often contains a token.
     let host = Url::parse(url)
         .ok()
@@ -22,23 +22,24 @@ pub(super) async fn post(url: &str, body: &Value, timeout: Duration) -> Result<(
     posted.map_err(|text| format!("the webhook at {}: {text}", host.unwrap_or_default()))
 }
 
-async fn send(builder: ClientBuilder, url: &str, body: &Value) -> Result<(), String> {
-    // These two redirects repeat the POST. Any other leads to a page that knows nothing of the event.
-    let builder = builder.referer(false).redirect(Policy::custom(|attempt| {
-        match matches!(attempt.status().as_u16(), 307 | 308)
-            && attempt.previous().len() <= REDIRECTS_MAX
-        {
-            true => attempt.follow(),
-            false => attempt.stop(),
-        }
-    }));
-    let builder = match url.starts_with("https://") {
-        true => builder.https_only(true),
-        // Plain HTTP has to work on a host that has no CA certificates.
-        false => builder.tls_certs_only([]),
+async fn send(
+    builder: impl Fn() -> ClientBuilder + Send + 'static,
+    url: &str,
+    body: &Value,
+) -> Result<(), String> {
+    let is_https = url.starts_with("https://");
+    let builder = move || {
+        builder()
+            .referer(false)
+            .https_only(is_https)
+            .redirect(redirects())
     };
-    // Building the client reads the system's CA certificates.
-    let client = os::blocking(|| builder.build()).await;
+    // Building the client reads the system's CA certificates. Plain HTTP has to work on a host that has none.
+    let client = os::blocking(move || match builder().build() {
+        Err(_) if !is_https => builder().tls_certs_only([]).build(),
+        built => built,
+    });
+    let client = client.await;
     let client = client.ok_or("the webhook request failed")?;
     let client = client.map_err(|error| http_error::describe(&error))?;
     let request = client.post(url).header(CONTENT_TYPE, "application/json");
@@ -48,6 +49,18 @@ async fn send(builder: ClientBuilder, url: &str, body: &Value) -> Result<(), Str
         200..300 => Ok(()),
         status => Err(format!("HTTP status {status}")),
     }
+}
+
+/// Follows the two redirects that repeat the POST. Any other leads to a page that knows nothing of the event.
+fn redirects() -> Policy {
+    Policy::custom(|attempt| {
+        match matches!(attempt.status().as_u16(), 307 | 308)
+            && attempt.previous().len() <= REDIRECTS_MAX
+        {
+            true => attempt.follow(),
+            false => attempt.stop(),
+        }
+    })
 }
 
 #[cfg(all(test, not(feature = "simulated")))]
@@ -79,7 +92,12 @@ mod tests {
                 false => StatusCode::NO_CONTENT,
             }
         };
+        let secure = format!("https://{address}/");
         let routes = Router::new()
+            .route(
+                "/secure",
+                routing::post(async move || axum::response::Redirect::permanent(&secure)),
+            )
             .route("/", routing::post(hook))
             .route(
                 "/moved",
@@ -93,7 +111,8 @@ mod tests {
 
     /// Posts an event, trusting `ca` in addition to the system's CAs.
     async fn posted(url: &str, event: &str, ca: &Certificate) -> Result<(), String> {
-        let builder = Client::builder().no_proxy().tls_certs_merge([ca.clone()]);
+        let ca = ca.clone();
+        let builder = move || Client::builder().no_proxy().tls_certs_merge([ca.clone()]);
         send(builder, url, &json!({ "event": event })).await
     }
 
@@ -105,6 +124,13 @@ mod tests {
             let vetoed = posted(&url, "before", &ca).await;
             assert_eq!(vetoed, Err("HTTP status 409".to_owned()));
         }
+    }
+
+    #[tokio::test]
+    async fn redirect_from_http_to_https_uses_the_trusted_cas() {
+        let (address, ca) = server("127.0.0.1").await;
+        let url = format!("http://{address}/secure");
+        assert_eq!(posted(&url, "after", &ca).await, Ok(()));
     }
 
     #[tokio::test]
@@ -132,9 +158,11 @@ mod tests {
     #[tokio::test]
     async fn unanswered_request_times_out() {
         let (address, _) = server("127.0.0.1").await;
-        let builder = Client::builder()
-            .no_proxy()
-            .timeout(Duration::from_millis(100));
+        let builder = || {
+            Client::builder()
+                .no_proxy()
+                .timeout(Duration::from_millis(100))
+        };
         let ended = send(builder, &format!("http://{address}/hang"), &json!({})).await;
         assert_eq!(ended, Err("operation timed out".to_owned()));
     }
