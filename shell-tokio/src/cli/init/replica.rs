@@ -4,6 +4,9 @@ use std::fmt::Write as _;
 
 use crate::cli::replica_sql::{Dialect, quoted};
 
+const LISTED: &str = "SELECT CHANNEL_NAME, HOST, PORT FROM \
+    performance_schema.replication_asynchronous_connection_failover";
+
 /// Placeholder for a password that is not shown.
 pub const PLACEHOLDER: &str = "PASSWORD";
 
@@ -25,9 +28,11 @@ pub fn statements(dialect: Dialect, nodes: &[(String, u16)], user: &str, passwor
         let _ = writeln!(out, "SET PERSIST {} = 2;", dialect.net_timeout());
         for (host, port) in nodes {
             let host = quoted(bare(host));
+            // A former replica still has its list, and adding a node twice is an error.
             let _ = writeln!(
                 out,
-                "SELECT asynchronous_connection_failover_add_source('', {host}, {port}, '', 50);"
+                "SELECT asynchronous_connection_failover_add_source('', {host}, {port}, '', 50) \
+                 WHERE ('', {host}, {port}) NOT IN ({LISTED});"
             );
         }
     } else {
