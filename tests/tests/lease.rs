@@ -4,6 +4,7 @@ use kingbus_tests::kingbus::{Cluster, SERVER_UUID};
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait;
+use mysql::prelude::Queryable;
 
 #[test]
 fn missing_lease_is_reported_and_taken_as_soon_as_possible() {
@@ -26,7 +27,20 @@ fn missing_lease_is_reported_and_taken_as_soon_as_possible() {
     let holder =
         || source.row::<Option<u64>>(&format!("SELECT IS_USED_LOCK('kingbus:{SERVER_UUID}')"))?;
     limit(1);
+    let mut rival = source.connect();
+    rival
+        .query_drop(format!("DO GET_LOCK('kingbus:{SERVER_UUID}', 0)"))
+        .expect("the lease");
     cluster.follow(source.port(), "earliest");
+    wait::until(
+        "the failure of its own session is not taken for a free lease",
+        || {
+            cluster.nodes[0]
+                .text("/source/error")
+                .filter(|error| error.contains("holds this cluster's lease"))
+        },
+    );
+    drop(rival);
     wait_alert(true);
     cluster.wait_executed(&source.executed());
     limit(0);

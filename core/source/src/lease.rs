@@ -17,14 +17,14 @@ use crate::Reply;
 /// The interval at which a lease is renewed.
 const RENEWAL_MS: u64 = 1_000;
 
-/// After this many failures, a source that shows no other holder is replicated from without
-/// the lease. Until then commits may be waiting, so the retries are quick.
+/// After this many failures, a source on which nobody holds the lease is replicated from without it. Until
+/// then commits may be waiting, so the retries are quick.
 const FAILURES_MAX: u32 = 3;
 const QUICK_RETRY_MS: u64 = 200;
 const RECONNECT_MS: u64 = 5_000;
 
 /// The errors of a server without user-level locks: `ER_NOT_SUPPORTED_YET` and `ER_SP_DOES_NOT_EXIST`.
-const UNSUPPORTED: [u16; 2] = [1235, 1305];
+pub(crate) const UNSUPPORTED: [u16; 2] = [1235, 1305];
 
 const ERROR_CHARS_MAX: usize = 512;
 
@@ -83,10 +83,20 @@ pub enum LeaseReport {
 /// What the shell does after a reply or a failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Pass this to the node before acting on [`Lease::may_dump`].
+    /// Pass this to the node before acting on [`Lease::permission`].
     pub report: Option<LeaseReport>,
     /// The pause before the next statement or session. `None` ends the lease for good.
     pub pause_ms: Option<u64>,
+}
+
+/// Whether a cluster may register on the source and request its binlog.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Permission {
+    Pending,
+    /// The lease's own session fails, which says nothing about other holders. The replication connection has
+    /// to find this lock free.
+    IfFree(String),
+    Granted,
 }
 
 /// The state of the session that asks for the lease.
@@ -94,7 +104,7 @@ pub struct Step {
 pub struct Lease {
     claim: Claim,
     has_expiry: bool,
-    may_dump: bool,
+    permission: Permission,
     /// The number of consecutive attempts that found the lease taken.
     attempts: u32,
     /// The number of statements and sessions that have failed since the lease was last held.
@@ -106,7 +116,11 @@ pub struct Lease {
 impl Lease {
     pub fn new(claim: Claim) -> Lease {
         Lease {
-            may_dump: claim.succeeds_holder,
+            permission: if claim.succeeds_holder {
+                Permission::Granted
+            } else {
+                Permission::Pending
+            },
             claim,
             has_expiry: false,
             attempts: 0,
@@ -115,9 +129,9 @@ impl Lease {
         }
     }
 
-    /// Whether the cluster may register on the source and request its binlog. Once true, it stays so.
-    pub fn may_dump(&self) -> bool {
-        self.may_dump
+    /// Once granted, it stays so.
+    pub fn permission(&self) -> &Permission {
+        &self.permission
     }
 
     /// Returns the next statement. Its columns are the lease, the rivals' locks, and our own.
@@ -150,7 +164,7 @@ impl Lease {
                 };
             }
             Reply::Error { code, .. } if UNSUPPORTED.contains(code) => {
-                self.may_dump = true;
+                self.permission = Permission::Granted;
                 let text = "the source has no user-level locks".to_owned();
                 return Step {
                     report: Some(LeaseReport::Missing(text)),
@@ -190,7 +204,9 @@ impl Lease {
         // The node may dismiss a recovered rival. Otherwise it has disconnected by the next renewal.
         let before = std::mem::replace(&mut self.rival, rival);
         let is_dismissed = rival == before && rival != Some(Rival::Established);
-        self.may_dump |= is_held && (rival.is_none() || is_dismissed);
+        if is_held && (rival.is_none() || is_dismissed) {
+            self.permission = Permission::Granted;
+        }
         let held = (was_missing && is_held).then_some(LeaseReport::Held);
         Step {
             report: rival.map(LeaseReport::Rival).or(held),
@@ -207,7 +223,9 @@ impl Lease {
             };
         }
         // A source without a second free connection must not stop replication.
-        self.may_dump |= self.attempts == 0 && self.rival.is_none();
+        if self.permission == Permission::Pending && self.attempts == 0 && self.rival.is_none() {
+            self.permission = Permission::IfFree(self.lock(""));
+        }
         let error = error.chars().take(ERROR_CHARS_MAX).collect();
         Step {
             report: Some(LeaseReport::Missing(error)),
@@ -265,6 +283,12 @@ mod tests {
         assert_eq!(lease.statement(), "SET SESSION wait_timeout = 5");
         assert_eq!(lease.receive(&Reply::Done).report, None);
         lease
+    }
+
+    impl Lease {
+        fn may_dump(&self) -> bool {
+            self.permission == Permission::Granted
+        }
     }
 
     fn row(values: &[&str]) -> Reply {
@@ -340,7 +364,8 @@ mod tests {
         let step = lease.session_failed("too many connections");
         let missing = LeaseReport::Missing("too many connections".to_owned());
         assert_eq!(step.report, Some(missing));
-        assert!(step.pause_ms.is_some() && lease.may_dump());
+        assert!(step.pause_ms.is_some());
+        assert_eq!(*lease.permission(), Permission::IfFree(lease.lock("")));
         assert!(lease.statement().starts_with("SET"));
         lease.receive(&Reply::Done);
         assert_eq!(lease.receive(&row(&["1"])).report, Some(LeaseReport::Held));
@@ -353,6 +378,6 @@ mod tests {
         for _ in 0..2 * FAILURES_MAX {
             lease.session_failed("too many connections");
         }
-        assert!(!lease.may_dump());
+        assert_eq!(*lease.permission(), Permission::Pending);
     }
 }

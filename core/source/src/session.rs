@@ -136,6 +136,13 @@ impl Session {
         !matches!(self.phase, Phase::Login(_) | Phase::Over)
     }
 
+    /// Fails the connection before it registers, unless this lock is free. Call it right after the login.
+    pub fn require_free(&mut self, lease: String) {
+        if let Phase::Setup(setup) = &mut self.phase {
+            setup.lease = Some(lease);
+        }
+    }
+
     /// Takes buffers from a shared pool, and stops reading at this many uncommitted bytes.
     pub fn share_memory(&mut self, buffers: &Buffers, uncommitted_max: usize) {
         self.assembler.share_memory(buffers, uncommitted_max);

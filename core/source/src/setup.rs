@@ -7,6 +7,7 @@ use std::sync::Arc;
 use kingbus_api::facts::{MIRRORED_VARIABLES, NATIVE_FOREIGN_KEYS, SourceFacts};
 use kingbus_binlog::Flavor;
 
+use super::lease::UNSUPPORTED;
 use super::release::Release;
 use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
 use super::{Failure, Misconfiguration, Settings, mariadb};
@@ -47,6 +48,8 @@ enum Step {
     Variables,
     /// Identifies a server on which the first query failed.
     Kind,
+    /// Checks that no other cluster holds the lease.
+    Lease,
     Heartbeat,
     Checksum,
     Uuid,
@@ -65,6 +68,8 @@ pub(super) struct Setup {
     step: Step,
     /// False ends the setup once the facts are known.
     registers: bool,
+    /// The lock that must be free before the replica registers.
+    pub(super) lease: Option<String>,
     reader: AnswerReader,
     facts: Option<SourceFacts>,
     /// The error that shows the server is unsupported, kept while its kind is queried.
@@ -86,6 +91,7 @@ impl Setup {
             flavor,
             step: Step::Facts,
             registers,
+            lease: None,
             reader: AnswerReader::default(),
             facts: None,
             lacks: None,
@@ -119,6 +125,7 @@ impl Setup {
             Step::Facts => "the version and GTID query",
             Step::Variables => "the binlog format query",
             Step::Kind => "the server type query",
+            Step::Lease => "the check of the lease",
             Step::Heartbeat => "the heartbeat setup",
             Step::Checksum => "the checksum setup",
             Step::Uuid => "the replica UUID setup",
@@ -140,6 +147,10 @@ impl Setup {
                 format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}')")
             }
             Step::Kind => "SELECT @@GLOBAL.VERSION_COMMENT".to_owned(),
+            Step::Lease => format!(
+                "SELECT IS_USED_LOCK('{}') LIMIT 1",
+                self.lease.as_deref().unwrap_or_default()
+            ),
             Step::Heartbeat => {
                 let version = self.facts.as_ref().map_or("", |facts| &facts.version);
                 let ms = Release::of(version).heartbeat_ms(settings);
@@ -192,7 +203,20 @@ impl Setup {
                         return Err(text.into());
                     }
                 }
-                return Ok(self.registers.then_some(Step::Heartbeat));
+                let next = if self.lease.is_some() {
+                    Step::Lease
+                } else {
+                    Step::Heartbeat
+                };
+                return Ok(self.registers.then_some(next));
+            }
+            (Step::Lease, Answer::Rows(rows)) if rows == [[None]] => {
+                return Ok(Some(Step::Heartbeat));
+            }
+            (Step::Lease, Answer::Rows(_)) => {
+                let text = "another session holds this cluster's lease on the source. If a copy of this \
+                    cluster is running, stop it";
+                return Err(text.into());
             }
             (Step::SemiSyncSource, Answer::Rows(_)) => {
                 return Ok(Some(Step::SemiSync("rpl_semi_sync_replica")));
@@ -225,6 +249,7 @@ impl Setup {
                 self.lacks = Some(error);
                 Ok(Some(Step::Kind))
             }
+            Step::Lease if UNSUPPORTED.contains(&error.code) => Ok(Some(Step::Heartbeat)),
             Step::SemiSyncSource if error.code == UNKNOWN_SYSTEM_VARIABLE => {
                 Ok(Some(Step::SemiSyncMaster))
             }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Epoch, Index};
 use kingbus_core::node::io::{Input, SourceInput};
-use kingbus_core::source::lease::{Claim, Lease, LeaseReport, Standing, Step};
+use kingbus_core::source::lease::{Claim, Lease, LeaseReport, Permission, Standing, Step};
 
 use super::{Event, World};
 use crate::oracles::{Contest, Violation};
@@ -89,6 +89,13 @@ impl Leases {
     }
 }
 
+impl Holder {
+    /// The replication connection's own check of the lock is not played, and is assumed to pass.
+    fn may_dump(&self) -> bool {
+        *self.lease.permission() != Permission::Pending
+    }
+}
+
 impl World {
     /// Prepares the lease for a node's new connection.
     pub(super) fn claim_source(&mut self, node: usize, epoch: Epoch, source: u64, claim: Claim) {
@@ -111,7 +118,7 @@ impl World {
         let Some(own) = self.leases.nodes.get_mut(&node) else {
             return true;
         };
-        let (life, epoch, may_dump) = (own.life, own.epoch, own.holder.lease.may_dump());
+        let (life, epoch, may_dump) = (own.life, own.epoch, own.holder.may_dump());
         if own.since_us.is_none() {
             own.since_us = Some(self.now_us);
             self.after(1, Event::Lease { node, life, epoch });
@@ -146,9 +153,9 @@ impl World {
         }
         let is_reachable = !host.source_unreachable;
         let mut own = self.leases.nodes.remove(&node).expect("it is current");
-        let could_dump = own.holder.lease.may_dump();
+        let could_dump = own.holder.may_dump();
         let step = self.ask(&mut own.holder, is_reachable);
-        let starts = !could_dump && own.holder.lease.may_dump();
+        let starts = !could_dump && own.holder.may_dump();
         let since_us = own.since_us.expect("it has logged in");
         self.probes.hit_if(step.is_none(), "lease_awaited");
         self.leases.nodes.insert(node, own);
@@ -230,7 +237,7 @@ impl World {
 
     pub(super) fn rival_asks(&mut self) -> Result<(), Violation> {
         let mut rival = self.leases.rival.take().expect("it scheduled the event");
-        let could_dump = rival.holder.lease.may_dump();
+        let could_dump = rival.holder.may_dump();
         // A cluster asks for the lease only after a login.
         let source = self.sources.primary();
         let is_left = rival.holder.source != source.number || !source.up;
@@ -251,7 +258,7 @@ impl World {
         if self.leases.is_held_by(&rival.holder) && !must_yield {
             self.leases.contest.rival_holds(self.now_us);
         }
-        let dumps = rival.holder.lease.may_dump();
+        let dumps = rival.holder.may_dump();
         let beside = self.replicating_beside(&rival.holder).filter(|_| dumps);
         self.leases.contest.both_replicate(self.now_us, beside)?;
         if dumps && !could_dump {
@@ -273,7 +280,7 @@ impl World {
             host.is(own.life)
                 && host.paused + host.stopped == 0
                 && holder.source == rival.source
-                && holder.lease.may_dump()
+                && holder.may_dump()
                 && holder.is_answered
                 && rival.is_answered
         })?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::SourceInput;
-use kingbus_core::source::lease::{Claim, Lease, Step};
+use kingbus_core::source::lease::{Claim, Lease, Permission, Step};
 
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -20,7 +20,7 @@ struct Holder {
     identity: Identity,
     definition: SourceDefinition,
     inbox: Inbox,
-    may_dump: watch::Sender<bool>,
+    permission: watch::Sender<Permission>,
 }
 
 /// Asks for the lease. The receiver says whether the dump may start; dropping it releases the lease.
@@ -30,16 +30,16 @@ pub(super) fn hold(
     identity: Identity,
     definition: SourceDefinition,
     inbox: Inbox,
-) -> watch::Receiver<bool> {
+) -> watch::Receiver<Permission> {
     let lease = Lease::new(claim);
-    let (may_dump, receiver) = watch::channel(lease.may_dump());
+    let (permission, receiver) = watch::channel(lease.permission().clone());
     let holder = Holder {
         lease,
         epoch,
         identity,
         definition,
         inbox,
-        may_dump,
+        permission,
     };
     tokio::spawn(holder.run());
     receiver
@@ -83,10 +83,11 @@ impl Holder {
                 .source(SourceInput::Lease { epoch, report })
                 .await;
         }
-        self.may_dump.send_replace(self.lease.may_dump());
+        self.permission
+            .send_replace(self.lease.permission().clone());
         match step.pause_ms {
-            Some(0) => !self.may_dump.is_closed(),
-            Some(ms) => timeout(Duration::from_millis(ms), self.may_dump.closed())
+            Some(0) => !self.permission.is_closed(),
+            Some(ms) => timeout(Duration::from_millis(ms), self.permission.closed())
                 .await
                 .is_err(),
             None => false,

@@ -28,7 +28,7 @@ use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::{SourceEffect, SourceInput};
 
-use kingbus_core::source::lease::Claim;
+use kingbus_core::source::lease::{Claim, Permission};
 use kingbus_core::source::{Failure, Input, Output, Retry, Session, Settings};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
@@ -222,7 +222,7 @@ struct Connection {
     /// `None` once the login has succeeded.
     login: Option<Login>,
     /// Keeps the lease, once the login has succeeded.
-    lease: Option<watch::Receiver<bool>>,
+    lease: Option<watch::Receiver<Permission>>,
     node: Arc<NodeHandle>,
     _counted: Arc<()>,
 }
@@ -372,7 +372,11 @@ impl Connection {
             if let Some(login) = self.login.take_if(|_| session.is_logged_in()) {
                 login.succeeded();
                 let asked = Instant::now();
-                self.await_lease(identity, wire.definition).await?;
+                if let Permission::IfFree(lock) =
+                    self.await_lease(identity, wire.definition).await?
+                {
+                    session.require_free(lock);
+                }
                 // The source was not asked anything meanwhile, so this is not a timeout.
                 began += asked.elapsed();
             }
@@ -390,7 +394,7 @@ impl Connection {
         &mut self,
         identity: &Identity,
         definition: &SourceDefinition,
-    ) -> Result<(), CloseReason> {
+    ) -> Result<Permission, CloseReason> {
         let (claim, inbox) = (self.claim.clone(), self.inbox.clone());
         let lease = lease::hold(
             claim,
@@ -402,7 +406,9 @@ impl Connection {
         tokio::select! {
             biased;
             None = self.orders.recv() => Err(CloseReason::Told),
-            held = self.lease.insert(lease).wait_for(|may_dump| *may_dump) => held.map(drop).map_err(lost),
+            given = self.lease.insert(lease).wait_for(|is| *is != Permission::Pending) => {
+                given.map(|permission| permission.clone()).map_err(lost)
+            }
         }
     }
 
