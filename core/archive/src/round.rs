@@ -117,6 +117,11 @@ impl Round {
             .closed(files)
             .filter_map(move |(file, next, number)| {
                 let name = &file.file.name;
+                // The pin would otherwise release binlog that has not been uploaded.
+                assert!(
+                    file.file.first < next.file.first,
+                    "{name} is listed out of order"
+                );
                 if let Err(conflict) = check_namesake(contents, file) {
                     return Some(Err(conflict));
                 }
@@ -160,6 +165,10 @@ impl Round {
         if file.gtids.is_empty() || base.is_some_and(|base| base.gtids.contains_set(&file.gtids)) {
             return Ok(None);
         }
+        assert!(
+            closed.iter().all(|one| one.file.first <= file.file.first),
+            "the open file is not the last"
+        );
         let mut before = self.log.start.purged.clone();
         closed.iter().for_each(|one| before.union(&one.gtids));
         let last = self.log.closed(files).last().map(|(.., number)| number);

@@ -33,6 +33,8 @@ const PARSE_ERROR: u16 = 1064;
 pub struct Server<'a> {
     connection: Connection<'a>,
     stored: &'a GtidSet,
+    /// Whether this session keeps other restores out.
+    is_locked: bool,
     pub(crate) seen: Observation,
     pub(crate) has_databases: bool,
     /// A scheduled event that can run.
@@ -45,6 +47,7 @@ impl<'a> Server<'a> {
         let mut server = Server {
             connection,
             stored,
+            is_locked: false,
             seen: Observation::default(),
             has_databases: false,
             enabled_event: None,
@@ -103,7 +106,10 @@ impl<'a> Server<'a> {
             .value("SELECT GET_LOCK('kingbus_restore', 5)")?
             .as_deref()
         {
-            Some("1") => self.refresh(),
+            Some("1") => {
+                self.is_locked = true;
+                self.refresh()
+            }
             _ => Err("Another `kingbus restore` is running on this server.".to_owned()),
         }
     }
@@ -116,6 +122,7 @@ impl<'a> Server<'a> {
     }
 
     pub(crate) fn act(&mut self, action: &Action, account: &StoreAccount) -> Result<(), String> {
+        assert!(self.is_locked, "{action} without the lock");
         let statements = action.statements(self.seen.dialect(), account);
         statements
             .iter()
@@ -124,6 +131,7 @@ impl<'a> Server<'a> {
 
     /// Sets a global variable, given by its name in MySQL 8.4, to a number or a keyword.
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        assert!(self.is_locked, "set {name} without the lock");
         let name = name_in(self.seen.release(), name);
         let value: String = value
             .chars()
