@@ -124,7 +124,7 @@ pub fn caught_by_seed(bug: Bug, seed: u64) -> Option<String> {
         return caught(bug, &Schedule::generate(seed, None));
     }
     plant(Some(bug));
-    let failure = crate::failover::run(seed, false).failure;
+    let failure = crate::failover::run(crate::failover::plan::Plan::generate(seed), false).failure;
     plant(None);
     failure.map(|failure| oracle(&failure))
 }

@@ -126,11 +126,14 @@ enum Command {
     /// Runs seeds of the failover simulation, which has several MySQL servers and applications.
     Failover {
         /// Runs these seeds, given as FIRST..END, and prints the failures.
-        #[arg(long, value_parser = seeds, required_unless_present = "seed")]
+        #[arg(long, value_parser = seeds, required_unless_present_any = ["seed", "file"])]
         seeds: Option<Range<u64>>,
         /// Runs this seed, and prints its plan and its events.
         #[arg(long, conflicts_with = "seeds")]
         seed: Option<u64>,
+        /// The same for the plan in this file.
+        #[arg(long, conflicts_with_all = ["seeds", "seed"], value_parser = plan_in)]
+        file: Option<Plan>,
         /// Threads.
         #[arg(long, default_value_t = 1)]
         jobs: u64,
@@ -259,7 +262,11 @@ fn main() -> ExitCode {
             jobs,
             ..
         } => Ok(soak_failover(seeds, jobs)),
-        Command::Failover { seed, .. } => Ok(explain_failover(seed.unwrap_or_default())),
+        Command::Failover { seed, file, .. } => {
+            Ok(explain_failover(file.unwrap_or_else(|| {
+                Plan::generate(seed.unwrap_or_default())
+            })))
+        }
         Command::Streams { seeds, jobs } => Ok(soak_lockstep(
             "streams",
             kingbus_sim::streams::run,
@@ -409,9 +416,15 @@ fn soak_lockstep(
     codes.first().copied().unwrap_or(0)
 }
 
-fn explain_failover(seed: u64) -> u8 {
-    say(Plan::generate(seed));
-    let outcome = failover::run(seed, true);
+fn plan_in(path: &str) -> Result<Plan, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    serde_json::from_str(&text).map_err(|error| error.to_string())
+}
+
+fn explain_failover(plan: Plan) -> u8 {
+    say(&plan);
+    let seed = plan.seed;
+    let outcome = failover::run(plan, true);
     outcome.story.iter().for_each(say);
     say(outcome.counts);
     let failure = outcome

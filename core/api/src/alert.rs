@@ -84,7 +84,7 @@ pub enum Kind {
     NoUsableCandidate,
     /// A server other than the source accepts writes.
     MultipleWritable,
-    /// The source is read-only.
+    /// The source is read-only, or a lock keeps it from committing.
     NoWritable,
     /// Semi-sync was enabled on the source or its predecessor, and is now disabled.
     SemiSyncLost,
@@ -124,6 +124,10 @@ pub enum Kind {
     SourceShared,
     /// A MariaDB source is set up in a way that weakens a guarantee.
     SourceMisconfigured,
+    /// A replica has the source's server ID or UUID.
+    ReplicaIdConflict,
+    /// A candidate's replication channel fails.
+    CandidateNotReplicating,
 }
 
 impl Kind {
@@ -139,6 +143,8 @@ impl Kind {
             | Kind::SourceLag
             | Kind::SourceDoesNotWait
             | Kind::SourceMisconfigured
+            | Kind::ReplicaIdConflict
+            | Kind::CandidateNotReplicating
             | Kind::FailoverBlocked
             | Kind::CandidateDiverged
             | Kind::NotArchived
@@ -180,7 +186,7 @@ impl Kind {
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 46] = [
+    pub const ALL: [Kind; 48] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -227,6 +233,8 @@ impl Kind {
         Kind::QuorumInOneZone,
         Kind::SourceShared,
         Kind::SourceMisconfigured,
+        Kind::ReplicaIdConflict,
+        Kind::CandidateNotReplicating,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
@@ -332,7 +340,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::SourceMisconfigured as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::CandidateNotReplicating as usize + 1, Kind::ALL.len());
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

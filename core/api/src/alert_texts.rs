@@ -169,6 +169,22 @@ impl Kind {
                 "Check the network to the source and the nodes' disk latency. A quorum must write as fast \
                  as the source commits.",
             ),
+            Kind::ReplicaIdConflict => (
+                "replica-id-conflict",
+                Critical,
+                "With the source's `server_id`, a replica discards the source's transactions and shows no \
+                 error or lag. With its `server_uuid`, a write on the replica takes a GTID of the source.",
+                "Run `STOP REPLICA`, `SET PERSIST server_id` to an unused value, and `START REPLICA`; the \
+                 replica then fetches what it discarded. For a new UUID, stop the server and delete its \
+                 `auto.cnf`.",
+            ),
+            Kind::CandidateNotReplicating => (
+                "candidate-not-replicating",
+                Warning,
+                "The candidate's data is getting stale, and a failover to it would take longer or be \
+                 impossible.",
+                "Fix the error that `SHOW REPLICA STATUS` shows on that server.",
+            ),
             Kind::SourceMisconfigured => (
                 "source-misconfigured",
                 Warning,
@@ -247,8 +263,8 @@ impl Kind {
                 "no-writable-server",
                 Critical,
                 "Applications cannot write to the source.",
-                "Make the source writable with `SET GLOBAL read_only = OFF`, or replace it with `kingbus \
-                 switchover`.",
+                "Make the source writable with `SET GLOBAL read_only = OFF`, end the session that holds a \
+                 lock, or replace the source with `kingbus switchover`.",
             ),
             Kind::SemiSyncLost => (
                 "semi-sync-lost",

@@ -129,6 +129,10 @@ string_enum! {
         NotStreaming = "not_streaming",
         DataLoss = "data_loss",
         CatchUp = "catch_up",
+Locked = "locked",
+ServerId = "server_id",
+Tls = "tls",
+Xa = "xa",
     }
 }
 

@@ -6,14 +6,17 @@ use kingbus_log::state::failover_state::Server;
 
 use crate::checks::{self, gtids};
 use crate::choice::Verdict;
-use crate::mysql::{Observation, Privilege};
+use crate::mysql::{Observation, Privilege, Session};
 use crate::reconciler::Reconciler;
 use crate::servers::{Reach, Watch};
 use crate::topology::Topology;
-use crate::view::View;
+use crate::view::{Replica, View};
 
 /// An operation may leave no server writable for this long before that raises an alert.
 const STEP_MS_MAX: u64 = 10_000;
+
+/// Maximum number of replicas that get an alert about their IDs.
+const CONFLICTS_MAX: usize = 8;
 
 /// An alert condition: its kind, the server concerned or an empty string, and its text.
 type Condition = (Kind, String, String);
@@ -44,7 +47,11 @@ impl Reconciler {
         if let Some(seen) = topology.current(&source) {
             add(Kind::SourceLeftGroup, left_group(&source, seen));
             if view.manages_servers() {
-                add(Kind::NoWritable, self.no_writable(topology, &source, seen));
+                let read_only = self.no_writable(topology, &source, seen);
+                add(
+                    Kind::NoWritable,
+                    read_only.or_else(|| locked(topology, &source)),
+                );
                 add(Kind::SemiSyncLost, semi_sync_lost(topology, &source, seen));
                 let events = checks::disabled_events(seen).filter(|_| seen.is_writable());
                 add(
@@ -53,6 +60,14 @@ impl Reconciler {
                 );
             }
         }
+        // The list of replicas is a few seconds old, and may still have the one that was promoted.
+        if view.ms_since(self.progress.since) > STEP_MS_MAX {
+            let conflicts = topology
+                .replicas
+                .iter()
+                .filter_map(|one| id_conflict(view, one));
+            all.extend(conflicts.take(CONFLICTS_MAX));
+        }
         for (server, watch) in topology.others() {
             let texts = [
                 (
@@ -60,6 +75,10 @@ impl Reconciler {
                     also_writable(topology, &source, server, watch),
                 ),
                 (Kind::CandidateDiverged, diverged(topology, server, watch)),
+                (
+                    Kind::CandidateNotReplicating,
+                    not_replicating(topology, server, watch),
+                ),
             ];
             all.extend(
                 texts
@@ -85,6 +104,12 @@ impl Reconciler {
                         || watch.writable_since.is_some()
                 });
                 match rivals.next() {
+                    _ if topology
+                        .current(source)
+                        .is_some_and(|seen| seen.is_writable()) =>
+                    {
+                        format!("{source} is writable, but its promotion is not complete.")
+                    }
                     Some((rival, watch)) => format!(
                         "{source} is not promoted while {rival} may be writable: {}",
                         fence_error(watch)
@@ -136,6 +161,33 @@ impl Reconciler {
             },
         )
     }
+}
+
+/// A direct connection would fail. This one is not refused, because `replicate-same-server-id` makes it
+/// work, and only the replica knows whether it has that option.
+fn id_conflict(view: &View<'_>, replica: &Replica) -> Option<Condition> {
+    let (Replica { client, .. }, (server_id, uuid)) = (replica, view.source_ids?);
+    let text = if replica.server_id == server_id {
+        format!(
+            "Replica {client} has the source's server_id {server_id}, so it discards the source's \
+             transactions."
+        )
+    } else if replica.uuid == Some(uuid) {
+        format!("Replica {client} has the source's server_uuid {uuid}.")
+    } else {
+        return None;
+    };
+    Some((Kind::ReplicaIdConflict, client.clone(), text))
+}
+
+fn locked(topology: Topology<'_>, source: &Server) -> Option<String> {
+    let since = topology.source_watch()?.locked_since?;
+    (topology.view.ms_since(since) > STEP_MS_MAX).then(|| {
+        format!(
+            "The source {source} cannot commit, because a session holds FLUSH TABLES WITH READ LOCK or a \
+             backup lock. Find it with SHOW PROCESSLIST."
+        )
+    })
 }
 
 fn no_usable_candidate(topology: Topology<'_>) -> Option<String> {
@@ -209,13 +261,13 @@ fn also_writable(
     let others = topology.others().filter(|(other, _)| *other != server);
     let mut rivals = others.chain(topology.source_watch().map(|watch| (source, watch)));
     let rival = rivals.rfind(|(_, watch)| watch.current().filter(writable).is_some());
-    if !seen.is_writable() || topology.is_in_source_group(seen) {
+    if !seen.is_writable() {
+        return open_to_xa(topology, server, seen);
+    } else if topology.is_in_source_group(seen) {
         return None;
     }
-    let why = watch
-        .rejected
-        .as_ref()
-        .map(|_| format!(" It cannot be made read-only: {}", fence_error(watch)));
+    let why = (watch.rejected.is_some() || unkillable(seen).is_some())
+        .then(|| format!(" It cannot be made read-only: {}", fence_error(watch)));
     match rival {
         Some((rival, _)) => Some(format!(
             "{server} and {rival} are both writable.{}",
@@ -229,6 +281,29 @@ fn also_writable(
     }
 }
 
+fn open_to_xa(topology: Topology<'_>, server: &Server, seen: &Observation) -> Option<String> {
+    let is_held = topology.view.intents.demoted(server)?.offline;
+    (is_held && seen.may_commit_xa() && !seen.can_go_offline()).then(|| {
+        format!(
+            "The former source {server} has open XA transactions, which can commit although it is read-only. \
+             Keep clients away from it, and see XA RECOVER there."
+        )
+    })
+}
+
+fn not_replicating(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<String> {
+    let since = watch.failing_since?;
+    let error = topology.own_channel(server, watch.current()?)?.error()?;
+    (topology.view.ms_since(since) > STEP_MS_MAX)
+        .then(|| format!("{server} does not replicate: {error}"))
+}
+
+/// Returns a session that holds up an eviction.
+fn unkillable(seen: &Observation) -> Option<&Session> {
+    let mut sessions = seen.sessions.iter().flatten();
+    sessions.find(|one| seen.is_on("offline_mode") && !one.is_killed && one.may_be_committing)
+}
+
 fn diverged(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<String> {
     let errant = topology.errant(server, watch.current()?);
     (!errant.is_empty()).then(|| format!("{server} has errant GTIDs: {}", gtids(&errant)))
@@ -236,6 +311,12 @@ fn diverged(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<St
 
 /// Explains why a server could not be made read-only, and what to do about it.
 pub(crate) fn fence_error(watch: &Watch) -> String {
+    if let Some(Session { id, client, .. }) = watch.current().and_then(|seen| unkillable(seen)) {
+        return format!(
+            "session {id} ({client}) may be committing, and kingbus needs SYSTEM_USER to end it. Run KILL \
+             {id} as an administrator."
+        );
+    }
     let (Some((_, error)), Some(seen)) = (&watch.rejected, &watch.seen) else {
         return format!(
             "{}.",

@@ -7,8 +7,9 @@ use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 
-use crate::mysql::{Observation, Privilege, printable};
+use crate::mysql::{Channel, Lock, Observation, Privilege, printable};
 use crate::topology::Topology;
+use crate::view::View;
 
 /// The privileges without which a server cannot be checked and replicated from.
 const TO_FOLLOW: [Privilege; 2] = [Privilege::ReplicationSlave, Privilege::ReplicationClient];
@@ -144,12 +145,15 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
     }
     if !topology.is_in_source_group(seen) {
         checker.role();
+        checker.locks();
+        checker.server_id();
         checker.channels();
         checker.catch_up();
         checker.semi_sync();
         checker.privileges();
     }
     checker.checks.warnings.extend(disabled_events(seen));
+    checker.checks.warnings.extend(unchecked(seen));
     checker.checks
 }
 
@@ -164,6 +168,44 @@ pub(crate) fn disabled_events(seen: &Observation) -> Option<Check> {
         ),
         forceable: true,
     })
+}
+
+/// Returns a warning for each check whose query failed.
+pub(crate) fn unchecked(seen: &Observation) -> impl Iterator<Item = Check> {
+    seen.unchecked.iter().map(|(subject, error)| Check {
+        code: CheckCode::NotChecked,
+        text: format!("Its {} could not be checked: {error}.", subject.as_str()),
+        forceable: true,
+    })
+}
+
+/// Explains why a server cannot replicate from this node, through `channel` or else a new one.
+pub(crate) fn obstacle_to_connect(
+    view: &View<'_>,
+    seen: &Observation,
+    channel: Option<&Channel>,
+) -> Option<&'static str> {
+    let has_one_channel_only = ["source_info_repository", "relay_log_info_repository"]
+        .into_iter()
+        .any(|name| seen.variable(name) == "FILE");
+    if view.logins.has_long_password {
+        Some(
+            "replicas.password is longer than the 32 bytes that MySQL accepts. Shorten it on every node.",
+        )
+    } else if view.logins.requires_certificate && !channel.is_some_and(|one| one.has_certificate) {
+        Some(
+            "the nodes require a client certificate. Give it a channel from kingbus with SOURCE_SSL_CERT.",
+        )
+    } else if view.logins.requires_tls && !seen.dialect().has_modern_tls {
+        Some("the nodes require TLS 1.2 or later, which is not in its tls_version.")
+    } else if has_one_channel_only && channel.is_none() && !Topology::new_channel(seen).is_empty() {
+        Some(
+            "its default channel is in use, and FILE repositories allow no other. Set \
+             master_info_repository and relay_log_info_repository to TABLE.",
+        )
+    } else {
+        None
+    }
 }
 
 struct Checker<'a> {
@@ -321,10 +363,19 @@ impl Checker<'_> {
             );
         }
         if seen.is_on("offline_mode") {
-            checks.block(
-                CheckCode::OfflineMode,
-                "offline_mode is ON, so it refuses applications.".to_owned(),
-            );
+            let is_held = self
+                .topology
+                .view
+                .intents
+                .demoted(self.server)
+                .is_some_and(|one| one.offline);
+            let text = match is_held && seen.may_commit_xa() {
+                true => {
+                    "Is kept in offline_mode until its prepared XA transactions end. See XA RECOVER there."
+                }
+                false => "offline_mode is ON, so it refuses applications.",
+            };
+            checks.block(CheckCode::OfflineMode, text.to_owned());
         }
         let skipped = seen.variable("replica_skip_errors");
         if !matches!(skipped, "" | "OFF") {
@@ -333,6 +384,43 @@ impl Checker<'_> {
             );
             checks.block(CheckCode::SkipsErrors, text);
         }
+    }
+
+    fn locks(&mut self) {
+        let text = match self.seen.lock {
+            Some(Lock::Commits) => {
+                "Cannot commit, because a session holds FLUSH TABLES WITH READ LOCK or a backup lock."
+            }
+            Some(Lock::Backup) => {
+                "Cannot stop replicating, because a session holds LOCK INSTANCE FOR BACKUP."
+            }
+            None => return,
+        };
+        self.checks.block(
+            CheckCode::Locked,
+            format!("{text} Wait for the backup, or end it."),
+        );
+    }
+
+    fn server_id(&mut self) {
+        let (view, Some(id)) = (self.topology.view, self.seen.server_id()) else {
+            return;
+        };
+        let source = self
+            .topology
+            .source_watch()
+            .and_then(|watch| watch.seen.as_ref());
+        let is_of_source = source.is_some_and(|source| source.server_id() == Some(id));
+        let text = match id == view.store_server_id {
+            true => format!(
+                "Has server_id {id}, like kingbus, so neither can replicate from the other. Change it."
+            ),
+            false if is_of_source => format!(
+                "Has server_id {id}, like the source, so it discards the source's transactions. Change it."
+            ),
+            false => return,
+        };
+        self.checks.block(CheckCode::ServerId, text);
     }
 
     fn channels(&mut self) {
@@ -378,7 +466,10 @@ impl Checker<'_> {
                 );
             }
         }
-        let replicates = own.iter().any(|one| one.receiver && one.applier);
+        let is_reported = |one: &Channel| one.receiver && one.receiver_error.is_some();
+        let replicates = own
+            .iter()
+            .any(|one| one.applier && (one.is_connected || is_reported(one)));
         if !replicates && seen.channels.is_some() && !self.topology.was_promoted(self.server, seen)
         {
             let text = "Is not replicating, so it has to catch up before a promotion.";
@@ -391,18 +482,12 @@ impl Checker<'_> {
     fn catch_up(&mut self) {
         let (topology, seen) = (self.topology, self.seen);
         let channel = topology.own_channel(self.server, seen);
-        let has_one_channel_only = ["source_info_repository", "relay_log_info_repository"]
-            .into_iter()
-            .any(|name| seen.variable(name) == "FILE");
-        let obstacle = if topology.view.has_long_password {
-            "replicas.password is longer than the 32 bytes that MySQL accepts. Shorten it on every node."
-        } else if has_one_channel_only
-            && channel.is_none()
-            && !Topology::new_channel(seen).is_empty()
-        {
-            "its default channel is in use, and FILE repositories allow no other. Set \
-             master_info_repository and relay_log_info_repository to TABLE."
-        } else {
+        if channel.is_some_and(|one| one.verifies_source && topology.is_direct(one)) {
+            let text = "Its channel verifies the source's certificate. If it has to catch up from \
+                kingbus, that verification is turned off.";
+            self.checks.warn(CheckCode::Tls, text.to_owned());
+        }
+        let Some(obstacle) = obstacle_to_connect(topology.view, seen, channel) else {
             return;
         };
         let text = format!("Cannot be connected to kingbus to catch up: {obstacle}");
@@ -421,6 +506,19 @@ impl Checker<'_> {
 
     fn semi_sync(&mut self) {
         let is_used = self.topology.view.intents.source.semi_sync.is_some();
+        let count = self.seen.acknowledgements();
+        if count > 1 && (is_used || self.seen.semi_sync().is_some()) {
+            let who = if !self.seen.has(Privilege::SystemVariablesAdmin) {
+                "A `promote` hook must lower"
+            } else {
+                "A promotion lowers"
+            };
+            let text = format!(
+                "Its commits would wait for {count} semi-sync replicas. {who} that to the number that are \
+                 connected to it."
+            );
+            self.checks.warn(CheckCode::SemiSync, text);
+        }
         if is_used && self.topology.wanted_semi_sync(self.server).is_none() {
             let text = "Was added with --no-semi-sync, so its commits would not wait for kingbus.";
             self.checks.warn(CheckCode::SemiSync, text.to_owned());

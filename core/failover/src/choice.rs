@@ -15,6 +15,7 @@ use serde::Serialize;
 use crate::checks::{self, Checks, gtids};
 use crate::liveness::Liveness;
 use crate::mysql::Privilege;
+use crate::precautions;
 use crate::reconciler::Switchover;
 use crate::topology::Topology;
 use crate::view::Stream;
@@ -292,6 +293,14 @@ impl Chooser<'_> {
                     format!("kingbus cannot make the source read-only. Run this there: {grant};");
                 checks.forbid(CheckCode::Privileges, text);
             }
+            let grant = seen.missing_grant(&[Privilege::Process]);
+            if let Some(grant) = grant.filter(|_| seen.uses_xa() && seen.group.is_none()) {
+                let text = format!(
+                    "The source's clients use XA, which can commit after the fence. To let kingbus wait \
+                     for that, run this there: {grant};"
+                );
+                checks.block(CheckCode::Xa, text);
+            }
             return (Cause::Switchover, checks);
         } else if matches!(self.problem(), Some((Problem::Unreachable, _))) {
             if let Some(obstacle) = to.and_then(|to| self.obstacle_to_failover(to)) {
@@ -343,6 +352,14 @@ impl Chooser<'_> {
                 .into_iter()
                 .filter(|_| promotes.is_none()),
         );
+        if cause == Cause::Switchover {
+            checks
+                .blockers
+                .extend(precautions::candidate(topology, &to).blockers);
+            checks
+                .blockers
+                .extend(self.check_attachment(request).blockers);
+        }
         let (Some(promotes), None) = (promotes, checks.remaining(request.force).next()) else {
             return Err(Refusal::rejected(refusal_text(&to, &checks, request.force)));
         };
@@ -351,6 +368,24 @@ impl Chooser<'_> {
             attaches: request.attaches,
             ..self.operation(cause, to, promotes)
         })
+    }
+
+    fn check_attachment(&self, request: &Switchover) -> Checks {
+        let (topology, mut checks) = (self.topology, Checks::default());
+        let source = topology.view.source().filter(|_| request.attaches);
+        let obstacle = source.and_then(|source| {
+            let seen = topology
+                .current(&source)
+                .filter(|seen| seen.group.is_none())?;
+            checks::obstacle_to_connect(topology.view, seen, topology.own_channel(&source, seen))
+        });
+        if let Some(obstacle) = obstacle {
+            checks.block(
+                CheckCode::CatchUp,
+                format!("The old source could not be attached: {obstacle}"),
+            );
+        }
+        checks
     }
 
     fn no_candidate(&self) -> Refusal {

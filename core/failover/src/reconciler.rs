@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
+use kingbus_base::version::Version;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server, Targets};
 use kingbus_log::state::intents::Intents;
@@ -19,7 +20,7 @@ use crate::plan::{Planner, Progress};
 use crate::servers::{Reach, Servers};
 use crate::task::{Task, TaskResult};
 use crate::topology::Topology;
-use crate::view::View;
+use crate::view::{Replica, View};
 
 /// A task whose result has not arrived after this time is given up. The shell's limits are shorter.
 const VISIT_EXPIRY_MS: u64 = 15_000;
@@ -30,7 +31,10 @@ const HOOK_EXPIRY_MS: u64 = 2 * HOOK_TIMEOUT_MS + 10_000;
 #[derive(Debug, Default, Serialize)]
 pub struct Reconciler {
     pub(crate) servers: Servers,
+    replicas: Vec<Replica>,
     pub(crate) liveness: Liveness,
+    /// Whether this process has seen an operation that an earlier version may have run.
+    pub(crate) follows_upgrade: bool,
     pub(crate) progress: Progress,
     pub(crate) setbacks: Setbacks,
     pub(crate) hook: Option<HookRuns>,
@@ -102,6 +106,7 @@ impl Reconciler {
 
     /// Plans the next actions. Call it on the leader at every tick and after every other input.
     pub fn lead(&mut self, view: &View<'_>) {
+        self.note_version(view);
         self.liveness.watch(view);
         self.expire_tasks(view);
         Planner::new(self, view).run();
@@ -109,6 +114,7 @@ impl Reconciler {
 
     /// Drops everything that only a leader knows. Call it at every tick on any other node.
     pub fn follow(&mut self, view: &View<'_>) {
+        self.note_version(view);
         self.liveness.follow(view);
         if let Some(request) = self.request.take() {
             let refusal = match request.operation {
@@ -128,6 +134,11 @@ impl Reconciler {
         (self.progress, self.setbacks, self.hook) = Default::default();
     }
 
+    fn note_version(&mut self, view: &View<'_>) {
+        self.follows_upgrade |=
+            view.applied.cluster_version < Version::FOURTH && view.intents.last_id > 0;
+    }
+
     /// Returns when the latest successful login to the source was started.
     pub fn source_login_at(&self, source: &Server) -> Option<Tick> {
         let watch = self.servers.get(source)?;
@@ -137,6 +148,11 @@ impl Reconciler {
     /// Adopts the leader's report of whether the cluster is current with `source`.
     pub fn leader_reported(&mut self, view: &View<'_>, source: &Server, is_current: bool) {
         self.liveness.reported(view, source, is_current);
+    }
+
+    /// Replaces the list of the cluster's replicas.
+    pub fn set_replicas(&mut self, replicas: Vec<Replica>) {
+        self.replicas = replicas;
     }
 
     /// Accepts an operator's request on the leader.
@@ -290,6 +306,7 @@ impl Reconciler {
         Topology {
             view,
             servers: &self.servers,
+            replicas: &self.replicas,
         }
     }
 

@@ -9,7 +9,9 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server};
 use serde::Serialize;
 
-use crate::mysql::{Action, ChangeError, LOCK_WAIT_TIMEOUT, Observation, Unobserved, VisitResult};
+use crate::mysql::{
+    Action, ChangeError, LOCK_WAIT_TIMEOUT, Lock, Observation, Unobserved, VisitResult,
+};
 
 /// Maximum number of watched servers: the source, the candidates and the former sources.
 pub const SERVERS_MAX: usize = 1 + 2 * CANDIDATES_MAX;
@@ -39,6 +41,10 @@ pub(crate) struct Watch {
     pub(crate) started_writable: bool,
     /// When it was last observed to be writable, or when the watch began.
     pub(crate) writable_until: Tick,
+    /// Since when its commits have been locked out.
+    pub(crate) locked_since: Option<Tick>,
+    /// Since when its channel has been failing.
+    pub(crate) failing_since: Option<Tick>,
     /// When its executed set last changed.
     pub(crate) progressed_at: Tick,
     /// The GTIDs that were last judged errant.
@@ -92,6 +98,13 @@ impl Watch {
 
     pub(crate) fn is_silent(&self) -> bool {
         matches!(self.reach, Reach::Silent(_))
+    }
+
+    /// Whether these were the latest actions, whatever became of them.
+    pub(crate) fn has_tried(&self, actions: &[Action]) -> bool {
+        self.last_change
+            .as_ref()
+            .is_some_and(|(last, _)| last == actions)
     }
 
     /// Returns why the latest visit failed.
@@ -155,6 +168,7 @@ impl Watch {
         }
         if before.is_some_and(|before| before.boot != seen.boot) {
             (self.rejected, self.last_change, self.started_writable) = (None, None, true);
+            self.is_redated = false;
         }
         self.started_writable &= seen.is_writable();
         self.writable_since = seen
@@ -163,6 +177,8 @@ impl Watch {
         if seen.is_writable() {
             self.writable_until = now;
         }
+        self.locked_since =
+            (seen.lock == Some(Lock::Commits)).then(|| self.locked_since.unwrap_or(asked_at));
         self.store_at_visits = [self.store_at_visits[1].take(), Some(store.clone())];
         self.seen = Some(Arc::new(seen));
     }

@@ -1,7 +1,7 @@
 //! Reports the state of failover and of the candidates.
 
 use kingbus_api::failover::{
-    CandidateStatus, CheckCode, FailoverStatus, Fence, HookStatus, OperationStatus, Step,
+    CandidateStatus, Check, CheckCode, FailoverStatus, Fence, HookStatus, OperationStatus, Step,
 };
 use kingbus_log::state::failover_state::{Candidate, Server};
 use kingbus_log::state::intents::{Phase, Stage};
@@ -10,7 +10,9 @@ use crate::checks::{self, Checks};
 use crate::choice::Chooser;
 use crate::hooks::HookEvent;
 use crate::mysql::Observation;
+use crate::precautions;
 use crate::reconciler::Reconciler;
+use crate::topology::Topology;
 use crate::view::View;
 
 impl Reconciler {
@@ -61,6 +63,10 @@ impl Reconciler {
         status
             .source_warnings
             .extend(source.and_then(|seen| checks::disabled_events(seen)));
+        status
+            .source_warnings
+            .extend(source.into_iter().flat_map(|seen| checks::unchecked(seen)));
+        status.source_warnings.extend(feeding_channel(topology));
         status.next = next.map(|server| server.to_string());
         status
     }
@@ -119,6 +125,24 @@ pub(crate) fn operation_status(view: &View<'_>) -> Option<OperationStatus> {
     })
 }
 
+/// Returns a warning about a channel that feeds the source, because no fence stops an applier.
+fn feeding_channel(topology: Topology<'_>) -> Option<Check> {
+    let source = topology.view.source()?;
+    let seen = topology.current(&source)?;
+    let own = topology.own_channels(&source, seen);
+    let mut all = seen.channels.iter().flatten();
+    let channel = all.find(|one| one.applier && !own.contains(one))?;
+    Some(Check {
+        code: CheckCode::OtherChannel,
+        text: format!(
+            "The source replicates from {}:{} through channel {:?}, also when it is fenced. Stop that \
+             channel before a switchover, and create it on the new source.",
+            channel.host, channel.port, channel.name
+        ),
+        forceable: true,
+    })
+}
+
 fn failover_fence(view: &View<'_>, source: Option<&Observation>) -> (Fence, Option<String>) {
     match source {
         _ if view.hooks.fences => (Fence::Hook, None),
@@ -150,6 +174,9 @@ fn candidate_status(chooser: Chooser<'_>, candidate: &Candidate) -> CandidateSta
             checks
                 .blockers
                 .extend(of_source.filter(|check| check.code == CheckCode::DataLoss));
+            checks
+                .warnings
+                .extend(precautions::candidate(topology, &server).blockers);
             checks
         }
     };

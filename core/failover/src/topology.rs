@@ -10,7 +10,7 @@ use kingbus_log::state::intents::{SemiSyncSettings, Stage};
 
 use crate::mysql::{Channel, Observation};
 use crate::servers::{Servers, Watch};
-use crate::view::View;
+use crate::view::{Replica, View};
 
 /// The name of the channel that kingbus creates if the default channel is in use.
 const CHANNEL: &str = "kingbus";
@@ -20,6 +20,7 @@ const CHANNEL: &str = "kingbus";
 pub(crate) struct Topology<'a> {
     pub(crate) view: &'a View<'a>,
     pub(crate) servers: &'a Servers,
+    pub(crate) replicas: &'a [Replica],
 }
 
 impl<'a> Topology<'a> {
@@ -84,8 +85,7 @@ impl<'a> Topology<'a> {
             .get(server)
             .and_then(|watch| watch.own_channel.as_deref());
         let is_own = |channel: &&Channel| match channel.source_uuid {
-            Some(uuid) if uuid == Uuid::of_mariadb_server(self.view.store_server_id) => true,
-            Some(uuid) if uuid == self.view.store_uuid || Some(uuid) == self.source_uuid() => true,
+            _ if self.is_from_store(channel) || self.is_direct(channel) => true,
             None if channel.name == CHANNEL || remembered == Some(&channel.name) => true,
             _ => self.servers.iter().any(|(other, watch)| {
                 let uuid = watch.seen.as_ref().map(|seen| seen.uuid);
@@ -126,6 +126,15 @@ impl<'a> Topology<'a> {
         } else {
             String::new()
         }
+    }
+
+    /// Whether a channel last connected to a node.
+    pub(crate) fn is_from_store(&self, channel: &Channel) -> bool {
+        let own = [
+            self.view.store_uuid,
+            Uuid::of_mariadb_server(self.view.store_server_id),
+        ];
+        channel.source_uuid.is_some_and(|uuid| own.contains(&uuid))
     }
 
     /// Whether a channel bypasses kingbus and replicates from the source.

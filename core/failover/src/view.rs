@@ -34,9 +34,29 @@ pub struct View<'a> {
     /// The server UUID that the cluster presents to its replicas.
     pub store_uuid: Uuid,
     pub store_server_id: u32,
+    /// The `server_id` and UUID of the server that this node last replicated from.
+    pub source_ids: Option<(u32, Uuid)>,
     pub hooks: HookOptions,
-    /// Whether this node's replication password is too long for a MySQL replica.
+    pub logins: LoginRules,
+}
+
+/// What this node demands of a server that replicates from it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginRules {
+    /// Whether the replication password is too long for a MySQL replica.
     pub has_long_password: bool,
+    pub requires_tls: bool,
+    pub requires_certificate: bool,
+}
+
+/// A replica that is connected to some node.
+#[derive(Clone, Debug, Serialize)]
+pub struct Replica {
+    pub server_id: u32,
+    /// A MariaDB replica has none.
+    pub uuid: Option<Uuid>,
+    /// Its user and address.
+    pub client: String,
 }
 
 /// The state of replication from the source.

@@ -4,7 +4,7 @@ use kingbus_api::retention::Limits;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
-use kingbus_failover::HookOptions;
+use kingbus_failover::{HookOptions, LoginRules};
 use kingbus_log::Layout;
 use kingbus_log::members::Members;
 use serde::{Deserialize, Serialize};
@@ -78,8 +78,8 @@ pub struct NodeOptions {
     pub rejoin_step: u64,
     /// The failover steps that hooks take over.
     pub hooks: HookOptions,
-    /// Whether `replicas.password` is longer than [`REPLICA_PASSWORD_BYTES_MAX`].
-    pub has_long_password: bool,
+    /// What a candidate needs to replicate from this node.
+    pub logins: LoginRules,
     /// The configuration keys that are ignored because their values are ambiguous.
     pub ambiguous: AmbiguousKeys,
 }
@@ -120,7 +120,7 @@ impl Default for NodeOptions {
             rejoins: false,
             rejoin_step: REJOIN_STEP,
             hooks: HookOptions::default(),
-            has_long_password: false,
+            logins: LoginRules::default(),
             ambiguous: AmbiguousKeys::default(),
         }
     }

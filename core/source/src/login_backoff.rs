@@ -49,7 +49,8 @@ impl LoginBackoff {
         let pause_s = PAUSES_S[self.failures.min(PAUSES_S.len() - 1)];
         if pause_s >= 60 {
             failure.text += &format!(
-                " (logins pause for {} min to avoid an account lock; configure the server again to retry now)",
+                " (logins pause for {} min to avoid an account lock; configure the server again to retry \
+                 now)",
                 pause_s / 60
             );
         }

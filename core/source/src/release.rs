@@ -74,6 +74,11 @@ impl Release {
         self.is_mysql_since([8, 0, 0])
     }
 
+    /// Whether a channel can choose between compression algorithms.
+    pub fn has_compression_algorithms(self) -> bool {
+        self.is_mysql_since([8, 0, 18])
+    }
+
     /// Whether it has `CHANGE REPLICATION SOURCE TO`, `START REPLICA` and asynchronous connection failover.
     pub fn has_replica_keywords(self) -> bool {
         self.is_mysql_since([8, 0, 23])

@@ -3,6 +3,7 @@
 //! A [`Plan`] is generated from a seed. [`run`] plays it until the servers have converged or an oracle
 //! fails. The servers are [models](model) that execute the reconciler's own SQL.
 
+mod generate;
 pub mod model;
 mod oracles;
 pub mod plan;
@@ -47,9 +48,9 @@ pub struct Outcome {
     pub story: Vec<String>,
 }
 
-/// Runs one seed.
-pub fn run(seed: u64, tells_story: bool) -> Outcome {
-    let mut world = World::new(Plan::generate(seed), tells_story);
+/// Runs one plan.
+pub fn run(plan: Plan, tells_story: bool) -> Outcome {
+    let mut world = World::new(plan, tells_story);
     let failure = match guarded(|| world.run()) {
         Ok(()) => world
             .violation
@@ -86,7 +87,7 @@ pub fn soak(seeds: Range<u64>, jobs: u64, failed: impl Fn(u64, &Failure) + Sync)
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
                 while let Some(seed) = next() {
-                    let outcome = run(seed, false);
+                    let outcome = run(Plan::generate(seed), false);
                     let mut shared = lock();
                     shared.1.add(outcome.counts);
                     outcome.failure.inspect(|failure| failed(seed, failure));

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
-use kingbus_core::api::failover::{Check, FailoverStatus};
+use kingbus_core::api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::SourceStatus;
@@ -80,6 +80,9 @@ pub struct NewSwitch {
 
 /// A node receives the leader's health report within this time.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
+
+/// A former source has this long to connect to a node and to apply a transaction.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
 
 const PRIORITY_DEFAULT: u32 = 100;
 
@@ -217,8 +220,12 @@ pub(super) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Star
             Ok(()) if new.dry_run => return Ok("The switchover would be accepted.\n".to_owned()),
             result => result?,
         }
-        this.await_switchover(leaders_source(&before), new.force)
-            .await
+        let before = leaders_source(&before);
+        let text = this.await_switchover(before, new.force).await?;
+        match new.attach_old_source {
+            true => this.await_attachment(before, text).await,
+            false => Ok(text),
+        }
     })
 }
 
@@ -239,7 +246,7 @@ impl Port {
             .failover_state
             .as_ref()
             .and_then(|status| status.failed.as_ref());
-        let begun = Instant::now();
+        let (begun, mut unchanged_since) = (Instant::now(), None);
         while begun.elapsed() < SWITCH_TIMEOUT {
             sleep(Duration::from_millis(100)).await;
             let Ok(status) = self.status().await else {
@@ -251,6 +258,7 @@ impl Port {
                 .as_ref()
                 .filter(|now| now.switching_to.is_none())
             else {
+                unchanged_since = None;
                 continue;
             };
             // If another node is the leader, its report may arrive here a little later.
@@ -269,6 +277,15 @@ impl Port {
                     )));
                 }
                 (Some(text), _) if is_news => return Err(Refusal::rejected(text.clone())),
+                // A failover from the target has cleared the reason.
+                _ if !is_other
+                    && unchanged_since.get_or_insert_with(Instant::now).elapsed()
+                        > REPORT_DELAY_MAX =>
+                {
+                    return Err(Refusal::rejected(format!(
+                        "The new source failed, and {address} is the source again. See `kingbus events`."
+                    )));
+                }
                 _ if !is_other || source.state != SourceState::Streaming => {}
                 (_, Some(None)) => {}
                 (_, Some(Some(error))) => {
@@ -289,6 +306,53 @@ impl Port {
         let text = "The switchover has not finished yet. See `kingbus candidates`.";
         Err(Refusal::new(ErrorCode::Timeout, text))
     }
+
+    /// Waits until the old source replicates. `text` describes the switchover.
+    async fn await_attachment(&self, old: &SourceStatus, text: String) -> Result<String, Refusal> {
+        let (begun, mut problem) = (Instant::now(), String::new());
+        while begun.elapsed() < ATTACH_TIMEOUT {
+            let status = self.status().await.ok();
+            let failover = status
+                .as_ref()
+                .and_then(|status| leaders_source(status).failover_state.as_ref());
+            if let Some(failover) = failover {
+                let mut all = failover.candidates.iter();
+                let server = all
+                    .find(|one| (Some(&one.host), Some(one.port)) == (old.host.as_ref(), old.port));
+                match server.and_then(attachment_problem) {
+                    Some(found) => problem = found,
+                    None => return Ok(text),
+                }
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        Err(Refusal::rejected(format!(
+            "{text}The old source does not replicate from kingbus: {problem}"
+        )))
+    }
+}
+
+/// Explains why a former source is not seen to replicate. One that is down is attached when it returns.
+fn attachment_problem(server: &CandidateStatus) -> Option<String> {
+    use CheckCode::{
+        ApplierError, ErrantGtids, LostGtids, NotReplicating, PurgedGtids, ReceiverError,
+    };
+    let mut checks = server.blockers.iter().chain(&server.warnings);
+    let found = checks.find(|check| {
+        [
+            ErrantGtids,
+            LostGtids,
+            PurgedGtids,
+            ApplierError,
+            ReceiverError,
+            NotReplicating,
+        ]
+        .contains(&check.code)
+    });
+    let is_lagging = !server.ready && server.blockers.is_empty();
+    found
+        .map(|check| check.text.clone())
+        .or_else(|| is_lagging.then(|| server.text.clone()))
 }
 
 /// Describes a completed switchover. `forced` is the status before one that accepted blockers.

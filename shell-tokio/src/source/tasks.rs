@@ -66,7 +66,10 @@ impl Tasks {
                 };
                 let result = match task {
                     Task::Visit(server, visit) => {
-                        identity.port = node.required_port().unwrap_or(identity.port);
+                        identity.port = node
+                            .required_port()
+                            .or(config.replicas.report_port)
+                            .unwrap_or(identity.port);
                         let mut result =
                             visit::run(&identity, &config, &server, &visit, Some(&mut permit))
                                 .await;

@@ -8,6 +8,7 @@ use kingbus_core::failover::mysql::{
     Conversation, Details, Next, Observation, StoreAccount, Visit, VisitResult,
 };
 use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::protocol::compression::Algorithm;
 use tokio::time::{Instant, timeout_at};
 
 use super::Identity;
@@ -89,8 +90,8 @@ async fn converse(
     }
 }
 
-/// Returns how the server reaches this node: at the address that the MySQL port is bound to, or
-/// else at the one from which this connection comes.
+/// Returns how the server reaches this node: at `report_host`, or at the address that the MySQL port is
+/// bound to, or else at the one from which this connection comes.
 fn store_account(config: &Config, port: u16, local: IpAddr) -> StoreAccount {
     let replicas = &config.replicas;
     let bound = replicas
@@ -99,11 +100,15 @@ fn store_account(config: &Config, port: u16, local: IpAddr) -> StoreAccount {
         .ok()
         .map(|address: SocketAddr| address.ip());
     StoreAccount {
-        host: bound
-            .filter(|ip| !ip.is_unspecified())
-            .unwrap_or(local)
-            .to_string(),
+        host: replicas.report_host.clone().unwrap_or_else(|| {
+            bound
+                .filter(|ip| !ip.is_unspecified())
+                .unwrap_or(local)
+                .to_string()
+        }),
         port,
+        compression: (!replicas.compression.has(Algorithm::Uncompressed))
+            .then(|| replicas.compression.to_string()),
         user: login_name(&replicas.user, config.stream_name()),
         password: replicas.password.reveal().to_owned(),
     }

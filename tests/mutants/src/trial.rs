@@ -143,7 +143,9 @@ impl Trial {
     /// Surveys the scenarios and seeds, and returns them fastest first.
     fn survey_schedules(&self) -> Result<Vec<Case>, String> {
         let files = fs::read_dir(&self.scenarios).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let mut cases = self.each(&files.map_err(failed(&self.scenarios))?, |file| {
+        let mut files = files.map_err(failed(&self.scenarios))?;
+files.retain(|file| file.path().is_file());
+let mut cases = self.each(&files, |file| {
             self.survey_scenario(&file.path())
         });
         let seeds: Vec<_> = (0..self.seeds)

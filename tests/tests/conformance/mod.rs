@@ -29,12 +29,14 @@ const SEEDS: &str = "KINGBUS_CONFORMANCE_SEEDS";
 const PAUSE: Duration = Duration::from_millis(120);
 
 /// The gate's sequence must produce these values, so that the two sides cannot agree by doing nothing.
-const COVERED: [(&str, &str); 8] = [
+const COVERED: [(&str, &str); 10] = [
     ("error", "1205"),
     ("error", "1227"),
     ("error", "skipped"),
     ("lock holder", "Holder"),
     ("boot", "1"),
+    ("lock", "Some(Commits)"),
+    ("prepared", "Some(true)"),
     ("client App", "Failed(1290)"),
     ("client Writer", "Waiting"),
     ("rpl_semi_sync_source_wait_sessions", "1"),

@@ -8,7 +8,7 @@ use kingbus_sim::failover::model::{self, Options, Server, SessionId};
 use kingbus_tests::mysqld::Version;
 
 use super::player::{Response, Subject};
-use super::sequence::{LONG_WRITE, WRITE, account, accounts, privileges};
+use super::sequence::{ADMINISTRATOR, LONG_WRITE, WRITE, account, accounts, privileges};
 
 /// The time between two steps, which outlasts a short semi-sync timeout.
 const STEP_MS: u64 = 200;
@@ -41,6 +41,7 @@ impl Model {
             .push(("tls_version", tls_version.to_owned()));
         let mut server = Server::new(options);
         server.create_account("app", "", &[]);
+        server.create_account(ADMINISTRATOR, "", &["ALL PRIVILEGES"]);
         for revoked in accounts() {
             server.create_account(&account(revoked), "", &privileges(version, revoked));
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kingbus_core::binlog::gtid::{Gtid, Tsid};
 use kingbus_core::failover::mysql::{
     Action, Change, ChangeError, Conversation, Details, Next, Observation, StoreAccount, Visit,
 };
@@ -10,7 +11,7 @@ use kingbus_core::source::Reply;
 use kingbus_tests::mysqld::Version;
 use kingbus_tests::wait;
 
-use super::sequence::{Role, Step, account};
+use super::sequence::{ADMINISTRATOR, Role, Step, account};
 use super::view::{self, View};
 
 /// A session ID that no server reaches.
@@ -86,6 +87,13 @@ impl<S: Subject> Player<S> {
         let visit = match step {
             Step::Change(actions) => Some((None, change(actions))),
             Step::ChangeWithout(revoked, actions) => Some((Some(*revoked), change(actions))),
+            Step::Commit(gno) => {
+                let gtid = Gtid {
+                    tsid: Tsid::untagged(self.seen.uuid),
+                    gno: self.seen.executed.count() + gno,
+                };
+                Some((None, change(&[Action::Commit(gtid)])))
+            }
             Step::StaleFence => Some((
                 None,
                 Change {
@@ -169,6 +177,9 @@ impl<S: Subject> Player<S> {
             Some((_, State::Closed)) | None if role == Role::Holder => {
                 self.subject.connect(&account(None))?
             }
+            Some((_, State::Closed)) | None if role == Role::Administrator => {
+                self.subject.connect(ADMINISTRATOR)?
+            }
             Some((_, State::Closed)) | None => self.subject.connect("app")?,
         };
         self.clients.insert(role, (session, State::Waiting));
@@ -188,7 +199,11 @@ impl<S: Subject> Player<S> {
             change,
             details: Details {
                 sessions: true,
-                authors: true,
+                misdated: true,
+                follows_upgrade: true,
+                transactions: true,
+                commit_lock: true,
+                backup_lock: true,
             },
         };
         let mut conversation = Conversation::new(&visit, &self.store);

@@ -20,7 +20,7 @@ use mysql::prelude::Queryable;
 use socket2::{Domain, Socket, Type};
 
 use super::player::{Response, Subject};
-use super::sequence::{LONG_WRITE, account, accounts, privileges};
+use super::sequence::{ADMINISTRATOR, LONG_WRITE, account, accounts, privileges};
 
 /// The server is crashed, and starts faster with a small redo log.
 const FLAGS: &[&str] = &[SEMI_SYNC, "--innodb-redo-log-capacity=8M"];
@@ -69,6 +69,8 @@ impl Real {
             "CREATE TABLE d.t (v INT)",
             "CREATE USER app",
             "GRANT INSERT ON d.* TO app",
+            &format!("CREATE USER {ADMINISTRATOR}"),
+            &format!("GRANT ALL ON *.* TO {ADMINISTRATOR}"),
         ]
         .map(str::to_owned)
         .to_vec();
@@ -109,6 +111,7 @@ impl Real {
             port: address.expect("it is bound").port(),
             user: "replica".to_owned(),
             password: "it's a \\ secret".to_owned(),
+            compression: Some("zstd".to_owned()),
         }
     }
 

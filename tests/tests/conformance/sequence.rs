@@ -30,7 +30,11 @@ pub enum Role {
     Writer,
     /// A session that a deposed leader has left behind.
     Holder,
+    /// An account with all privileges, such as that of a backup.
+    Administrator,
 }
+
+pub const ADMINISTRATOR: &str = "administrator";
 
 #[derive(Clone, Debug)]
 pub enum Step {
@@ -38,6 +42,8 @@ pub enum Step {
     Change(Vec<Action>),
     /// The same with an account from which this privilege was revoked.
     ChangeWithout(&'static str, Vec<Action>),
+    /// A visit that commits the GTID this far after the last one.
+    Commit(u64),
     /// A fence that was planned before the latest restart.
     StaleFence,
     /// A visit that kills an application's session, with an account that may lack a privilege.
@@ -119,6 +125,7 @@ fn episodes(rng: &mut Rng) -> Vec<Vec<Step>> {
         after_commit: rng.chance(300_000),
         waits_without_replica: true,
     });
+    let semi_sync_again = semi_sync.clone();
     vec![
         // An idle transaction does not block the fence, and cannot commit after it.
         vec![
@@ -185,6 +192,43 @@ fn episodes(rng: &mut Rng) -> Vec<Vec<Step>> {
                 Unpersist("read_only"),
             ]),
             Change(remove()),
+        ],
+        // Both phases of XA pass the fence.
+        vec![
+            Send(Role::App, "XA START 'x'"),
+            Send(Role::App, WRITE),
+            Send(Role::App, "XA END 'x'"),
+            Change(fence()),
+            Send(Role::App, "XA PREPARE 'x'"),
+            Send(Role::App, "XA COMMIT 'x'"),
+        ],
+        // The locks of a backup, whose session only MySQL 5.7 lets kingbus kill.
+        vec![
+            Change(connect()),
+            Send(Role::Administrator, "LOCK INSTANCE FOR BACKUP"),
+            Change(vec![Stop(name.clone(), Threads::Both)]),
+            Send(Role::Administrator, "UNLOCK INSTANCE"),
+            Change(vec![
+                Stop(name.clone(), Threads::Both),
+                ClearTls {
+                    channel: name.clone(),
+                    keeps_certificate: false,
+                },
+                Remove(name.clone()),
+            ]),
+            Send(Role::Administrator, "FLUSH TABLES WITH READ LOCK"),
+            Step::Commit(1),
+            Step::Kill(Role::Administrator, None),
+            Send(Role::Administrator, "UNLOCK TABLES"),
+            Step::Commit(0),
+        ],
+        // The proof of a promotion waits for semi-sync, and keeps the reconciler's lock meanwhile.
+        vec![
+            Change(vec![semi_sync_again, SetAcknowledgements(2)]),
+            Step::Commit(1),
+            Step::KillHolder,
+            Step::Restart,
+            Change(vec![SetAcknowledgements(1)]),
         ],
         vec![
             ChangeWithout("REPLICATION CLIENT", vec![RotateBinlog]),

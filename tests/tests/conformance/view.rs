@@ -9,11 +9,12 @@ use kingbus_tests::mysqld::Version;
 pub type View = BTreeMap<String, String>;
 
 /// Of the semi-sync plugin's variables and counters, the model has only those that the reconciler reads.
-const SEMI_SYNC: [&str; 7] = [
+const SEMI_SYNC: [&str; 8] = [
     "enabled",
     "timeout",
     "wait_point",
     "wait_no_replica",
+    "wait_for_replica_count",
     "status",
     "clients",
     "wait_sessions",
@@ -26,7 +27,7 @@ pub fn set(view: &mut View, name: &str, value: impl ToString) {
 fn is_compared(name: &str) -> bool {
     match name.strip_prefix("rpl_semi_sync_source_") {
         Some(name) => SEMI_SYNC.contains(&name),
-        None => !matches!(name, "server_id" | "uptime"),
+        None => !matches!(name, "server_id" | "uptime") && !name.starts_with("com_xa_"),
     }
 }
 
@@ -44,7 +45,7 @@ pub fn add_settings(view: &mut View, seen: &Observation, version: Version) {
     }
     let is_persisted = |name: &&String| seen.persisted.iter().any(|all| all.contains_key(*name));
     let own: Vec<_> = seen
-        .set_by_kingbus
+        .misdated
         .iter()
         .flatten()
         .filter(is_persisted)
@@ -71,6 +72,14 @@ pub fn add_activity(view: &mut View, seen: &Observation, role: impl Fn(u64) -> S
     let gtids = [&seen.executed, &seen.purged]
         .map(|set| set.to_string().replace(&seen.uuid.to_string(), "own"));
     set(view, "executed and purged", format!("{gtids:?}"));
+    set(view, "lock", format!("{:?}", seen.lock));
+    set(view, "unchecked", format!("{:?}", seen.unchecked));
+    set(view, "uses XA", seen.uses_xa());
+    set(
+        view,
+        "prepared",
+        format!("{:?}", seen.open_writes.map(|open| open.prepared > 0)),
+    );
     set(view, "binlog filters", format!("{:?}", seen.binlog_filters));
     set(
         view,

@@ -4,12 +4,12 @@
 use std::fmt;
 
 use kingbus_base::injected::{Bug, injected};
-use kingbus_binlog::gtid::Uuid;
+use kingbus_binlog::gtid::{Gtid, Uuid};
 use kingbus_log::state::intents::{Persisted, SemiSyncSettings};
 use kingbus_source::Release;
 use serde::Serialize;
 
-use super::observation::{ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
+use super::observation::{ENABLED, TIMEOUT, WAIT_COUNT, WAIT_NO_REPLICA, WAIT_POINT};
 
 /// One change to a server. Channels are identified by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -27,6 +27,8 @@ pub enum Action {
     /// End a session.
     Kill(u64),
     EnableSemiSync(SemiSyncSettings),
+    /// Set the number of acknowledgements that a commit waits for.
+    SetAcknowledgements(u64),
     /// This also lets waiting commits complete.
     DisableSemiSync {
         persist: bool,
@@ -35,12 +37,20 @@ pub enum Action {
     Stop(String, Threads),
     /// Point a stopped or new channel at the node that executes the action.
     Connect(String),
+    /// Remove the TLS files that a stopped channel needed for another server.
+    ClearTls {
+        channel: String,
+        keeps_certificate: bool,
+    },
     /// Make a stopped MariaDB channel skip what the server has written as a source.
     ResumeAfterBinlog(String),
     /// Remove a stopped channel.
     Remove(String),
     /// Start a new binlog file, so that a later dump need not scan the current one.
     RotateBinlog,
+    /// Commit an empty transaction with this GTID, which the server skips if it has been used. MariaDB has no
+    /// empty transactions, and logs a statement without an effect instead.
+    Commit(Gtid),
     /// Make this member the primary of its replication group.
     ElectPrimary(Uuid),
 }
@@ -71,6 +81,8 @@ pub struct StoreAccount {
     pub port: u16,
     pub user: String,
     pub password: String,
+    /// The compression algorithms that the node accepts, if it requires one.
+    pub compression: Option<String>,
 }
 
 impl Dialect {
@@ -129,6 +141,15 @@ impl Action {
             Action::Kill(session) => format!("KILL {session}"),
             Action::EnableSemiSync(settings) => return enable_semi_sync(*settings, dialect),
             Action::DisableSemiSync { persist } => dialect.set_semi_sync(*persist, ENABLED, "OFF"),
+            Action::SetAcknowledgements(count) => dialect.set_semi_sync(true, WAIT_COUNT, count),
+            Action::Commit(_) if dialect.release.flavor().is_mariadb() => {
+                "FLUSH ENGINE LOGS".to_owned()
+            }
+            Action::Commit(gtid) => return commit(*gtid),
+            Action::ClearTls {
+                channel,
+                keeps_certificate,
+            } => clear_tls(channel, *keeps_certificate, dialect),
             Action::Start(name, threads) => {
                 format!("START {replica}{}{}", threads.sql(), dialect.channel(name))
             }
@@ -200,6 +221,34 @@ fn enable_semi_sync(settings: SemiSyncSettings, dialect: Dialect) -> Vec<String>
     all
 }
 
+fn commit(gtid: Gtid) -> Vec<String> {
+    // An unlogged GTID would count as purged.
+    let assign = format!("SET SESSION sql_log_bin = 1, gtid_next = '{gtid}'");
+    [
+        &assign,
+        "BEGIN",
+        "COMMIT",
+        "SET SESSION gtid_next = 'AUTOMATIC'",
+    ]
+    .map(str::to_owned)
+    .into()
+}
+
+fn clear_tls(name: &str, keeps_certificate: bool, dialect: Dialect) -> String {
+    let (verb, source) = dialect.release.change_source();
+    let own = ["CERT", "KEY"].into_iter().filter(|_| !keeps_certificate);
+    let files = ["CA", "CAPATH", "CRL", "CRLPATH", "CIPHER"]
+        .into_iter()
+        .chain(own);
+    let cleared: String = files
+        .map(|file| format!(", {source}_SSL_{file} = ''"))
+        .collect();
+    format!(
+        "{verb} {source}_SSL_VERIFY_SERVER_CERT = 0{cleared}{}",
+        dialect.channel(name)
+    )
+}
+
 fn connect(name: &str, dialect: Dialect, store: &StoreAccount) -> String {
     let is_mariadb = dialect.release.flavor().is_mariadb();
     let (verb, source) = dialect.release.change_source();
@@ -221,7 +270,16 @@ fn connect(name: &str, dialect: Dialect, store: &StoreAccount) -> String {
             ("RETRY_COUNT", "86400".to_owned())
         },
     ];
-    let options = options.map(|(option, value)| format!("{source}_{option} = {value}"));
+    let compression = store
+        .compression
+        .as_ref()
+        .filter(|_| dialect.release.has_compression_algorithms());
+    let options = options
+        .into_iter()
+        .chain(compression.map(|all| ("COMPRESSION_ALGORITHMS", quoted(all))));
+    let options: Vec<_> = options
+        .map(|(option, value)| format!("{source}_{option} = {value}"))
+        .collect();
     format!("{verb} {}{}", options.join(", "), dialect.channel(name))
 }
 
@@ -246,6 +304,13 @@ impl fmt::Display for Action {
             Action::Kill(session) => write!(f, "kill session {session}"),
             Action::EnableSemiSync(_) => f.write_str("enable semi-sync"),
             Action::DisableSemiSync { .. } => f.write_str("disable semi-sync"),
+            Action::SetAcknowledgements(count) => {
+                write!(f, "set the semi-sync replica count to {count}")
+            }
+            Action::Commit(_) => f.write_str("commit a test transaction"),
+            Action::ClearTls { channel, .. } => {
+                write!(f, "stop verifying certificates on channel {channel:?}")
+            }
             Action::Start(name, _) => write!(f, "start channel {name:?}"),
             Action::Stop(name, _) => write!(f, "stop channel {name:?}"),
             Action::Connect(name) => write!(f, "point channel {name:?} at this node"),
@@ -277,6 +342,7 @@ mod tests {
             port: 3307,
             user: "r'epl".to_owned(),
             password: "a\\b'".to_owned(),
+            compression: None,
         };
         action.statements(dialect, &store).join("; ")
     }

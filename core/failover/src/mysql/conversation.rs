@@ -22,8 +22,9 @@ use super::{printable, without_literals};
 
 /// `ER_PARSE_ERROR`, whose message quotes the statement.
 const PARSE_ERROR: u16 = 1064;
-/// `ER_NO_SUCH_THREAD`: the session to kill has already ended.
-const NO_SUCH_THREAD: u16 = 1094;
+/// The session to kill has already ended, or belongs to an account with `SYSTEM_USER`. The observation shows
+/// which sessions are left.
+const NOT_KILLED: [u16; 2] = [1094, 1095];
 
 /// Time limits of a whole visit, including the login.
 const OBSERVE_MS_MAX: u64 = 5_000;
@@ -203,7 +204,7 @@ impl Conversation {
             }
             (Step::Lock, _) => self.error = Some(ChangeError::Skipped),
             (Step::Execute(statement), Reply::Error { code, message })
-                if code != NO_SUCH_THREAD =>
+                if !NOT_KILLED.contains(&code) =>
             {
                 self.reject(&statement, code, &message);
             }

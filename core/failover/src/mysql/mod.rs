@@ -6,12 +6,16 @@ mod conversation;
 mod observation;
 mod privileges;
 mod questions;
+mod rows;
 
 pub use action::{Action, Dialect, StoreAccount, Threads};
 pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
-pub use observation::{Channel, FOREVER_MS, Group, Observation, Session};
+pub use observation::{
+    Channel, FOREVER_MS, Group, Lock, Observation, OpenWrites, Session, Subject,
+};
 pub(crate) use observation::{ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 pub use privileges::Privilege;
+pub(crate) use questions::SESSIONS_MAX;
 pub use questions::{Details, FIXED_CLOCK_S, Question};
 
 /// `ER_LOCK_WAIT_TIMEOUT`.

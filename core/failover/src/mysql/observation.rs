@@ -21,6 +21,7 @@ pub(crate) const ENABLED: &str = "rpl_semi_sync_source_enabled";
 pub(crate) const TIMEOUT: &str = "rpl_semi_sync_source_timeout";
 pub(crate) const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
 pub(crate) const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
+pub(crate) const WAIT_COUNT: &str = "rpl_semi_sync_source_wait_for_replica_count";
 
 /// The state of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,8 +42,8 @@ pub struct Observation {
     pub persisted: Option<BTreeMap<String, String>>,
     /// Variables whose current value does not come from an option file or the command line.
     pub set_at_runtime: BTreeSet<String>,
-    /// Variables that kingbus was the last to set, if they were requested.
-    pub set_by_kingbus: Option<BTreeSet<String>>,
+    /// Variables that may have been persisted with the fixed clock, if they were requested.
+    pub misdated: Option<BTreeSet<String>>,
     /// Whether the semi-sync plugin names its variables with `master` and `slave`.
     pub has_old_semi_sync: bool,
     /// Read after `variables`, so it is final if the server is read-only and does not replicate.
@@ -61,6 +62,52 @@ pub struct Observation {
     pub group: Option<Group>,
     /// The client sessions, oldest work first, if they were requested and the account may see them.
     pub sessions: Option<Vec<Session>>,
+    /// `None` unless they were requested and could be counted.
+    pub open_writes: Option<OpenWrites>,
+    /// A lock that another session was found to hold.
+    pub lock: Option<Lock>,
+    /// What could not be read, each with the error.
+    pub unchecked: BTreeMap<Subject, String>,
+}
+
+/// The InnoDB transactions that have written and not ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenWrites {
+    pub prepared: u64,
+    /// The age of the oldest prepared one.
+    pub prepared_s: u64,
+    pub unprepared: u64,
+}
+
+/// A lock on a whole server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Lock {
+    /// `LOCK INSTANCE FOR BACKUP`. Rows can be written, but replication cannot be stopped.
+    Backup,
+    /// `FLUSH TABLES WITH READ LOCK`, or the last stage of a MariaDB backup. Nothing can commit.
+    Commits,
+}
+
+/// A part of an observation that may be missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Subject {
+    PersistedVariables,
+    Events,
+    Membership,
+    Transactions,
+    Locks,
+}
+
+impl Subject {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Subject::PersistedVariables => "persisted variables",
+            Subject::Events => "scheduled events",
+            Subject::Membership => "group membership",
+            Subject::Transactions => "open transactions",
+            Subject::Locks => "locks",
+        }
+    }
 }
 
 /// A replication channel.
@@ -83,6 +130,9 @@ pub struct Channel {
     pub delay_s: u64,
     /// The replication filters, or an empty string.
     pub filters: String,
+    /// Whether it verifies its source's certificate, and whether it presents one of its own.
+    pub verifies_source: bool,
+    pub has_certificate: bool,
     /// The transactions in its relay log.
     pub retrieved: GtidSet,
 }
@@ -103,6 +153,8 @@ pub struct Session {
     pub client: String,
     /// Whether its connection is closed, so that its client can no longer be told of a commit.
     pub is_killed: bool,
+    /// Whether it is running anything but a read.
+    pub may_be_committing: bool,
     /// The age of its write transaction or write statement, if it has one.
     pub writing_s: Option<u64>,
     /// Its current statement, without literals.
@@ -230,6 +282,31 @@ impl Observation {
         self.counter("rpl_semi_sync_source_wait_sessions")
     }
 
+    /// Returns the number of acknowledgements that a commit needs.
+    pub fn acknowledgements(&self) -> u64 {
+        self.variable(WAIT_COUNT).parse().unwrap_or(1)
+    }
+
+    /// Whether a client has used XA since the server started. The check for locks starts and rolls back one
+    /// XA transaction each time.
+    pub fn uses_xa(&self) -> bool {
+        self.counter("com_xa_prepare") > 0
+            || self.counter("com_xa_start") != self.counter("com_xa_rollback")
+    }
+
+    /// Whether an XA transaction could commit in spite of `super_read_only`, which stops neither `XA PREPARE`
+    /// nor `XA COMMIT`. The server does not show which unprepared transactions are XA.
+    pub fn may_commit_xa(&self) -> bool {
+        match self.open_writes {
+            Some(open) => open.prepared > 0 || open.unprepared > 0 && self.uses_xa(),
+            None => self.uses_xa(),
+        }
+    }
+
+    pub fn server_id(&self) -> Option<u32> {
+        self.variable("server_id").parse().ok()
+    }
+
     fn counter(&self, name: &str) -> u64 {
         self.status
             .get(name)
@@ -281,6 +358,12 @@ impl Observation {
 impl Channel {
     pub fn is_running(&self) -> bool {
         self.receiver || self.applier
+    }
+
+    /// Returns the error that keeps a thread from working.
+    pub fn error(&self) -> Option<&String> {
+        let applier = self.applier_error.as_ref().filter(|_| !self.applier);
+        applier.or(self.receiver_error.as_ref().filter(|_| !self.is_connected))
     }
 
     pub fn state(&self) -> ChannelGoal {

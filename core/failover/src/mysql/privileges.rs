@@ -77,6 +77,12 @@ impl Observation {
             }
     }
 
+    /// Whether kingbus can keep clients out. Without the privilege, `offline_mode` is denied or locks kingbus
+    /// out too. MariaDB has no such mode.
+    pub fn can_go_offline(&self) -> bool {
+        self.has(Privilege::ConnectionAdmin) && !self.is_mariadb()
+    }
+
     /// Returns the statement that grants those of `needed` that the account is missing.
     pub fn missing_grant(&self, needed: &[Privilege]) -> Option<String> {
         self.missing_grant_via(self.release(), needed)

@@ -1,15 +1,14 @@
 //! Defines the queries that observe a server, and parses their results.
 
-use std::collections::BTreeMap;
-
 use kingbus_base::injected::{Bug, injected};
-use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_binlog::gtid::Uuid;
 use kingbus_source::Reply;
 use serde::Serialize;
 
-use super::observation::{Channel, Group, Observation, Session};
+use super::observation::{Channel, Group, Lock, Observation, Subject};
 use super::privileges::{Privilege, parse_grant};
-use super::{printable, without_literals};
+use super::rows::{channel, modern, named, open_writes, options, pairs, session};
+use super::{LOCK_WAIT_TIMEOUT, printable};
 
 /// The user-level lock that a session holds for as long as it may change the server.
 pub(super) const LOCK: &str = "kingbus_failover";
@@ -17,8 +16,9 @@ pub(super) const LOCK: &str = "kingbus_failover";
 /// `ER_CANT_INITIALIZE_UDF`, with which a group's functions reject a member that is not online.
 const MEMBER_IS_OFFLINE: u16 = 1123;
 const UNKNOWN_VARIABLE: u16 = 1193;
-/// `ER_ACCESS_DENIED_ERROR`, as a channel's status shows it.
-const ACCESS_DENIED: &str = "1045";
+const NO_SUCH_CHANNEL: u16 = 3074;
+/// `ER_RPL_CANT_STOP_REPLICA_WHILE_LOCKED_BACKUP`.
+const LOCKED_FOR_BACKUP: u16 = 3857;
 /// The errors for a missing privilege: on a database, on a table, on a column, and global.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 
@@ -41,8 +41,8 @@ const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('sync_binl
     'innodb_flush_log_at_trx_commit', 'binlog_expire_logs_seconds', 'binlog_expire_logs_auto_purge', \
     'expire_logs_days')";
 
-const STATUS: &str =
-    "SHOW GLOBAL STATUS WHERE Variable_name LIKE 'Rpl_semi_sync_%' OR Variable_name IN ('Uptime')";
+const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name LIKE 'Rpl_semi_sync_%' OR Variable_name \
+    IN ('Uptime', 'Com_xa_start', 'Com_xa_prepare', 'Com_xa_rollback')";
 
 const PERSISTED: &str = "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.persisted_variables \
     WHERE VARIABLE_NAME LIKE 'rpl_semi_sync_%' OR VARIABLE_NAME IN ('read_only', 'super_read_only')";
@@ -50,9 +50,10 @@ const PERSISTED: &str = "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_s
 const SET_AT_RUNTIME: &str = "SELECT VARIABLE_NAME FROM performance_schema.variables_info \
     WHERE VARIABLE_NAME LIKE 'rpl_semi_sync_%' AND VARIABLE_SOURCE IN ('DYNAMIC', 'PERSISTED')";
 
-/// A date in the future identifies those of an account that kingbus used earlier.
-const SET_BY_KINGBUS: &str = "SELECT VARIABLE_NAME FROM performance_schema.variables_info \
-    WHERE SET_USER = SUBSTRING_INDEX(CURRENT_USER(), '@', 1) OR SET_TIME > NOW() + INTERVAL 1 DAY";
+/// `SET_TIME` is the persisted date only after a restart.
+const MISDATED: &str = "SELECT VARIABLE_NAME FROM performance_schema.variables_info \
+    WHERE SET_TIME > NOW() + INTERVAL 1 DAY";
+const OR_SET_BY_KINGBUS: &str = " OR SET_USER = SUBSTRING_INDEX(CURRENT_USER(), '@', 1)";
 
 const MARIADB_SET_AT_RUNTIME: &str = "SELECT VARIABLE_NAME FROM information_schema.system_variables \
     WHERE VARIABLE_NAME LIKE 'RPL_SEMI_SYNC_%' AND GLOBAL_VALUE_ORIGIN = 'SQL'";
@@ -61,6 +62,8 @@ const MARIADB_VARIABLES: &str = " OR Variable_name IN ('gtid_strict_mode', 'wsre
 const EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
     WHERE STATUS IN ('SLAVESIDE_DISABLED', 'REPLICA_SIDE_DISABLED') LIMIT 5";
 
+pub(crate) const SESSIONS_MAX: usize = 200;
+
 /// Killed sessions sort last, so a result without live sessions proves that there are none.
 const SESSIONS: &str = "SELECT p.ID, p.USER, p.HOST, p.COMMAND, p.TIME, LEFT(p.INFO, 100), \
     t.trx_rows_modified, TIMESTAMPDIFF(SECOND, t.trx_started, SYSDATE()) \
@@ -68,22 +71,23 @@ const SESSIONS: &str = "SELECT p.ID, p.USER, p.HOST, p.COMMAND, p.TIME, LEFT(p.I
     LEFT JOIN information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.ID \
     WHERE p.ID <> CONNECTION_ID() AND p.COMMAND NOT IN ('Daemon', 'Binlog Dump', 'Binlog Dump GTID') \
     AND p.USER NOT IN ('system user', 'unauthenticated user') \
-    ORDER BY p.COMMAND = 'Killed', t.trx_started IS NULL, p.COMMAND = 'Sleep', t.trx_started, p.TIME DESC \
-    LIMIT 200";
-
-/// Statements that keep a server from becoming read-only while they run.
-const WRITES: [&str; 10] = [
-    "INSERT", "UPDATE", "DELETE", "REPLACE", "LOAD", "ALTER", "CREATE", "DROP", "TRUNCATE",
-    "OPTIMIZE",
-];
+    ORDER BY p.COMMAND = 'Killed', t.trx_started IS NULL, p.COMMAND = 'Sleep', t.trx_started, p.TIME DESC";
 
 /// The parts of an observation that are too expensive to read at every visit.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Details {
     /// The client sessions.
     pub sessions: bool,
-    /// Which variables kingbus has set.
-    pub authors: bool,
+    /// The variables that may have been persisted with the fixed clock.
+    pub misdated: bool,
+    /// Whether that can be true of every variable that kingbus has set.
+    pub follows_upgrade: bool,
+    /// The open write transactions.
+    pub transactions: bool,
+    /// Whether commits are locked out. If they are, finding out takes a second.
+    pub commit_lock: bool,
+    /// Whether the instance is locked for a backup.
+    pub backup_lock: bool,
 }
 
 /// A query about a server.
@@ -102,14 +106,23 @@ pub enum Question {
     MariadbBoot,
     Persisted,
     SetAtRuntime,
-    SetByKingbus,
+    Misdated,
     Channels,
+    /// Precedes the GTIDs, which therefore include every transaction that is no longer open.
+    OpenWrites,
     Gtids,
     Grants,
     Events,
     Membership,
     Sessions,
     BinlogFilters,
+    /// Stops a channel that does not exist. The server checks the backup lock first.
+    BackupLock,
+    /// Rolling back an empty XA transaction waits for the same lock as a commit. Unlike any query about
+    /// locks it needs no privilege, and it writes nothing.
+    XaStart,
+    XaEnd,
+    XaRollback,
     /// The variables that only `kingbus doctor` needs.
     Settings,
 }
@@ -126,18 +139,23 @@ impl Question {
     ];
 
     /// The other queries of an observation, in order.
-    pub(super) const STATE: [Question; 11] = [
+    pub(super) const STATE: [Question; 16] = [
         Question::Variables,
         Question::Persisted,
         Question::SetAtRuntime,
-        Question::SetByKingbus,
-        Question::Channels,
-        Question::Gtids,
+        Question::Misdated,
         Question::Grants,
+        Question::Channels,
+        Question::OpenWrites,
+        Question::Gtids,
         Question::Events,
         Question::Membership,
         Question::Sessions,
         Question::BinlogFilters,
+        Question::BackupLock,
+        Question::XaStart,
+        Question::XaEnd,
+        Question::XaRollback,
     ];
 
     /// Returns the SQL, or `None` if the answers so far show that the query does not apply.
@@ -185,7 +203,10 @@ impl Question {
             Question::Status => STATUS,
             Question::Persisted if can_persist => PERSISTED,
             Question::SetAtRuntime if can_persist && seen.semi_sync().is_some() => SET_AT_RUNTIME,
-            Question::SetByKingbus if can_persist && details.authors => SET_BY_KINGBUS,
+            Question::Misdated if can_persist && details.misdated && details.follows_upgrade => {
+                return Some([MISDATED, OR_SET_BY_KINGBUS].concat());
+            }
+            Question::Misdated if can_persist && details.misdated => MISDATED,
             Question::Channels => return Some(format!("SHOW {} STATUS", seen.dialect().replica())),
             Question::Gtids => "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged",
             Question::Grants => "SHOW GRANTS",
@@ -194,15 +215,31 @@ impl Question {
             Question::Membership if seen.group.is_some() => {
                 "SELECT group_replication_get_write_concurrency()"
             }
-            Question::Sessions if details.sessions && seen.has(Privilege::Process) => SESSIONS,
+            Question::Sessions if details.sessions && seen.has(Privilege::Process) => {
+                return Some(format!("{SESSIONS} LIMIT {SESSIONS_MAX}"));
+            }
             // It needs the binlog's lock, which a rotation holds while it waits for stuck commits.
             Question::BinlogFilters if details.sessions && seen.waiting_commits() > 0 => {
                 return None;
             }
             Question::BinlogFilters => seen.release().show_binlog_status(),
-            Question::Persisted
+            Question::OpenWrites if details.transactions && seen.has(Privilege::Process) => {
+                "SHOW ENGINE INNODB STATUS"
+            }
+            Question::BackupLock if details.backup_lock && can_check_backup_lock(seen) => {
+                "STOP REPLICA FOR CHANNEL 'kingbus_lock_check'"
+            }
+            Question::XaStart if details.commit_lock => "XA START 'kingbus_lock_check'",
+            Question::XaEnd if details.commit_lock => "XA END 'kingbus_lock_check'",
+            Question::XaRollback if details.commit_lock => "XA ROLLBACK 'kingbus_lock_check'",
+            Question::OpenWrites
+            | Question::BackupLock
+            | Question::XaStart
+            | Question::XaEnd
+            | Question::XaRollback
+            | Question::Persisted
             | Question::SetAtRuntime
-            | Question::SetByKingbus
+            | Question::Misdated
             | Question::MariadbBoot
             | Question::Membership
             | Question::Sessions => {
@@ -212,7 +249,7 @@ impl Question {
         Some(sql.to_owned())
     }
 
-    /// Adds a reply to the observation. An error makes the whole observation unusable.
+    /// Adds a reply to the observation. An error here makes the whole observation unusable.
     pub fn record(self, seen: &mut Observation, reply: Reply) -> Result<(), String> {
         match reply {
             Reply::Error { code, message } => self.refused(seen, code, &message),
@@ -228,23 +265,61 @@ impl Question {
     }
 
     fn refused(self, seen: &mut Observation, code: u16, message: &str) -> Result<(), String> {
+        let error = format!("error {code}: {}", printable(message));
         match (self, &mut seen.group) {
             (Question::Membership, Some(group)) if code == MEMBER_IS_OFFLINE => {
                 group.is_online = Some(false)
             }
             (Question::Identity, _) if code == UNKNOWN_VARIABLE => {}
-            (Question::Membership | Question::Events | Question::Sessions, _) => {}
-            (Question::Channels | Question::BinlogFilters | Question::Persisted, _)
-                if DENIED.contains(&code) => {}
-            _ => return Err(format!("error {code}: {}", printable(message))),
+            (Question::BackupLock, _) if code == NO_SUCH_CHANNEL => {}
+            (Question::BackupLock, _) if code == LOCKED_FOR_BACKUP => {
+                seen.lock = Some(Lock::Backup)
+            }
+            (Question::XaRollback, _) if code == LOCK_WAIT_TIMEOUT => {
+                seen.lock = Some(Lock::Commits)
+            }
+            // The check of the privileges reports these.
+            (Question::Channels | Question::BinlogFilters, _) if DENIED.contains(&code) => {}
+            (Question::Persisted, _) if !DENIED.contains(&code) => return Err(error),
+            _ => match self.optional_subject() {
+                Some(subject) => drop(seen.unchecked.entry(subject).or_insert(error)),
+                None => return Err(error),
+            },
         }
         Ok(())
+    }
+
+    /// Returns what stays unknown if this query fails, unless the observation is useless without it.
+    fn optional_subject(self) -> Option<Subject> {
+        Some(match self {
+            Question::Persisted | Question::Misdated => Subject::PersistedVariables,
+            Question::Events => Subject::Events,
+            Question::Membership => Subject::Membership,
+            Question::Sessions | Question::OpenWrites => Subject::Transactions,
+            Question::BackupLock | Question::XaStart | Question::XaEnd | Question::XaRollback => {
+                Subject::Locks
+            }
+            _ => return None,
+        })
     }
 
     fn parse(self, seen: &mut Observation, columns: &[String], rows: &[Vec<String>]) -> Option<()> {
         let firsts = || rows.iter().filter_map(|row| row.first());
         match self {
-            Question::Session | Question::FixClock | Question::ResetClock => {}
+            Question::Session
+            | Question::FixClock
+            | Question::ResetClock
+            | Question::BackupLock
+            | Question::XaStart
+            | Question::XaEnd
+            | Question::XaRollback => {}
+            Question::OpenWrites => {
+                seen.open_writes = open_writes(rows.first()?.last()?);
+                if seen.open_writes.is_none() {
+                    let error = "SHOW ENGINE INNODB STATUS is truncated".to_owned();
+                    seen.unchecked.insert(Subject::Transactions, error);
+                }
+            }
             Question::Identity | Question::MariadbIdentity => {
                 let [version, uuid, account, holder] = rows.first()?.as_slice() else {
                     return None;
@@ -269,10 +344,13 @@ impl Question {
                 seen.boot = seen.status.get("uptime")?.parse::<i128>().ok()? as i64;
             }
             Question::MariadbBoot => seen.boot = firsts().next()?.parse().ok()?,
-            Question::Persisted => seen.persisted = Some(pairs(rows)?),
-            Question::SetByKingbus => {
-                seen.set_by_kingbus = Some(firsts().map(|name| modern(name)).collect())
+            Question::Persisted => {
+                // The server keeps and ignores the variables of the other semi-sync plugin.
+                let is_used = |name: &String| seen.dialect().spelled(&modern(name)) == *name;
+                let used = rows.iter().filter(|row| row.first().is_some_and(is_used));
+                seen.persisted = Some(pairs(&used.cloned().collect::<Vec<_>>())?);
             }
+            Question::Misdated => seen.misdated = Some(firsts().map(|name| modern(name)).collect()),
             Question::SetAtRuntime => {
                 seen.set_at_runtime = firsts().map(|name| modern(name)).collect()
             }
@@ -316,116 +394,9 @@ impl Question {
     }
 }
 
-/// Converts a name to lower case and to the terms of MySQL 8.4.
-fn modern(name: &str) -> String {
-    name.to_ascii_lowercase()
-        .replace("master", "source")
-        .replace("slave", "replica")
-}
-
-fn pairs(rows: &[Vec<String>]) -> Option<BTreeMap<String, String>> {
-    let pair = |row: &Vec<String>| Some((modern(row.first()?), printable(row.get(1)?)));
-    rows.iter().map(pair).collect()
-}
-
-type NamedRow<'a> = BTreeMap<String, &'a str>;
-
-fn named<'a>(columns: &[String], row: &'a [String]) -> NamedRow<'a> {
-    columns
-        .iter()
-        .map(|name| modern(name))
-        .zip(row.iter().map(String::as_str))
-        .collect()
-}
-
-/// Lists the non-empty columns among `names` as server options.
-fn options(row: &NamedRow<'_>, names: &[&str]) -> String {
-    let option = |name: &&str| {
-        let value = row.get(*name).filter(|value| !value.is_empty())?;
-        Some(format!("{}={value}", name.replace('_', "-")))
-    };
-    printable(
-        &names
-            .iter()
-            .filter_map(option)
-            .collect::<Vec<_>>()
-            .join(", "),
-    )
-}
-
-fn channel(row: &NamedRow<'_>) -> Option<Channel> {
-    const FILTERS: [&str; 10] = [
-        "replicate_do_domain_ids",
-        "replicate_ignore_domain_ids",
-        "replicate_do_db",
-        "replicate_ignore_db",
-        "replicate_do_table",
-        "replicate_ignore_table",
-        "replicate_wild_do_table",
-        "replicate_wild_ignore_table",
-        "replicate_rewrite_db",
-        "replicate_ignore_server_ids",
-    ];
-    let text = |name: &str| row.get(name).copied().unwrap_or_default();
-    let error = |code: &str, message: &str| {
-        let code = Some(text(code)).filter(|code| !matches!(*code, "" | "0"))?;
-        Some(format!("error {code}: {}", printable(text(message))))
-    };
-    let receiver = *row.get("replica_io_running")?;
-    let mut channel = Channel {
-        name: text("channel_name").to_owned(),
-        host: printable(text("source_host")),
-        port: text("source_port").parse().unwrap_or(0),
-        user: text("source_user").to_owned(),
-        source_uuid: text("source_uuid").parse().ok(),
-        receiver: receiver != "No",
-        is_connected: receiver == "Yes",
-        is_denied: text("last_io_errno") == ACCESS_DENIED,
-        applier: *row.get("replica_sql_running")? == "Yes",
-        receiver_error: error("last_io_errno", "last_io_error"),
-        applier_error: error("last_sql_errno", "last_sql_error"),
-        delay_s: text("sql_delay").parse().unwrap_or(0),
-        filters: options(row, &FILTERS),
-        retrieved: text("retrieved_gtid_set").parse::<GtidSet>().ok()?,
-    };
-    // Only MariaDB has this column.
-    if let Some(name) = row.get("connection_name") {
-        (channel.name, channel.source_uuid) = (
-            (*name).to_owned(),
-            Uuid::of_identity(text("source_server_id")),
-        );
-        // It discards the relay log of a stopped channel.
-        if channel.is_running() {
-            channel.retrieved = text("gtid_io_pos").parse().ok()?;
-        }
-    }
-    Some(channel)
-}
-
-fn session(row: &[String]) -> Option<Session> {
-    let [
-        id,
-        user,
-        host,
-        command,
-        time,
-        statement,
-        rows_modified,
-        transaction_s,
-    ] = row
-    else {
-        return None;
-    };
-    let verb = statement.split_whitespace().next().unwrap_or_default();
-    let is_write = WRITES.iter().any(|write| write.eq_ignore_ascii_case(verb));
-    let has_written = !matches!(rows_modified.as_str(), "" | "0");
-    let statement_s = time.parse().ok().filter(|_| is_write);
-    let transaction_s = transaction_s.parse().ok().filter(|_| has_written);
-    Some(Session {
-        id: id.parse().ok()?,
-        client: printable(&format!("{user}@{host}")),
-        is_killed: command == "Killed",
-        writing_s: statement_s.max(transaction_s),
-        statement: without_literals(statement),
-    })
+/// The lock matters only to a running applier, which cannot be stopped under it.
+fn can_check_backup_lock(seen: &Observation) -> bool {
+    seen.release().has_replica_keywords()
+        && seen.has(Privilege::ReplicationSlaveAdmin)
+        && seen.channels.iter().flatten().any(|one| one.applier)
 }

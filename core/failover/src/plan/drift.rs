@@ -6,6 +6,7 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{ChannelGoal, Demoted, Promotion, SourceRecord, Stage};
 
 use super::Planner;
+use super::fence::has_xa;
 use crate::checks;
 use crate::mysql::{Action, Observation};
 use crate::view::Stream;
@@ -148,9 +149,12 @@ impl Planner<'_> {
     fn retire(&mut self, server: &Server, demoted: &Demoted, seen: &Observation) {
         let (view, mut next) = (self.view, demoted.clone());
         let is_calm = view.intents.operation.is_none() && view.intents.promotion.is_none();
+        let is_held = demoted.offline && has_xa(seen) && !self.takes_over_again(server);
         if demoted.fence != Fence::ReadOnly {
-            next.fence = Fence::ReadOnly;
-        } else if demoted.offline {
+            (next.fence, next.offline) = (Fence::ReadOnly, demoted.offline || has_xa(seen));
+        } else if is_held && !self.keep_offline(server, seen) {
+            return;
+        } else if demoted.offline && !is_held {
             match self.settled(server) {
                 Some(seen) if seen.is_on("offline_mode") => {
                     self.change(server, &seen, vec![Action::SetOffline(false)])
@@ -186,6 +190,7 @@ impl Planner<'_> {
                 .failover_state
                 .candidate(server)
                 .is_none()
+                && !is_held
             {
                 self.intents().forget(server);
             }

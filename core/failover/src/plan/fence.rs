@@ -5,7 +5,7 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Demoted, Persisted};
 
 use super::Planner;
-use crate::mysql::{Action, Observation, Privilege};
+use crate::mysql::{Action, Observation, Privilege, SESSIONS_MAX};
 use crate::servers::Reach;
 
 /// An observation of another server is trusted for this long when the source is made writable.
@@ -26,9 +26,9 @@ impl Planner<'_> {
         let is_blocked = self
             .watch(server)
             .is_some_and(|watch| watch.is_lock_blocked());
-        let can_evict = seen.is_writable() && can_evict(&seen);
+        let can_evict = seen.is_writable() && seen.can_go_offline();
         let actions = match self.view.intents.demoted(server) {
-            Some(demoted) if can_evict && (is_blocked || demoted.offline) => {
+            Some(demoted) if can_evict && (is_blocked || demoted.offline || has_xa(&seen)) => {
                 self.evict(demoted, &seen)
             }
             Some(_) | None => fence_actions().into(),
@@ -42,7 +42,8 @@ impl Planner<'_> {
     /// Returns the next step in fencing a former source whose clients hold up `super_read_only`.
     ///
     /// A commit that waits for semi-sync survives KILL, and ends only when semi-sync is disabled. That
-    /// would acknowledge it to its client, so every client must be disconnected first.
+    /// would acknowledge it to its client, so every client that may be committing must be disconnected first.
+    /// An administrator's idle session may be impossible to kill, and has nothing to be told.
     fn evict(&mut self, demoted: &Demoted, seen: &Observation) -> Vec<Action> {
         if !seen.is_on("offline_mode") {
             if demoted.offline {
@@ -57,13 +58,24 @@ impl Planner<'_> {
             return fence_actions().into();
         };
         let live = sessions.iter().filter(|session| !session.is_killed);
-        let kills: Vec<Action> = live.map(|session| Action::Kill(session.id)).collect();
-        if !kills.is_empty() {
-            return kills;
+        let kills = live.clone().map(|session| Action::Kill(session.id));
+        // A full list may hide further sessions.
+        if live.clone().any(|session| session.may_be_committing) || live.count() >= SESSIONS_MAX {
+            return kills.collect();
         }
         let release =
             (seen.waiting_commits() > 0).then_some(Action::DisableSemiSync { persist: false });
-        release.into_iter().chain(fence_actions()).collect()
+        kills.chain(release).chain(fence_actions()).collect()
+    }
+
+    /// Keeps the clients away from a former source for as long as its XA transactions could commit. Returns
+    /// whether that is in effect, or impossible.
+    pub(super) fn keep_offline(&mut self, server: &Server, seen: &Observation) -> bool {
+        let is_open = seen.can_go_offline() && !seen.is_on("offline_mode");
+        if is_open && self.settled(server).is_some() {
+            self.change(server, seen, vec![Action::SetOffline(true)]);
+        }
+        !is_open
     }
 
     /// Fences every server but `writer` and the source. Returns one that may still acknowledge writes.
@@ -106,7 +118,7 @@ impl Planner<'_> {
         // While a visit hangs, the server is as good as silent.
         let is_recent =
             self.view.ms_since(watch.finished_at) <= RECENT_MS || watch.running.is_some();
-        let can_evict = can_evict(&seen) && seen.has(Privilege::Process);
+        let can_evict = seen.can_go_offline() && seen.has(Privilege::Process);
         let tries_to_fence = seen.is_writable() && can_evict && self.step_ms() < EVICTION_MS_MAX;
         match fence {
             _ if seen.group.is_some() => true,
@@ -127,10 +139,9 @@ impl Planner<'_> {
     }
 }
 
-/// Without the privilege, `offline_mode` is denied or locks kingbus out too. MariaDB cannot keep clients out,
-/// and one session there waits for a whole group commit, which killing it could acknowledge.
-fn can_evict(seen: &Observation) -> bool {
-    seen.has(Privilege::ConnectionAdmin) && !seen.is_mariadb()
+/// Whether a server is known to have XA transactions that a fence would not stop.
+pub(super) fn has_xa(seen: &Observation) -> bool {
+    seen.open_writes.is_some() && seen.may_commit_xa()
 }
 
 fn fence_actions() -> [Action; 2] {

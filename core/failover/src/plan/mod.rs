@@ -8,6 +8,7 @@ mod fence;
 mod observe;
 mod operation;
 mod promotion;
+mod proof;
 mod redate;
 mod replication;
 mod start;
@@ -24,7 +25,7 @@ use kingbus_log::state::intents::Intents;
 use serde::Serialize;
 
 use crate::choice::Chooser;
-use crate::hooks::{Hook, HookEvent, HookRuns};
+use crate::hooks::{HOOK_TIMEOUT_MS, Hook, HookEvent, HookRuns};
 use crate::mysql::{Action, Change, Observation, Visit};
 use crate::reconciler::{Output, Proposal, Reconciler};
 use crate::servers::{Running, Watch};
@@ -51,6 +52,8 @@ pub(crate) struct Progress {
     last_earlier_task: u64,
     /// When this node's leadership began.
     led_since: Option<Tick>,
+    /// Whether there had been any operation by then.
+    has_predecessor: bool,
     planned_at: Tick,
     /// What the target has to reach next, and when that was the latest state.
     mark: Option<(GtidSet, Tick)>,
@@ -59,6 +62,8 @@ pub(crate) struct Progress {
     /// When a long write was first seen on the source.
     long_write_since: Option<Tick>,
     has_rotated: bool,
+    /// What the new source had executed before its first write.
+    unwritten: Option<GtidSet>,
     /// The failure that was last written to the server log.
     logged_failure: Option<String>,
 }
@@ -158,6 +163,7 @@ impl<'a> Planner<'a> {
         progress.planned_at = view.now;
         let is_new_leader = progress.led_since.is_none();
         let led_since = Some(progress.led_since.unwrap_or(view.now));
+        let has_predecessor = progress.has_predecessor || is_new_leader && view.intents.last_id > 0;
         let logged = std::mem::replace(&mut progress.logged_failure, view.intents.failure.clone());
         if let Some(failure) = view
             .intents
@@ -192,6 +198,7 @@ impl<'a> Planner<'a> {
             since: view.now,
             last_earlier_task: self.state.last_task,
             led_since,
+            has_predecessor,
             planned_at: view.now,
             logged_failure: view.intents.failure.clone(),
             ..Progress::default()
@@ -261,6 +268,12 @@ impl<'a> Planner<'a> {
         actions: Vec<Action>,
         needs_lock: bool,
     ) {
+        let is_source = Some(server) == self.view.source().as_ref();
+        let may_unfence = is_source && self.view.intents.promotion.is_some();
+        assert!(
+            may_unfence || !actions.contains(&Action::Unfence),
+            "{server} is not being promoted"
+        );
         let Some(watch) = self.watch(server).filter(|watch| watch.running.is_none()) else {
             return;
         };
@@ -341,6 +354,15 @@ impl<'a> Planner<'a> {
     fn is_calm(&self) -> bool {
         let intents = self.view.intents;
         intents.operation.is_none() && intents.promotion.is_none() && self.state.request.is_none()
+    }
+
+    /// Whether a `promote` hook that an earlier leader started may still be running.
+    fn may_hook_linger(&self) -> bool {
+        let progress = &self.state.progress;
+        let is_new = progress
+            .led_since
+            .is_some_and(|since| self.view.ms_since(since) < HOOK_TIMEOUT_MS);
+        self.view.hooks.promotes && progress.has_predecessor && is_new
     }
 
     fn step_ms(&self) -> u64 {

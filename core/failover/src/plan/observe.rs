@@ -2,7 +2,7 @@
 
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
-use kingbus_log::state::intents::{Cause, Phase};
+use kingbus_log::state::intents::{Cause, Phase, Promotion, Stage};
 
 use super::Planner;
 use crate::mysql::Details;
@@ -36,17 +36,22 @@ impl Planner<'_> {
         for server in all {
             let topology = self.topology();
             let derived = topology.current(&server).map(|seen| {
-                let channel = topology
-                    .own_channel(&server, seen)
-                    .map(|one| one.name.clone());
-                (topology.errant(&server, seen), channel)
+                let channel = topology.own_channel(&server, seen);
+                let is_failing =
+                    channel.is_some_and(|one| one.error().is_some()) && view.stream != Stream::Down;
+                (
+                    topology.errant(&server, seen),
+                    channel.map(|one| one.name.clone()),
+                    is_failing,
+                )
             });
             let watch = self.state.servers.entry(server).or_insert_with(|| Watch {
                 writable_until: view.now,
                 ..Watch::default()
             });
-            if let Some(derived) = derived {
-                (watch.errant, watch.own_channel) = derived;
+            if let Some((errant, channel, is_failing)) = derived {
+                (watch.errant, watch.own_channel) = (errant, channel);
+                watch.failing_since = is_failing.then(|| watch.failing_since.unwrap_or(view.now));
             }
         }
         let source = self.topology().source_watch().and_then(|watch| {
@@ -120,9 +125,12 @@ impl Planner<'_> {
                     || is_source && is_stale && operation.phase > Phase::Preparing
             }
             None => {
-                intents.promotion.is_some()
-                    && is_source
-                    && self.topology().current(server).is_none()
+                let is_promoting =
+                    |one: &Promotion| one.stage == Stage::Promoting && one.origin.is_some();
+                is_source
+                    && intents.promotion.as_ref().is_some_and(|one| {
+                        is_promoting(one) || self.topology().current(server).is_none()
+                    })
             }
         }
     }
@@ -136,9 +144,21 @@ impl Planner<'_> {
     }
 
     pub(super) fn details(&self, server: &Server) -> Details {
+        let (intents, sessions) = (self.view.intents, self.needs_sessions(server));
+        let is_source = Some(server) == self.view.source().as_ref();
+        let phase = intents.operation.as_ref().map(|operation| operation.phase);
+        let is_leaving =
+            is_source && phase > Some(Phase::Preparing) || self.topology().awaits_fence(server);
         Details {
-            sessions: self.needs_sessions(server),
-            authors: self.watch(server).is_some_and(|watch| !watch.is_redated),
+            sessions,
+            transactions: sessions
+                || is_leaving
+                || intents.demoted(server).is_some_and(|one| one.offline),
+            commit_lock: !is_leaving && self.view.manages_servers(),
+            // An audit log shows this check as an attempt to stop replication, so it waits until it matters.
+            backup_lock: !is_source && (self.state.request.is_some() || self.is_alert()),
+            misdated: self.watch(server).is_some_and(|watch| !watch.is_redated),
+            follows_upgrade: self.state.follows_upgrade,
         }
     }
 

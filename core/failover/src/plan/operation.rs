@@ -10,6 +10,7 @@ use super::replication::unblock_applier;
 use crate::checks::{self, gtids, matters_when_following};
 use crate::hooks::{Hook, HookEvent, HookRuns};
 use crate::mysql::{Action, Privilege};
+use crate::precautions::busy;
 use crate::servers::Reach;
 
 /// A switchover is abandoned if its target does not get near the source within this time.
@@ -31,10 +32,7 @@ const UNOBSERVED_MS_MAX: u64 = 3_000;
 /// switchover waits, so that a replica with a steady lag is accepted in the end.
 const NEAR_MS: u64 = 250;
 
-/// A write of this age would hold up the fence, or be rolled back by it.
-pub(super) const LONG_WRITE_S: u64 = 2;
-
-/// A switchover waits this long for such a write to end.
+/// A switchover waits this long for a long write to end.
 const LONG_WRITE_MS_MAX: u64 = 2_000;
 
 /// Why an operation is abandoned.
@@ -141,7 +139,13 @@ impl Planner<'_> {
                 let is_writable = watch
                     .current()
                     .is_some_and(|seen| seen.is_writable() && seen.group.is_none());
-                is_writable.then(|| "It has become writable again.".to_owned())
+                let late = self.late_commits(operation);
+                match is_writable {
+                    true => Some("It has become writable again.".to_owned()),
+                    false => {
+                        late.map(|late| format!("It has logged {late} in spite of the fence."))
+                    }
+                }
             }
             (Cause::Switchover, _) if self.view.is_refused || self.view.applied.catalog.paused => {
                 Some("Replication from it has stopped.".to_owned())
@@ -154,6 +158,17 @@ impl Planner<'_> {
             (Cause::Switchover | Cause::Unusable, _) => None,
         };
         reason.map_or(Ok(()), |reason| Err(Setback::Other(reason)))
+    }
+
+    /// Returns what the source has logged since it was drained. `FLUSH` statements, for example, pass a
+    /// fence.
+    fn late_commits(&self, operation: &Operation) -> Option<String> {
+        let seen = self.topology().current(&self.source())?;
+        let late = seen
+            .executed
+            .of_uuid(seen.uuid)
+            .minus(&self.view.applied.executed);
+        (operation.promotes && !operation.force && !late.is_empty()).then(|| gtids(&late))
     }
 
     /// Does everything that is possible while the source still takes writes.
@@ -178,8 +193,10 @@ impl Planner<'_> {
                 false => Ok(()),
             };
         }
+        // Such a hook would make the source writable again after its fence.
         let is_ready = !is_live
-            || (self.is_target_near(operation)? || injected(Bug::WritesStoppedEarly))
+            || !(operation.promotes && self.may_hook_linger())
+                & (self.is_target_near(operation)? || injected(Bug::WritesStoppedEarly))
                 & self.has_no_long_write(operation)?;
         if operation.to != operation.origin && (is_ready || has_asked) {
             match self.hook(before_hook(operation)) {
@@ -294,7 +311,7 @@ impl Planner<'_> {
         let Some(seen) = watch.and_then(|watch| watch.current()).cloned() else {
             return Ok(false);
         };
-        let Some(session) = seen.long_write(LONG_WRITE_S).filter(|_| !operation.force) else {
+        let Some(reason) = busy(&seen).filter(|_| !operation.force) else {
             self.state.progress.long_write_since = None;
             return Ok(true);
         };
@@ -306,10 +323,7 @@ impl Planner<'_> {
         if self.view.ms_since(since) < LONG_WRITE_MS_MAX {
             return Ok(false);
         }
-        let id = session.id;
-        Err(Setback::Other(format!(
-            "It is busy: {session}. Try again when it has ended, or run KILL {id}."
-        )))
+        Err(Setback::Other(format!("It is busy: {reason}")))
     }
 
     /// Stops the writes on a live source, and stores the rest of its binlog.
@@ -332,9 +346,14 @@ impl Planner<'_> {
                 STALL_MS_MAX
             }
         {
-            return Err(Setback::Other(
-                "It did not become read-only and deliver its binlog in time.".to_owned(),
-            ));
+            let seen = self.topology().current(&source);
+            let text = match seen.is_some_and(|seen| !seen.is_writable() && seen.may_commit_xa()) {
+                true => {
+                    "Transactions stayed open, and XA can commit them after the fence. See XA RECOVER."
+                }
+                false => "It did not become read-only and deliver its binlog in time.",
+            };
+            return Err(Setback::Other(text.to_owned()));
         }
         let target = self
             .topology()
@@ -357,12 +376,18 @@ impl Planner<'_> {
             .watch(&source)
             .filter(|watch| watch.is_as_of(self.state.progress.since));
         let seen = watch.and_then(|watch| watch.current());
-        if is_stopped
-            && seen.is_some_and(|seen| self.view.applied.executed.contains_set(&seen.executed))
-        {
+        let is_stored =
+            seen.is_some_and(|seen| self.view.applied.executed.contains_set(&seen.executed));
+        // Waiting helps only if no other server takes writes yet.
+        let is_leaky = operation.promotes && seen.is_some_and(|seen| seen.may_commit_xa());
+        if is_stopped && is_stored && (!is_leaky || operation.force) {
             self.intents().operation = Some(Operation {
                 phase: Phase::Detached,
-                fence: Fence::ReadOnly,
+                fence: if is_leaky {
+                    Fence::None
+                } else {
+                    Fence::ReadOnly
+                },
                 ..operation.clone()
             });
         }
@@ -389,6 +414,10 @@ impl Planner<'_> {
         if let (true, None, Some(definition)) =
             (is_applied && is_judged, &rival, self.view.definition(to))
         {
+            assert!(
+                self.view.intents.is_detached(),
+                "the old source is still acknowledged"
+            );
             self.next_source = Some(definition.clone());
             return Ok(());
         }

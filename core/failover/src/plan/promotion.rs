@@ -6,9 +6,10 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Persisted, Promotion, Stage};
 
 use super::Planner;
+use super::replication::unblock_applier;
 use crate::checks;
-use crate::hooks::{HOOK_TIMEOUT_MS, Hook, HookEvent};
-use crate::mysql::{Action, Observation, Privilege, Threads};
+use crate::hooks::{Hook, HookEvent};
+use crate::mysql::{Action, Lock, Observation, Privilege, Threads};
 use crate::view::Stream;
 
 /// Another candidate is tried if a stage takes longer than this.
@@ -17,9 +18,15 @@ const STAGE_MS_MAX: u64 = 15_000;
 /// The same for a new source that cannot be observed before its promotion has begun.
 const UNOBSERVED_MS_MAX: u64 = 3_000;
 
+/// The same for one whose commits are locked out, or that accepts a setting without any effect.
+const OBSTRUCTED_MS_MAX: u64 = 3_000;
+
 impl Planner<'_> {
     pub(super) fn advance_promotion(&mut self, promotion: &Promotion) {
         let source = self.source();
+        if self.end_overdue_stage(promotion, &source) {
+            return;
+        }
         let result = match self.settled(&source) {
             Some(seen) if promotion.stage == Stage::Finishing => {
                 self.finish(promotion, &source, &seen)
@@ -49,9 +56,14 @@ impl Planner<'_> {
         } else {
             self.preparations(promotion, source, seen)
         };
-        if !actions.is_empty() {
+        if let Some(first) = actions.first() {
+            let was_tried = self
+                .watch(source)
+                .is_some_and(|watch| watch.has_tried(&actions));
+            let is_futile = was_tried && self.observed_ms(source) > OBSTRUCTED_MS_MAX;
+            let futile = is_futile.then(|| format!("The attempt to {first} has no effect."));
             self.change(source, seen, actions);
-            return Ok(());
+            return futile.map_or(Ok(()), Err);
         }
         // The stream proves that the source has the cluster's history, and its commits need it.
         // One that has run without a break needs no new proof.
@@ -69,19 +81,31 @@ impl Planner<'_> {
         let is_recent = self
             .watch(source)
             .is_some_and(|watch| watch.is_as_of(self.state.progress.since));
+        let surplus = self
+            .surplus_acknowledgements(source, seen)
+            .filter(|_| is_replacement);
         match promotion.stage {
+            Stage::Connecting if seen.lock == Some(Lock::Commits) && !promotion.force => {}
             Stage::Connecting if is_streaming && is_alone => {
                 self.set_stage(promotion, Stage::Promoting)
             }
             Stage::Connecting | Stage::Finishing => {}
+            // Only an observation from this stage on counts kingbus among the semi-sync replicas.
+            Stage::Promoting if surplus.is_some() && is_streaming => {
+                if is_recent {
+                    self.change(source, seen, surplus.into_iter().collect());
+                }
+            }
             Stage::Promoting if by_hook && is_alone => {
                 return self.promote_by_hook(promotion, source, seen);
             }
             Stage::Promoting if seen.is_writable() && is_recent => {
-                self.promoted(promotion, source, seen)
+                if self.prove(promotion, source, seen) {
+                    self.promoted(promotion, source, seen)
+                }
             }
             Stage::Promoting if !seen.is_writable() && is_streaming && is_alone => {
-                self.change(source, seen, vec![Action::Unfence]);
+                self.unfence(promotion, source, seen);
             }
             Stage::Promoting => {}
         }
@@ -105,6 +129,20 @@ impl Planner<'_> {
         let is_preferred =
             is_ahead && !promotion.force && !source.is_writable() && self.can_return_to(origin);
         is_preferred.then(|| origin.clone())
+    }
+
+    /// Whether a former source is about to replace its successor.
+    pub(super) fn takes_over_again(&self, server: &Server) -> bool {
+        let pending = self
+            .view
+            .intents
+            .promotion
+            .as_ref()
+            .zip(self.topology().current(&self.source()));
+        pending
+            .and_then(|(promotion, seen)| self.returned_origin(promotion, seen))
+            .as_ref()
+            == Some(server)
     }
 
     fn can_return_to(&self, origin: &Server) -> bool {
@@ -158,7 +196,27 @@ impl Planner<'_> {
         {
             actions.push(Action::EnableSemiSync(wanted));
         }
+        // Nobody would acknowledge its commits.
+        if self
+            .view
+            .definition(source)
+            .is_some_and(|one| !one.semi_sync)
+            && promotion.origin.is_some()
+        {
+            actions.extend(unblock_applier(seen));
+        }
         actions
+    }
+
+    /// Returns the change without which commits would wait for more replicas than are connected.
+    fn surplus_acknowledgements(&self, source: &Server, seen: &Observation) -> Option<Action> {
+        let waits = seen
+            .semi_sync()
+            .or(self.topology().wanted_semi_sync(source))
+            .is_some();
+        let connected = seen.semi_sync_clients().max(1);
+        (waits && seen.acknowledgements() > connected && seen.has(Privilege::SystemVariablesAdmin))
+            .then_some(Action::SetAcknowledgements(connected))
     }
 
     fn promote_by_hook(
@@ -183,7 +241,11 @@ impl Planner<'_> {
             .watch(source)
             .is_some_and(|watch| watch.asked_at > ended_at);
         match result {
-            Some(Ok(())) if seen.is_writable() => self.promoted(promotion, source, seen),
+            Some(Ok(())) if seen.is_writable() => {
+                if self.prove(promotion, source, seen) {
+                    self.promoted(promotion, source, seen)
+                }
+            }
             Some(_) if !is_recent => self.observe_now(source),
             Some(Ok(())) => {
                 return Err("It is still read-only after the `promote` hook.".to_owned());
@@ -282,6 +344,49 @@ impl Planner<'_> {
         });
     }
 
+    /// Returns for how long the source has been observable within this stage.
+    fn observed_ms(&self, source: &Server) -> u64 {
+        let watch = self.watch(source).filter(|watch| watch.current().is_some());
+        watch.map_or(0, |watch| {
+            self.view.ms_since(watch.reach_since).min(self.step_ms())
+        })
+    }
+
+    /// Moves on from a stage that does not end although the source is writable, because the source may have
+    /// taken writes and applications have no other. Returns whether it did. Alerts report what is wrong.
+    fn end_overdue_stage(&mut self, promotion: &Promotion, source: &Server) -> bool {
+        let Some((since, seen)) = self
+            .watch(source)
+            .and_then(|watch| Some((watch.writable_since?, watch.current()?.clone())))
+        else {
+            return false;
+        };
+        if self.observed_ms(source).min(self.view.ms_since(since)) <= STAGE_MS_MAX {
+            return false;
+        }
+        let awaits_hook =
+            self.is_by_hook(promotion, &seen) && self.state.progress.unwritten.is_none();
+        let text = match promotion.stage {
+            Stage::Connecting => return false,
+            Stage::Promoting if awaits_hook => return false,
+            Stage::Promoting if promotion.origin.is_some() => {
+                self.promoted(promotion, source, &seen);
+                "no commit on it has reached kingbus. See `kingbus status`"
+            }
+            Stage::Promoting | Stage::Finishing => {
+                let record = self.source_record(source, &seen);
+                (self.intents().promotion, self.intents().source) = (None, record);
+                "its settings could not be completed. Check its persisted variables and replication channels"
+            }
+        };
+        if self.view.intents.failure.is_none() {
+            self.intents().set_failure(&format!(
+                "{source} is the source and is writable, but {text}."
+            ));
+        }
+        true
+    }
+
     /// Fails if the new source cannot be promoted.
     fn check_deadline(&self, promotion: &Promotion, source: &Server) -> Result<(), String> {
         let Some(watch) = self
@@ -291,9 +396,13 @@ impl Planner<'_> {
             return Ok(());
         };
         let is_gone = self.view.ms_since(watch.reach_since) > UNOBSERVED_MS_MAX;
+        let is_locked = watch.locked_since.is_some()
+            && self.observed_ms(source) > OBSTRUCTED_MS_MAX
+            && !promotion.force;
         match (&watch.rejected, watch.error()) {
             (Some((_, error)), _) => Err(format!("{error}.")),
             (None, Some(error)) if is_gone => Err(format!("It cannot be checked: {error}.")),
+            _ if is_locked => Err("A lock keeps it from committing.".to_owned()),
             _ if self.view.is_refused => Err("It has lost transactions.".to_owned()),
             _ if self.step_ms() > STAGE_MS_MAX && self.view.stream == Stream::Down => {
                 Err("kingbus cannot replicate from it.".to_owned())
@@ -325,22 +434,14 @@ impl Planner<'_> {
             Stage::Connecting => Cause::Unusable,
             // It may have taken writes. If it is gone, only the rules of automatic failover apply.
             Stage::Promoting | Stage::Finishing => match self.topology().current(source) {
-                Some(seen) if !seen.is_writable() => Cause::Switchover,
+                Some(seen) if !seen.is_writable() || seen.lock == Some(Lock::Commits) => {
+                    Cause::Switchover
+                }
                 Some(_) | None => return,
             },
         };
-        // A hook that the previous leader started may still be running.
-        let led_ms = self
-            .state
-            .progress
-            .led_since
-            .map_or(0, |since| self.view.ms_since(since));
         let is_inherited = self.state.progress.led_since == Some(self.state.progress.since);
-        if self.view.hooks.promotes
-            && promotion.stage != Stage::Connecting
-            && is_inherited
-            && led_ms < HOOK_TIMEOUT_MS
-        {
+        if promotion.stage != Stage::Connecting && is_inherited && self.may_hook_linger() {
             return;
         }
         let is_usable = origin != source && self.can_return_to(origin);

@@ -1,8 +1,9 @@
 //! Repairs the variables that an earlier version of kingbus has persisted with a date in 2033.
 //!
 //! A server applies persisted variables in the order of their dates, so these would override whatever an
-//! operator persists before then. The server shows that date only after a restart, when it is too late. Each
-//! leader therefore persists kingbus's own variables again, once and with the values that they have.
+//! operator persists before then. The server shows that date only after a restart, when it is too late. After
+//! an upgrade, each leader therefore persists all of kingbus's variables again, with the values that
+//! they have.
 
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Persisted;
@@ -35,11 +36,16 @@ impl Planner<'_> {
         let Some(seen) = self.settled(server) else {
             return false;
         };
+        // The observation that showed a restart did not ask.
+        if seen.persisted.is_some() && seen.misdated.is_none() {
+            return false;
+        }
         let actions = repairs(&seen);
-        let last = self
-            .watch(server)
-            .and_then(|watch| watch.last_change.as_ref());
-        if actions.is_empty() || last.is_some_and(|(last, _)| *last == actions) {
+        if actions.is_empty()
+            || self
+                .watch(server)
+                .is_some_and(|watch| watch.has_tried(&actions))
+        {
             return true;
         }
         self.change(server, &seen, actions);
@@ -48,7 +54,7 @@ impl Planner<'_> {
 }
 
 fn repairs(seen: &Observation) -> Vec<Action> {
-    let (Some(persisted), Some(own)) = (&seen.persisted, &seen.set_by_kingbus) else {
+    let (Some(persisted), Some(own)) = (&seen.persisted, &seen.misdated) else {
         return Vec::new();
     };
     if !seen.has(Privilege::SystemVariablesAdmin) || seen.group.is_some() {
@@ -92,7 +98,7 @@ mod tests {
         repairs(&Observation {
             persisted: Some(named(persisted)),
             variables: named(running),
-            set_by_kingbus: Some(own.iter().map(|name| (*name).to_owned()).collect()),
+            misdated: Some(own.iter().map(|name| (*name).to_owned()).collect()),
             privileges: ["SUPER".to_owned()].into(),
             ..Observation::default()
         })

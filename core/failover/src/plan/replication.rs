@@ -21,9 +21,18 @@ impl Planner<'_> {
             {
                 let name = &channel.name;
                 let stop = Action::Stop(name.clone(), Threads::Both);
+                // CHANGE REPLICATION SOURCE keeps the options that it does not name.
+                let has_files = channel.verifies_source || channel.has_certificate;
+                let clear = (has_files && !self.topology().is_from_store(channel)).then(|| {
+                    Action::ClearTls {
+                        channel: name.clone(),
+                        keeps_certificate: self.view.logins.requires_certificate,
+                    }
+                });
                 unblock_applier(seen)
                     .into_iter()
                     .chain([stop])
+                    .chain(clear)
                     .chain(connect(name.clone(), seen))
                     .collect()
             }
@@ -108,12 +117,7 @@ impl Planner<'_> {
         let watch = self
             .watch(server)
             .filter(|watch| watch.is_as_of(self.state.progress.since));
-        let was_tried = watch.is_some_and(|watch| {
-            watch
-                .last_change
-                .as_ref()
-                .is_some_and(|(last, _)| *last == actions)
-        });
+        let was_tried = watch.is_some_and(|watch| watch.has_tried(&actions));
         let has_failed = channel.is_some_and(|one| one.applier_error.is_some() && !one.applier);
         let is_rejected = watch.is_some_and(|watch| watch.rejected.is_some());
         if actions.is_empty() || seen.group.is_some() || was_tried && (has_failed || is_rejected) {

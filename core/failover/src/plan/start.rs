@@ -4,8 +4,9 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_log::state::intents::Operation;
 
 use super::Planner;
-use super::operation::LONG_WRITE_S;
+
 use crate::choice::Verdict;
+use crate::precautions::busy;
 use crate::reconciler::Output;
 use crate::view::Stream;
 
@@ -59,13 +60,8 @@ impl Planner<'_> {
         match self.chooser().requested(&request.switchover) {
             Ok(operation) if request.switchover.is_dry_run => {
                 let seen = topology.current(&source).filter(|_| !operation.force);
-                let session = seen.and_then(|seen| seen.long_write(LONG_WRITE_S));
-                let text = session.map(|one| {
-                    format!(
-                        "The source is busy: {one}. Try again when that transaction has \
-                                        ended."
-                    )
-                });
+                let text = seen.and_then(|seen| busy(seen));
+                let text = text.map(|text| format!("The source is busy: {text}"));
                 self.answer(text.map(Refusal::rejected));
                 None
             }

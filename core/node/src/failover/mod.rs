@@ -9,7 +9,7 @@ use kingbus_api::failover::FailoverStatus;
 use kingbus_api::status::SourceStatus;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
-use kingbus_failover::{Output, Proposal, Reconciler, Stream, TaskResult, View};
+use kingbus_failover::{Output, Proposal, Reconciler, Replica, Stream, TaskResult, View};
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::failover_state::{FailoverChange, Server};
 use kingbus_log::state::intents::Intents;
@@ -45,6 +45,10 @@ impl Failover {
     pub(crate) fn source_login_at(&self, node: &NodeState) -> Option<Tick> {
         self.reconciler
             .source_login_at(&node.applied.catalog.source.as_ref()?.server())
+    }
+
+    pub(crate) fn set_replicas(&mut self, replicas: Vec<Replica>) {
+        self.reconciler.set_replicas(replicas);
     }
 
     pub(crate) fn command_applied(&mut self, command: &Command) {
@@ -106,8 +110,9 @@ fn view<'a>(node: &'a NodeState, ingest: &Ingest, intents: &'a Intents) -> View<
         voters_cannot_reach: ingest.is_unreachable_from_all(node),
         store_uuid: node.config.cluster,
         store_server_id: node.config.server_id,
+        source_ids: ingest.source_ids(),
         hooks: node.config.options.hooks,
-        has_long_password: node.config.options.has_long_password,
+        logins: node.config.options.logins,
     }
 }
 

@@ -24,6 +24,7 @@ use kingbus_api::states::{Commits, NodeRole};
 use kingbus_api::status::SourceStatus;
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
+use kingbus_failover::Replica;
 use serde::{Deserialize, Serialize};
 
 use self::growth::Growth;
@@ -176,12 +177,13 @@ impl Health {
     }
 
     /// Updates the roster from `own`, the clients of this node, and from the recent reports.
+    /// Returns the clients that are database servers, as far as that shows.
     pub(crate) fn update_roster(
         &mut self,
         node: &NodeState,
         has_leader: bool,
         own: &[ReplicaReport],
-    ) {
+    ) -> Vec<Replica> {
         let others = self.reports.iter().filter_map(|(id, (at, report))| {
             let report = report.as_ref()?;
             (node.ms_since(*at) <= UNREACHABLE_AFTER_MS).then_some((*id, &report.replicas[..]))
@@ -200,6 +202,17 @@ impl Health {
                 .extend(clients.iter().map(|client| (id.0, client)));
         }
         self.roster.update(&census);
+        let is_mariadb = node.applied.catalog.flavor().is_mariadb();
+        let servers = census
+            .clients
+            .iter()
+            .filter(|(_, one)| one.uuid.is_some() || is_mariadb);
+        let replica = |(_, one): &(u64, &ReplicaReport)| Replica {
+            server_id: one.server_id,
+            uuid: one.uuid.as_ref().and_then(|uuid| uuid.parse().ok()),
+            client: one.client.clone(),
+        };
+        servers.map(replica).collect()
     }
 
     /// Sends the disconnected replicas to the other members, if this node is the leader.

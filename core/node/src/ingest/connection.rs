@@ -226,6 +226,7 @@ impl IngestHandler<'_> {
         self.source_reached();
         self.ingest.answered_at = Some(self.node.now);
         self.ingest.server_uuid = Some(facts.server_uuid);
+        self.ingest.server_id = facts.server_id;
         self.ingest.read_only = facts.read_only;
         self.ingest.watch.connected(&facts);
         if let Err(failure) = self.validate(&facts) {

@@ -55,6 +55,7 @@ pub(crate) struct Ingest {
     displaced_in_term: Option<u64>,
     /// The source's server UUID.
     server_uuid: Option<Uuid>,
+    server_id: u32,
     /// The source's `gtid_purged` at connection time.
     source_purged: GtidSet,
     /// When the source's state was last queried.
@@ -171,6 +172,10 @@ impl Ingest {
     }
 
     /// Returns when the login was refused. The backoff is pointless once a later login has succeeded.
+    pub(crate) fn source_ids(&self) -> Option<(u32, Uuid)> {
+        Some((self.server_id, self.server_uuid?))
+    }
+
     pub(crate) fn login_refused_at(&self) -> Option<Tick> {
         self.login_refused_at
     }

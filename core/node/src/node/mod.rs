@@ -211,8 +211,10 @@ impl Node {
         let role = self.membership.role(&self.state, &self.consensus);
         let report = self.reporter().report();
         let has_leader = self.consensus.leader().is_some();
-        self.health
+        let replicas = self
+            .health
             .update_roster(&self.state, has_leader, &report.replicas);
+        self.failover.set_replicas(replicas);
         if !self.health.track_members(&self.state, role) {
             return;
         }

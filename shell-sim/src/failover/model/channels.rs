@@ -27,6 +27,8 @@ pub struct Channel {
     /// Whether the applier fails at its next transaction, because the data has drifted.
     pub has_conflict: bool,
     pub delay_s: u64,
+    /// Whether `SOURCE_SSL_CA` names the CA of the first source.
+    pub has_ca: bool,
     pub retrieved: GtidSet,
     /// The transactions that are not applied yet, each with the time at which it was received.
     relay_log: VecDeque<(Gtid, u64)>,
@@ -94,7 +96,7 @@ impl Server {
         };
         let due_ms =
             (received_ms + channel.delay_s * 1_000).max(channel.applied_ms) + self.apply_ms;
-        if due_ms > self.now_ms || self.is_becoming_read_only() || self.is_rotating() {
+        if due_ms > self.now_ms || self.blocks_writes() || self.is_rotating() {
             return false;
         }
         let is_new = !self.logged.contains(&gtid);
@@ -121,6 +123,9 @@ impl Server {
         name: Option<&str>,
     ) -> Result<Option<Work>, Reply> {
         self.require(id, "REPLICATION_SLAVE_ADMIN")?;
+        if applier && !starts {
+            self.check_applier_may_stop()?;
+        }
         let named = self.named(name)?;
         if starts && named.is_empty() {
             return Err(error(1200, "The server is not configured as replica"));
@@ -180,12 +185,24 @@ impl Server {
                 .filter(|_| (old.host.as_str(), old.port) == (host, port)),
             receiver_error: old.receiver_error,
             delay_s: old.delay_s,
+            has_ca: old.has_ca,
             has_conflict: old.has_conflict,
             user,
             ..Channel::new(name, host, port)
         };
         self.channels.sort_by(|a, b| a.name.cmp(&b.name));
         self.record(id, Change::Channel(name.to_owned()));
+        Ok(())
+    }
+
+    /// Executes a `CHANGE REPLICATION SOURCE` that only clears the TLS files of an existing channel.
+    pub(super) fn clear_tls(&mut self, id: SessionId, name: &str) -> Result<(), Reply> {
+        self.require(id, "REPLICATION_SLAVE_ADMIN")?;
+        for at in self.named(Some(name))? {
+            self.stopped(at)?;
+            self.channels[at].has_ca = false;
+            self.record(id, Change::Channel(name.to_owned()));
+        }
         Ok(())
     }
 
@@ -234,7 +251,8 @@ impl Server {
 
     /// Executes `SHOW REPLICA STATUS`, with the columns that matter to failover.
     pub(super) fn replica_status(&self) -> Reply {
-        const NEW: [&str; 6] = [
+        const NEW: [&str; 7] = [
+            "Source_SSL_CA_File",
             "Source_Host",
             "Source_Port",
             "Source_User",
@@ -242,7 +260,8 @@ impl Server {
             "Replica_IO_Running",
             "Replica_SQL_Running",
         ];
-        const OLD: [&str; 6] = [
+        const OLD: [&str; 7] = [
+            "Master_SSL_CA_File",
             "Master_Host",
             "Master_Port",
             "Master_User",
@@ -268,6 +287,7 @@ impl Server {
                 (true, true) => "Yes",
             };
             vec![
+                if one.has_ca { "ca.pem" } else { "" }.to_owned(),
                 one.host.clone(),
                 one.port.to_string(),
                 one.user.clone(),

@@ -4,9 +4,10 @@
 //! writes queue behind it. A transaction that is idle does not hold it up, and fails at its commit.
 
 use kingbus_core::binlog::gtid::{Gtid, Tsid};
+use kingbus_core::failover::mysql::Lock;
 use kingbus_core::source::Reply;
 
-use super::variables::{ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
+use super::variables::{ENABLED, TIMEOUT, WAIT_COUNT, WAIT_NO_REPLICA, WAIT_POINT};
 use super::{Entry, Server, SessionId, error, value};
 
 /// What a statement is doing or waiting for.
@@ -38,6 +39,10 @@ pub(super) enum Work {
         receiver: bool,
     },
     Electing,
+    /// `FLUSH TABLES WITH READ LOCK` waits for the running writes.
+    Locking,
+    /// `XA ROLLBACK` waits for the lock that a commit needs.
+    RollingBack,
 }
 
 /// A transaction that is in the binlog, and may have to wait for an acknowledgement.
@@ -114,7 +119,18 @@ impl Server {
 
     /// Whether a write or a commit is in progress.
     pub fn is_writing(&self) -> bool {
-        self.works().any(Work::blocks_read_only) || self.waiting_commits() > 0
+        // An empty transaction takes no metadata lock.
+        let mut clients = self.sessions.values().filter(|one| one.gtid_next.is_none());
+        clients.any(|one| one.work.as_ref().is_some_and(Work::blocks_read_only))
+            || self.channels.iter().any(|one| one.commit.is_some())
+    }
+
+    /// Whether new writes have to wait for the global read lock.
+    pub(super) fn blocks_writes(&self) -> bool {
+        self.is_locked(Lock::Commits)
+            || self
+                .works()
+                .any(|work| matches!(work, Work::ReadOnly { .. } | Work::Locking))
     }
 
     pub(super) fn semi_sync_clients(&self) -> usize {
@@ -185,10 +201,9 @@ impl Server {
         let (session, now_ms) = (&self.sessions[&id], self.now_ms);
         let is_late = session.since_ms + session.lock_wait_ms <= now_ms;
         let is_locked_out = match work {
-            Work::Queued { .. } | Work::Flushing { holds_lock: false } => {
-                self.is_becoming_read_only()
-            }
-            Work::ReadOnly { .. } => self.is_writing(),
+            Work::Queued { .. } | Work::Flushing { holds_lock: false } => self.blocks_writes(),
+            Work::ReadOnly { .. } | Work::Locking => self.is_writing(),
+            Work::RollingBack => self.is_locked(Lock::Commits),
             _ => false,
         };
         let next = match work {
@@ -213,9 +228,16 @@ impl Server {
             Work::Committing(commit) if !self.complete(commit) => return false,
             Work::Committing(commit) => {
                 let session = self.session(id);
-                (session.committed, session.wrote_ms) = (Some(commit.gtid), None);
+                session.committed = Some(commit.gtid);
+                let wrote_ms = session.wrote_ms.take();
+                self.end_xa_phase(id, wrote_ms);
                 Err(Reply::Done)
             }
+            Work::Locking => {
+                self.session(id).lock = Some(Lock::Commits);
+                Err(Reply::Done)
+            }
+            Work::RollingBack => Err(Reply::Done),
             Work::ReadOnly { name, persists } => {
                 self.store(id, name, "ON", persists);
                 Err(Reply::Done)
@@ -249,8 +271,14 @@ impl Server {
     }
 
     fn flush(&mut self, id: SessionId) -> Result<Work, Reply> {
-        self.check_writable(id)
-            .inspect_err(|_| self.session(id).wrote_ms = None)?;
+        match (self.sessions[&id].gtid_next, self.sessions[&id].xa) {
+            (Some(gtid), _) if self.logged.contains(&gtid) => return Err(Reply::Done),
+            (Some(gtid), _) => return Ok(Work::Committing(self.log(gtid))),
+            (None, Some(_)) => {}
+            (None, None) => self
+                .check_writable(id)
+                .inspect_err(|_| self.session(id).wrote_ms = None)?,
+        }
         let group = self.group.as_ref().filter(|group| group.is_online);
         let uuid = group.map_or(self.uuid(), |group| group.name);
         let gno = self.logged.of_uuid(uuid).count() + 1;
@@ -277,7 +305,12 @@ impl Server {
 
     /// Completes a commit, unless it must still wait for semi-sync. Returns whether it did.
     pub(super) fn complete(&mut self, commit: Commit) -> bool {
-        if self.is_semi_sync_active && self.acknowledged < commit.end {
+        let has_replicas = || {
+            self.variable(WAIT_COUNT)
+                .parse()
+                .is_ok_and(|count| self.semi_sync_clients().max(1) >= count)
+        };
+        if self.is_semi_sync_active && (self.acknowledged < commit.end || !has_replicas()) {
             if self.now_ms < commit.deadline_ms {
                 return false;
             }

@@ -4,6 +4,7 @@
 //! only in [`Server::advance`], and [`Server::reply`] returns the replies that were delayed. The model
 //! has no network: its owner moves transactions into a [`Channel`] and acknowledges the binlog.
 
+mod backups;
 mod channels;
 mod commits;
 mod queries;
@@ -12,23 +13,26 @@ mod statements;
 #[cfg(test)]
 mod tests;
 mod variables;
+mod xa;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_core::source::Reply;
+use serde::{Deserialize, Serialize};
 
 pub use self::channels::Channel;
 use self::sessions::Session;
 pub use self::sessions::{SessionId, Slots};
 pub use self::statements::UnknownStatement;
 use self::variables::Variables;
+use self::xa::Xa;
 
 /// The Unix time at which the model's clock reads 0.
 const FIRST_SECOND: u64 = 1_700_000_000;
 
 /// A release series of MySQL.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Version {
     V5_7,
     V8_0,
@@ -64,6 +68,8 @@ pub struct Options {
     pub has_old_semi_sync: bool,
     /// `replicate-ignore-db`. If it is set, the applier drops the rows of every transaction.
     pub replicate_ignore_db: String,
+    /// Whether `mysqld-auto.cnf` still disables a semi-sync plugin with the other names.
+    pub has_stale_semi_sync: bool,
     /// `skip-replica-start`.
     pub skips_replica_start: bool,
 }
@@ -78,6 +84,7 @@ impl Options {
             has_semi_sync: true,
             has_old_semi_sync: version == Version::V5_7,
             replicate_ignore_db: String::new(),
+            has_stale_semi_sync: false,
             skips_replica_start: false,
         }
     }
@@ -149,6 +156,7 @@ pub struct Server {
     now_ms: u64,
     started_s: u64,
     variables: Variables,
+    xa: Xa,
     sessions: BTreeMap<SessionId, Session>,
     last_session: u64,
     user_locks: BTreeMap<String, SessionId>,
@@ -169,6 +177,7 @@ impl Server {
     pub fn new(options: Options) -> Server {
         let mut server = Server {
             variables: Variables::default(),
+            xa: Xa::default(),
             options,
             accounts: BTreeMap::new(),
             slots: Slots::Free,
@@ -217,6 +226,7 @@ impl Server {
         self.is_up = false;
         self.sessions.clear();
         self.user_locks.clear();
+        self.xa.counters = [0; 3];
         self.channels.iter_mut().for_each(Channel::halt);
         if let Some(group) = &mut self.group {
             (group.is_online, group.election) = (false, None);

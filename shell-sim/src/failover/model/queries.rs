@@ -42,12 +42,19 @@ impl Server {
         } else if starts(
             "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.persisted_variables ",
         ) {
-            self.pairs(sql, self.variables.persisted.iter().cloned())
+            let all = self.variables.persisted.iter();
+            let all = all.map(|(name, value)| vec![self.spelled(name), value.clone()]);
+            let stale = ["rpl_semi_sync_master_enabled", "OFF"]
+                .map(str::to_owned)
+                .to_vec();
+            let all = all.chain(self.options.has_stale_semi_sync.then_some(stale));
+            rows(&PAIR, all.filter(|row| selects(sql, &row[0])).collect())
         } else if starts(
-            "SELECT VARIABLE_NAME FROM performance_schema.variables_info WHERE SET_USER",
+            "SELECT VARIABLE_NAME FROM performance_schema.variables_info WHERE SET_TIME",
         ) {
             let all = self.variables.authors.iter();
-            let own = all.filter(|(_, user)| **user == self.sessions[&id].user);
+            let own = all
+                .filter(|(_, user)| sql.contains("SET_USER") && **user == self.sessions[&id].user);
             rows(
                 &["VARIABLE_NAME"],
                 own.map(|(name, _)| vec![self.spelled(name)]).collect(),
@@ -134,6 +141,12 @@ impl Server {
             _ => self.waiting_commits().min(1),
         };
         let mut all = vec![("Uptime", now_s.saturating_sub(self.started_s).to_string())];
+        let counters = self.xa.counters.map(|count| count.to_string());
+        all.extend(
+            ["Com_xa_start", "Com_xa_prepare", "Com_xa_rollback"]
+                .into_iter()
+                .zip(counters),
+        );
         if self.options.has_semi_sync {
             all.extend([
                 (

@@ -1,9 +1,12 @@
 //! Models logins, privileges and the life of a session, which can outlast its connection.
 
 use kingbus_core::binlog::gtid::{Gtid, Uuid};
+use kingbus_core::failover::mysql::Lock;
 use kingbus_core::source::Reply;
+use serde::{Deserialize, Serialize};
 
 use super::commits::Work;
+use super::xa::Phase;
 use super::{Server, Version, error};
 
 /// The defaults of `lock_wait_timeout` and `wait_timeout`.
@@ -15,7 +18,7 @@ const IDLE_MS: u64 = 28_800_000;
 pub struct SessionId(pub u64);
 
 /// The connection slots that are available.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Slots {
     Free,
     /// Only the slot for an account with `CONNECTION_ADMIN` or `SUPER`.
@@ -42,6 +45,9 @@ pub(super) struct Session {
     /// When its transaction first wrote a row.
     pub(super) wrote_ms: Option<u64>,
     pub(super) committed: Option<Gtid>,
+    pub(super) gtid_next: Option<Gtid>,
+    pub(super) xa: Option<Phase>,
+    pub(super) lock: Option<Lock>,
     /// If it is a binlog dump: the replica's UUID, and whether the replica uses semi-sync.
     pub(super) dump: Option<(Uuid, bool)>,
 }
@@ -90,6 +96,9 @@ impl Server {
             is_in_transaction: false,
             wrote_ms: None,
             committed: None,
+            gtid_next: None,
+            xa: None,
+            lock: None,
             dump: None,
         };
         self.sessions.insert(SessionId(self.last_session), session);
@@ -110,6 +119,16 @@ impl Server {
         self.sessions
             .get(&id)
             .is_some_and(|one| !one.is_killed && !one.is_abandoned)
+    }
+
+    /// Whether a session still exists, even if it has lost its connection.
+    pub fn has_session(&self, id: SessionId) -> bool {
+        self.sessions.contains_key(&id)
+    }
+
+    /// Whether a session is connected, and ready for a statement.
+    pub fn is_idle(&self, id: SessionId) -> bool {
+        self.is_connected(id) && self.sessions[&id].work.is_none()
     }
 
     /// Takes the reply to a statement that had to wait.
@@ -162,7 +181,10 @@ impl Server {
         let Some(session) = self.sessions.get(&victim) else {
             return Err(error(1094, format!("Unknown thread id: {}", victim.0)));
         };
-        if session.user != self.sessions[&id].user && !self.has(id, "CONNECTION_ADMIN") {
+        let is_system = |id| self.options.version > Version::V5_7 && self.has(id, "SYSTEM_USER");
+        let is_foreign =
+            session.user != self.sessions[&id].user && !self.has(id, "CONNECTION_ADMIN");
+        if is_foreign || is_system(victim) && !is_system(id) {
             return Err(error(
                 1095,
                 format!("You are not owner of thread {}", victim.0),

@@ -15,10 +15,7 @@ type Outcome = Result<Option<Work>, Reply>;
 impl Server {
     /// Executes a statement on a connected session that is idle. Returns `None` if it has to wait.
     pub fn execute(&mut self, id: SessionId, sql: &str) -> Result<Option<Reply>, UnknownStatement> {
-        assert!(
-            self.is_connected(id) && self.sessions[&id].work.is_none(),
-            "the session is not ready"
-        );
+        assert!(self.is_idle(id), "the session is not ready");
         self.session(id).since_ms = self.now_ms;
         if let Some(Ok(reply) | Err(reply)) = self.query(id, sql) {
             return Ok(Some(reply));
@@ -39,7 +36,11 @@ impl Server {
     fn dispatch(&mut self, id: SessionId, sql: &str) -> Option<Outcome> {
         let (verb, rest) = sql.split_once(' ').unwrap_or((sql, ""));
         let argument = |prefix: &str, suffix: &str| rest.strip_prefix(prefix)?.strip_suffix(suffix);
+        if let Some(outcome) = self.lock_statement(id, sql) {
+            return Some(outcome);
+        }
         Some(match (verb, rest) {
+            ("XA", _) => Ok(self.xa_statement(id, rest.split_once(' ')?.0)?),
             ("SET", _) => self.set_statement(id, rest)?,
             ("SHOW", _) => self.show(id, rest)?,
             ("KILL", _) => self
@@ -94,9 +95,12 @@ impl Server {
         let session = self.session(id);
         session.is_in_transaction = verb == "BEGIN";
         session.wrote_ms.take_if(|_| verb == "ROLLBACK");
-        session
-            .wrote_ms
-            .map(|_| Work::Flushing { holds_lock: false })
+        match (verb, session.gtid_next) {
+            ("COMMIT", Some(_)) => Some(Work::Flushing { holds_lock: true }),
+            _ => session
+                .wrote_ms
+                .map(|_| Work::Flushing { holds_lock: false }),
+        }
     }
 
     fn set_statement(&mut self, id: SessionId, rest: &str) -> Option<Outcome> {
@@ -104,6 +108,11 @@ impl Server {
         if let "GLOBAL" | "PERSIST" = scope {
             let (name, value) = assignments.split_once(" = ")?;
             return Some(self.set(id, name, value, scope == "PERSIST"));
+        }
+        if assignments.contains("sql_log_bin")
+            && let Err(denied) = self.require(id, "SYSTEM_VARIABLES_ADMIN")
+        {
+            return Some(Err(denied));
         }
         let session = self.session(id);
         for assignment in assignments.split(", ") {
@@ -118,7 +127,10 @@ impl Server {
                 ("SESSION", ("wait_timeout", seconds)) => {
                     session.idle_ms_max = milliseconds(seconds)?
                 }
-                ("SESSION", ("autocommit", "1") | ("time_zone" | "sql_mode", _)) => {}
+                ("SESSION", ("gtid_next", gtid)) => {
+                    session.gtid_next = unquoted(gtid)?.parse().ok()
+                }
+                ("SESSION", ("sql_log_bin", "1") | ("time_zone" | "sql_mode", _)) => {}
                 _ => return None,
             }
         }
@@ -128,6 +140,9 @@ impl Server {
     fn show(&self, id: SessionId, rest: &str) -> Option<Outcome> {
         let has_new_terms = self.options.version >= Version::V8_4;
         let is_valid = match rest {
+            "ENGINE INNODB STATUS" => {
+                return Some(self.require(id, "PROCESS").and(Err(self.innodb_status())));
+            }
             "MASTER STATUS" => !has_new_terms,
             "BINARY LOG STATUS" => has_new_terms,
             _ => self.has_keyword(rest.strip_suffix(" STATUS")?)?,
@@ -156,6 +171,12 @@ impl Server {
         let channel = channel.as_deref();
         let threads = match (verb, rest) {
             ("RESET", "ALL") => return Some(self.remove_channels(id, channel).map(|()| None)),
+            ("CHANGE", _) if rest.contains("_SSL_CA = ''") => {
+                return Some(
+                    self.clear_tls(id, channel.unwrap_or_default())
+                        .map(|()| None),
+                );
+            }
             ("CHANGE", _) => {
                 let option = |name| rest.split_once(name)?.1.split(", ").next();
                 let (host, port) = (

@@ -11,6 +11,7 @@ pub(super) const ENABLED: &str = "rpl_semi_sync_source_enabled";
 pub(super) const TIMEOUT: &str = "rpl_semi_sync_source_timeout";
 pub(super) const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
 pub(super) const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
+pub(super) const WAIT_COUNT: &str = "rpl_semi_sync_source_wait_for_replica_count";
 
 const DEFAULTS: [(&str, &str); 10] = [
     ("read_only", "OFF"),
@@ -33,11 +34,12 @@ const DEFAULTS_REPOSITORIES: [(&str, &str); 2] = [
     ("master_info_repository", "TABLE"),
     ("relay_log_info_repository", "TABLE"),
 ];
-const DEFAULTS_SEMI_SYNC: [(&str, &str); 4] = [
+const DEFAULTS_SEMI_SYNC: [(&str, &str); 5] = [
     (ENABLED, "OFF"),
     (TIMEOUT, "10000"),
     (WAIT_POINT, "AFTER_SYNC"),
     (WAIT_NO_REPLICA, "ON"),
+    (WAIT_COUNT, "1"),
 ];
 
 /// Variables, under their names in MySQL 8.4.

@@ -7,10 +7,11 @@ mod no_errant_transaction_spreads;
 mod no_write_is_lost;
 mod one_server_is_writable;
 mod only_our_channel_changes;
+mod outcome_is_proved;
 mod tasks_are_current;
 mod write_stalls_are_short;
 
-use kingbus_core::binlog::gtid::Gtid;
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 
 use super::Counts;
 use super::model::{Change, Version};
@@ -26,6 +27,7 @@ pub(super) struct Oracles {
     /// The server that was last made writable, and when.
     pub(super) primary: usize,
     promoted_ms: u64,
+    executed_at_promotion: GtidSet,
     /// Whether it has restarted since.
     pub(super) has_restarted: bool,
     /// The server that a node last connected to for its binlog.
@@ -111,6 +113,7 @@ impl World {
         self.no_write_is_lost(server);
         self.no_errant_server_is_promoted(server);
         self.before_hook_has_run(server);
+        self.oracles.executed_at_promotion = self.machines[server].server.executed().clone();
         self.oracles.counts.promotions += 1;
         self.oracles.elected(server, self.now_ms);
     }

@@ -8,6 +8,8 @@ use crate::failover::model::SessionId;
 
 const PAUSE_MS_MAX: u64 = 1_200;
 
+const XA_RECOVERY_MS: u64 = 3_000;
+
 /// The share of writes that reuse a connection without asking for the writer.
 const REUSE_PPM: u64 = 400_000;
 
@@ -113,6 +115,75 @@ impl World {
         Some(server)
     }
 
+    /// Plays an XA transaction on one connection. If that breaks, the transaction manager later finishes the
+    /// transaction where it is prepared.
+    pub(super) fn write_with_xa(&mut self, server: usize, ms: u64) {
+        let machine = &mut self.machines[server];
+        let Some(session) = machine
+            .is_running()
+            .then(|| machine.server.connect(APPLICATION, "").ok())
+            .flatten()
+        else {
+            return;
+        };
+        machine
+            .server
+            .execute(session, "XA START 'x'")
+            .expect("the model knows it");
+        if machine.server.write(session, 0) != Some(Reply::Done) {
+            return machine.server.disconnect(session);
+        }
+        self.after(ms / 2, move |world| {
+            world.continue_xa(server, session, "XA PREPARE 'x'")
+        });
+        self.after(ms, move |world| {
+            world.continue_xa(server, session, "XA COMMIT 'x'")
+        });
+        self.disturb(ms + XA_RECOVERY_MS, move |world| {
+            world.recover_xa(server, session)
+        });
+    }
+
+    /// A phase that waits for semi-sync cannot be interrupted, so this is repeated until the session is gone.
+    fn recover_xa(&mut self, server: usize, session: SessionId) {
+        let model = &mut self.machines[server].server;
+        model.kill_session(session);
+        match model.has_session(session) {
+            true => self.after(XA_RECOVERY_MS, move |world| {
+                world.recover_xa(server, session)
+            }),
+            false => model.resolve_xa(),
+        }
+    }
+
+    fn continue_xa(&mut self, server: usize, session: SessionId, statement: &str) {
+        let machine = &mut self.machines[server];
+        if !machine.is_running() || !machine.server.is_idle(session) {
+            return machine.server.disconnect(session);
+        }
+        let reply = machine
+            .server
+            .execute(session, statement)
+            .expect("the model knows it");
+        self.note(format_args!(
+            "db{} executes {statement} -> {reply:?}",
+            server + 1
+        ));
+        match reply {
+            Some(_) => self.write_ended(server, session, reply),
+            None => self.await_last_write(server, session),
+        }
+    }
+
+    fn await_last_write(&mut self, server: usize, session: SessionId) {
+        self.applications.push(Application {
+            follows_writer: false,
+            connection: Some((server, session)),
+            writing_ms: Some(self.now_ms),
+            next_ms: u64::MAX,
+        });
+    }
+
     /// Keeps a write running on a server for `ms`, or with `is_idle` a transaction open.
     pub(super) fn write_slowly(&mut self, server: usize, ms: u64, is_idle: bool) {
         let machine = &mut self.machines[server];
@@ -141,12 +212,7 @@ impl World {
                     .expect("the model knows it");
                 world.write_ended(server, session, reply);
             }
-            world.applications.push(Application {
-                follows_writer: false,
-                connection: Some((server, session)),
-                writing_ms: Some(world.now_ms),
-                next_ms: u64::MAX,
-            });
+            world.await_last_write(server, session);
         });
     }
 }

@@ -10,6 +10,8 @@ use crate::failover::plan::{Fault, Nodes, Quirk, Trigger, What, Which};
 /// A server needs this long to start.
 const RESTART_MS_MIN: u64 = 1_000;
 
+const BACKUP_START_MS: u64 = 1_000;
+
 /// The interval and the maximum number of repeated leadership transfers.
 const TRANSFER_MS: usize = 400;
 const TRANSFERS_MAX: usize = 8;
@@ -32,6 +34,13 @@ impl World {
             });
         }
         self.after(self.plan.faults_ms, |world| world.faults.armed.clear());
+        for (server, plan) in self.plan.servers.clone().into_iter().enumerate() {
+            if let Quirk::Locked(lock) = plan.quirk {
+                self.after(BACKUP_START_MS, move |world| {
+                    world.machines[server].lock(lock);
+                });
+            }
+        }
         for server in (0..self.machines.len())
             .filter(|server| self.plan.servers[*server].quirk == Quirk::Hanging)
             .collect::<Vec<_>>()
@@ -46,11 +55,11 @@ impl World {
     }
 
     /// Starts the armed faults whose moment has come. `server` is the one that the moment concerns.
-    pub(super) fn trigger(&mut self, server: usize, has_come: impl Fn(Trigger) -> bool) {
+    pub(super) fn trigger(&mut self, server: usize, has_come: impl Fn(&Trigger) -> bool) {
         let due = self
             .faults
             .armed
-            .extract_if(.., |fault| fault.trigger.is_some_and(&has_come));
+            .extract_if(.., |fault| fault.trigger.as_ref().is_some_and(&has_come));
         for fault in due.collect::<Vec<_>>() {
             self.strike(fault, server);
         }
@@ -129,6 +138,18 @@ impl World {
             What::ResetConnections(server) => self.reset_connections(of(server)),
             What::LongWrite | What::IdleTransaction => {
                 self.write_slowly(primary, for_ms, matches!(what, What::IdleTransaction))
+            }
+            What::Xa => self.write_with_xa(primary, for_ms),
+            What::IdleAdministrator(server) => {
+                self.machines[of(server)].open_root_session();
+            }
+            What::Backup(server, lock) => {
+                let server = of(server);
+                if let Some(session) = self.machines[server].lock(lock) {
+                    self.disturb(for_ms, move |world| {
+                        world.machines[server].server.kill_session(session)
+                    });
+                }
             }
             What::ErrantWrite(server) => self.write_errant(server),
             What::Conflict(server) => self.machines[server]

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kingbus_core::api::failover::Step;
 use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::NodeId;
@@ -289,7 +290,10 @@ impl World {
         if let Some(operation) = status.and_then(|status| status.operation) {
             let server = self.server_at(&operation.to);
             self.judge_step(node, operation.step, self.hosts[node].stream.is_some());
-            self.trigger(server, |trigger| trigger == Trigger::Step(operation.step));
+            if operation.step == Step::Finishing && operation.from.is_some() {
+                self.outcome_is_proved(server);
+            }
+            self.trigger(server, |trigger| *trigger == Trigger::Step(operation.step));
         }
     }
 }

@@ -65,7 +65,8 @@ impl World {
                 .parse::<usize>()
                 .expect("it names a node")
                 - 1;
-            let serves = self.hosts[node].serves
+            let serves = !channel.has_ca
+                && self.hosts[node].serves
                 && self.hosts[node].is_running()
                 && self.is_open(node, server);
             serves.then_some((Upstream::Node(node), CLUSTER))
@@ -138,7 +139,11 @@ impl World {
             }
         }
         let machine = &mut self.machines[server];
-        gtids.retain(|gtid| !machine.server.executed().contains(gtid));
+        // A receiver discards the events that have its own `server_id`.
+        let is_twin = self.plan.servers[server].quirk == Quirk::SameServerId;
+        gtids.retain(|gtid| {
+            !(machine.server.executed().contains(gtid) || is_twin && gtid.tsid.uuid.0[0] == 1)
+        });
         let channel = &mut machine.server.channels[at];
         gtids.retain(|gtid| !channel.retrieved.contains(gtid));
         gtids

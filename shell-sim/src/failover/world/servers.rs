@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::failover::mysql::Lock;
 use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::source::{Failure, Misconfiguration, Reply, Retry};
 
@@ -70,8 +71,15 @@ impl Machine {
         if number == 0 || own.quirk == Quirk::SemiSyncEnabled {
             options.variables.extend(semi_sync_variables(plan));
         }
-        if own.quirk == Quirk::Filtered {
-            "d".clone_into(&mut options.replicate_ignore_db);
+        match own.quirk {
+            Quirk::Filtered => "d".clone_into(&mut options.replicate_ignore_db),
+            Quirk::SameServerId => options.variables.push(("server_id", "1".to_owned())),
+            Quirk::TwoAcknowledgements => options.variables.push((
+                "rpl_semi_sync_source_wait_for_replica_count",
+                "2".to_owned(),
+            )),
+            Quirk::StalePlugin => options.has_stale_semi_sync = !options.has_old_semi_sync,
+            _ => {}
         }
         let mut machine = Machine {
             server: Server::new(options),
@@ -134,6 +142,25 @@ impl Machine {
         account.privileges = all.map(|name| (*name).to_owned()).collect();
     }
 
+    pub(super) fn open_root_session(&mut self) -> Option<SessionId> {
+        self.is_running()
+            .then(|| self.server.connect(ROOT, "").ok())
+            .flatten()
+    }
+
+    /// Starts a backup, and returns its session. MySQL 5.7 has only the lock that stops commits.
+    pub(super) fn lock(&mut self, lock: Lock) -> Option<SessionId> {
+        let session = self.open_root_session()?;
+        let statement = match lock == Lock::Backup && self.server.options.version > Version::V5_7 {
+            true => "LOCK INSTANCE FOR BACKUP",
+            false => "FLUSH TABLES WITH READ LOCK",
+        };
+        self.server
+            .execute(session, statement)
+            .expect("the model knows it");
+        Some(session)
+    }
+
     /// Executes a statement as root, without waiting for its result.
     pub(super) fn administer(&mut self, sql: &str) {
         if let Ok(session) = self.server.connect(ROOT, "") {
@@ -165,9 +192,10 @@ pub(super) fn semi_sync_variables(plan: &Plan) -> Vec<(&'static str, String)> {
 fn channels(quirk: Quirk, node: usize) -> Vec<Channel> {
     let mut own = match quirk {
         Quirk::NoChannel => return Vec::new(),
-        Quirk::Direct { .. } => Channel::new("", &name(0), MYSQL_PORT),
+        Quirk::Direct { .. } | Quirk::VerifiesSource => Channel::new("", &name(0), MYSQL_PORT),
         _ => Channel::new("", &format!("node{}", node + 1), NODE_PORT),
     };
+    own.has_ca = quirk == Quirk::VerifiesSource;
     own.delay_s = if quirk == Quirk::Delayed { 3_600 } else { 0 };
     own.start(quirk != Quirk::Stopped, quirk != Quirk::Stopped);
     let mut foreign = Channel::new(FOREIGN_CHANNEL, "warehouse", MYSQL_PORT);

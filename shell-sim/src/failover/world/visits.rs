@@ -57,12 +57,13 @@ impl World {
                     port: NODE_PORT,
                     user,
                     password: String::new(),
+                    compression: None,
                 };
                 self.in_process(visit.timeout_ms(), process, move |world| {
                     world.interrupt(id, "timed out")
                 });
                 self.after(0, move |world| {
-                    world.trigger(server, |trigger| is_changing && trigger == Trigger::Task);
+                    world.trigger(server, |trigger| is_changing && *trigger == Trigger::Task);
                     world.send_to_server(node, server, move |world| {
                         world.open_visit(id, process, server)
                     });
@@ -166,9 +167,10 @@ impl World {
                 format!("{} cannot parse {sql}", name(server)),
             );
         }
-        if !["SELECT", "SHOW", "SET SESSION", "DO"]
+        if !["SELECT", "SHOW", "SET SESSION", "DO", "XA"]
             .iter()
             .any(|verb| sql.starts_with(verb))
+            && !sql.contains("lock_check")
         {
             let (node, name) = (process.node + 1, name(server));
             self.note(format_args!(
@@ -274,7 +276,7 @@ impl World {
             Work::Visit(visit) => {
                 visit.conversation.permit(is_granted);
                 let (process, server) = (task.process, visit.server);
-                self.trigger(server, |trigger| is_granted && trigger == Trigger::Permit);
+                self.trigger(server, |trigger| is_granted && *trigger == Trigger::Permit);
                 self.enter(process, move |world| world.continue_visit(id));
             }
         }

@@ -130,6 +130,7 @@ impl ChannelArgs {
                 point.last.as_ref().map(|last| last.scn).unwrap_or_default(),
             ),
             password: password.reveal().to_owned(),
+            compression: None,
         })
     }
 }

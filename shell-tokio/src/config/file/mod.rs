@@ -11,7 +11,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::failover::HookOptions;
+use kingbus_core::failover::{HookOptions, LoginRules};
 use kingbus_core::node::config::{
     AmbiguousKeys, NodeOptions, REPLICA_PASSWORD_BYTES_MAX, SEGMENT_BYTES_DEFAULT,
 };
@@ -76,7 +76,11 @@ pub(super) fn parse(
         );
     }
     let options = NodeOptions {
-        has_long_password,
+        logins: LoginRules {
+            has_long_password,
+            requires_tls: replicas.requires_tls,
+            requires_certificate: replicas.requires_certificate,
+        },
         hooks: HookOptions {
             promotes: hooks.promote,
             fences: hooks.fence,

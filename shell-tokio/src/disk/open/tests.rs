@@ -40,6 +40,7 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
         server_uuid: CLUSTER,
         port: 0,
         keys: keys.clone(),
+        logins: Default::default(),
         config: Default::default(),
     };
     let requests = Arc::new(NodeHandle::new(inbox.clone()));

@@ -95,7 +95,7 @@ impl Connection<'_> {
                 let mut session = QuerySession::open(
                     server,
                     &self.port.keys,
-                    &self.port.node.host.logins,
+                    &self.port.host.logins,
                     Some(&login),
                 )
                 .await

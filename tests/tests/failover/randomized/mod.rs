@@ -1,10 +1,12 @@
 //! Plays rounds of random faults against three semi-sync servers and three nodes, while clients write
-//! through HAProxy and directly to each server.
+//! through HAProxy and directly to each server. Each round also draws settings, XA clients, backups and
+//! idle root sessions.
 //!
 //! `FAILOVER_ROUNDS` sets the number of rounds. `FAILOVER_SEED` chooses the faults, but cannot repeat
 //! their timing.
 
 mod faults;
+mod habits;
 mod operator;
 
 use std::env;
@@ -19,6 +21,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use self::faults::Round;
+use self::habits::Habits;
 
 /// MySQL 5.7 cannot persist semi-sync, so it can acknowledge writes on its own after a restart.
 const VERSIONS: Versions = Versions::all(Version::V8_0).source_min(Version::V8_0);
@@ -46,17 +49,21 @@ fn no_fault_loses_a_commit_or_allows_two_writers() {
     let ports: Vec<u16> = direct.chain([haproxy.port(); 2]).collect();
     let clients = Clients::start(&ports, Workload::Inserts, Duration::from_millis(60));
     let mut random = StdRng::seed_from_u64(seed);
-    let mut source = operator::converge(&set);
+    let mut source = operator::converge(&set, None);
     for number in 1..=rounds {
         let (round, started) = (Round::choose(&mut random), Instant::now());
         eprintln!(
             "seed {seed}, round {number}, source {}: {round:?}",
             set.address(source)
         );
+        let habits = Habits::choose(&mut random);
+        eprintln!("  {habits:?}");
+        let mut sessions = habits.begin(&set, source, number);
         round.play(&mut set, source);
-        source = operator::converge(&set);
-
+        habits.end(&set, &mut sessions);
+        source = operator::converge(&set, Some(&sessions));
         let server = &set.servers[source];
+        sessions.assert_stored(server);
         haproxy
             .connect_to(server)
             .query_drop(super::INSERT)

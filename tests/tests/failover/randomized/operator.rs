@@ -9,6 +9,8 @@ use kingbus_tests::replica_set::{ReplicaSet, alerts_in, failover_in, is_on, is_s
 use mysql::Row;
 use serde_json::Value;
 
+use super::habits::{Sessions, recover_xa};
+
 /// Each look at all servers and nodes takes CPU time from them.
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 
@@ -17,11 +19,13 @@ const IGNORED: [&str; 1] = ["disk-nearly-full"];
 
 /// Waits until there is no alert, the source is the only writable server and uses semi-sync, and both
 /// other servers replicate and could take over. Returns the source.
-pub(super) fn converge(set: &ReplicaSet) -> usize {
+pub(super) fn converge(set: &ReplicaSet, sessions: Option<&Sessions>) -> usize {
     let source = set.wait_fenced("the servers converge", || {
         sleep(POLL_PAUSE);
         let status = set.status().filter(is_steady)?;
         let source = set.source_in(&status)?;
+        sessions.is_none_or(Sessions::is_xa_over).then_some(())?;
+        recover_xa(&set.servers[source], true);
         if let Some(at) = diverged(set, &status) {
             eprintln!("  the operator rebuilds {}", set.address(at));
             rebuild(set, &set.servers[at], &set.servers[source]);
@@ -62,7 +66,11 @@ fn diverged(set: &ReplicaSet, status: &Value) -> Option<usize> {
             .any(|(name, text)| name == "candidate-diverged" && text.contains(&address))
             && failover_in(status)["fence"] == "read-only"
             && is_on(server, "super_read_only")
-            && !is_on(server, "offline_mode")
+            && {
+                // It stays offline until then.
+                recover_xa(server, false);
+                !is_on(server, "offline_mode")
+            }
     })
 }
 
