@@ -202,6 +202,21 @@ fn episodes(rng: &mut Rng) -> Vec<Vec<Step>> {
             Send(Role::App, "XA PREPARE 'x'"),
             Send(Role::App, "XA COMMIT 'x'"),
         ],
+        // `XA PREPARE` waits for semi-sync except on MySQL 5.7, and its transaction is prepared meanwhile.
+        vec![
+            Change(vec![EnableSemiSync(SemiSyncSettings {
+                timeout_ms: FOREVER_MS,
+                after_commit: true,
+                waits_without_replica: true,
+            })]),
+            Send(Role::App, "XA START 'x'"),
+            Send(Role::App, WRITE),
+            Send(Role::App, "XA END 'x'"),
+            Change(fence()),
+            Send(Role::App, "XA PREPARE 'x'"),
+            Change(vec![DisableSemiSync { persist: false }]),
+            Send(Role::App, "XA COMMIT 'x'"),
+        ],
         // The locks of a backup, whose session only MySQL 5.7 lets kingbus kill.
         vec![
             Change(connect()),

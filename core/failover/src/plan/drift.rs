@@ -149,10 +149,10 @@ impl Planner<'_> {
     fn retire(&mut self, server: &Server, demoted: &Demoted, seen: &Observation) {
         let (view, mut next) = (self.view, demoted.clone());
         let is_calm = view.intents.operation.is_none() && view.intents.promotion.is_none();
-        let is_held = demoted.offline && has_xa(seen) && !self.takes_over_again(server);
+        let is_held = self.is_kept_offline(server);
         if demoted.fence != Fence::ReadOnly {
             (next.fence, next.offline) = (Fence::ReadOnly, demoted.offline || has_xa(seen));
-        } else if is_held && !self.keep_offline(server, seen) {
+        } else if is_held && !self.keep_offline(demoted, seen) {
             return;
         } else if demoted.offline && !is_held {
             match self.settled(server) {

@@ -68,14 +68,28 @@ impl Planner<'_> {
         kills.chain(release).chain(fence_actions()).collect()
     }
 
-    /// Keeps the clients away from a former source for as long as its XA transactions could commit. Returns
-    /// whether that is in effect, or impossible.
-    pub(super) fn keep_offline(&mut self, server: &Server, seen: &Observation) -> bool {
-        let is_open = seen.can_go_offline() && !seen.is_on("offline_mode");
-        if is_open && self.settled(server).is_some() {
-            self.change(server, seen, vec![Action::SetOffline(true)]);
+    /// Whether clients are kept away from a former source, because its XA transactions could commit.
+    pub(super) fn is_kept_offline(&self, server: &Server) -> bool {
+        let is_offline = self
+            .view
+            .intents
+            .demoted(server)
+            .is_some_and(|one| one.offline);
+        let seen = self.topology().current(server);
+        is_offline && seen.is_some_and(|seen| has_xa(seen)) && !self.takes_over_again(server)
+    }
+
+    /// Disconnects the clients of such a server, and releases the XA statements that wait for semi-sync,
+    /// whose transactions nobody could end otherwise. Returns whether that is done, or impossible.
+    pub(super) fn keep_offline(&mut self, demoted: &Demoted, seen: &Observation) -> bool {
+        let is_due =
+            seen.can_go_offline() && (!seen.is_on("offline_mode") || seen.waiting_commits() > 0);
+        let server = demoted.definition.server();
+        if is_due && self.settled(&server).is_some() {
+            let actions = self.evict(demoted, seen);
+            self.change(&server, seen, actions);
         }
-        !is_open
+        !is_due
     }
 
     /// Fences every server but `writer` and the source. Returns one that may still acknowledge writes.

@@ -175,12 +175,9 @@ impl Planner<'_> {
                 .request
                 .as_ref()
                 .is_some_and(|one| one.switchover.is_dry_run);
-        let is_writable = self
-            .topology()
-            .current(server)
-            .is_none_or(|seen| seen.is_writable());
+        let seen = self.topology().current(server);
         match intents.demoted(server) {
-            Some(_) => is_writable,
+            Some(_) => seen.is_none_or(|seen| seen.is_writable() || seen.waiting_commits() > 0),
             None => is_next && Some(server) == self.view.source().as_ref(),
         }
     }

@@ -91,8 +91,8 @@ impl Planner<'_> {
             }
             Stage::Connecting | Stage::Finishing => {}
             // Only an observation from this stage on counts kingbus among the semi-sync replicas.
-            Stage::Promoting if surplus.is_some() && is_streaming => {
-                if is_recent {
+            Stage::Promoting if surplus.is_some() => {
+                if is_recent && is_streaming {
                     self.change(source, seen, surplus.into_iter().collect());
                 }
             }
@@ -444,7 +444,8 @@ impl Planner<'_> {
         if promotion.stage != Stage::Connecting && is_inherited && self.may_hook_linger() {
             return;
         }
-        let is_usable = origin != source && self.can_return_to(origin);
+        let is_usable =
+            origin != source && self.can_return_to(origin) && !self.is_kept_offline(origin);
         // What remains of its fencing ends in a moment.
         if is_usable
             && !checks::candidate(self.topology(), origin)

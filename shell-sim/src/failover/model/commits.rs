@@ -225,7 +225,9 @@ impl Server {
                 Ok(Work::Flushing { holds_lock: true })
             }
             Work::Flushing { holds_lock: true } => self.flush(id),
-            Work::Committing(commit) if !self.complete(commit) => return false,
+            Work::Committing(commit) if !self.skips_semi_sync(id) && !self.complete(commit) => {
+                return false;
+            }
             Work::Committing(commit) => {
                 let session = self.session(id);
                 session.committed = Some(commit.gtid);

@@ -1,5 +1,7 @@
 //! Models XA transactions, whose two phases are logged whether or not the server is read-only.
 
+use std::collections::BTreeMap;
+
 use kingbus_core::source::Reply;
 
 use super::commits::Work;
@@ -14,19 +16,19 @@ pub(super) enum Phase {
     Committing,
 }
 
-/// The XA state of a server. Transactions are not told apart.
+/// The XA state of a server. A transaction is identified by the session that began it.
 #[derive(Debug, Default)]
 pub(super) struct Xa {
     /// When each prepared transaction first wrote. They survive their sessions and a crash.
-    pub(super) prepared: Vec<u64>,
+    prepared: BTreeMap<SessionId, u64>,
     /// `Com_xa_start`, `Com_xa_prepare` and `Com_xa_rollback`.
     pub(super) counters: [u64; 3],
 }
 
 impl Server {
     /// Forgets a prepared transaction, as a replicated `XA COMMIT` or an operator does.
-    pub fn resolve_xa(&mut self) {
-        self.xa.prepared.pop();
+    pub fn resolve_xa(&mut self, id: SessionId) {
+        self.xa.prepared.remove(&id);
     }
 
     pub(super) fn xa_statement(&mut self, id: SessionId, verb: &str) -> Option<Option<Work>> {
@@ -49,15 +51,22 @@ impl Server {
         Some(work)
     }
 
+    /// MySQL 5.7 does not hold `XA PREPARE` at the wait point `AFTER_COMMIT`.
+    pub(super) fn skips_semi_sync(&self, id: SessionId) -> bool {
+        self.options.version == Version::V5_7
+            && self.variable(WAIT_POINT) == "AFTER_COMMIT"
+            && self.sessions[&id].xa == Some(Phase::Preparing)
+    }
+
     /// Ends a phase that has been logged. MySQL 5.7 keeps a prepared transaction attached to its session.
     pub(super) fn end_xa_phase(&mut self, id: SessionId, wrote_ms: Option<u64>) {
         match self.session(id).xa.take() {
             Some(Phase::Preparing) => {
-                self.xa.prepared.extend(wrote_ms);
+                self.xa.prepared.extend(wrote_ms.map(|ms| (id, ms)));
                 self.session(id).wrote_ms =
                     wrote_ms.filter(|_| self.options.version == Version::V5_7);
             }
-            Some(Phase::Committing) => self.resolve_xa(),
+            Some(Phase::Committing) => self.resolve_xa(id),
             Some(Phase::Active) | None => {}
         }
     }
@@ -65,6 +74,7 @@ impl Server {
     /// Executes `SHOW ENGINE INNODB STATUS`, with the lines that matter to failover.
     pub(super) fn innodb_status(&self) -> Reply {
         let is_prepared = |one: &Session| match one.work {
+            Some(Work::Committing(_)) if one.xa == Some(Phase::Preparing) => Some(true),
             Some(Work::Committing(_)) => {
                 (self.variable(WAIT_POINT) == "AFTER_SYNC").then_some(true)
             }
@@ -79,7 +89,7 @@ impl Server {
             .values()
             .filter_map(|one| Some((is_prepared(one)?, one.wrote_ms?)));
         let mut text = "LIST OF TRANSACTIONS FOR EACH SESSION:".to_owned();
-        for (is_prepared, wrote_ms) in self.xa.prepared.iter().map(|ms| (true, *ms)).chain(open) {
+        for (is_prepared, wrote_ms) in self.xa.prepared.values().map(|ms| (true, *ms)).chain(open) {
             let state = if is_prepared {
                 "ACTIVE (PREPARED)"
             } else {

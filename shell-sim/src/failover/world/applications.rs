@@ -152,7 +152,7 @@ impl World {
             true => self.after(XA_RECOVERY_MS, move |world| {
                 world.recover_xa(server, session)
             }),
-            false => model.resolve_xa(),
+            false => model.resolve_xa(session),
         }
     }
 
