@@ -123,6 +123,7 @@ fn every_input() -> Vec<Input> {
         semi_sync_enabled: None,
         version: "9.7.0".to_owned(),
         encrypted: false,
+        has_spare_acknowledgements: false,
         server_id: 1,
         server_uuid: Uuid([1; 16]),
         binlog_checksum: "CRC32".to_owned(),

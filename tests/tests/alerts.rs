@@ -79,7 +79,10 @@ fn wrong_password_and_frozen_nodes_alert_until_resolved() {
         let port = stage.source.port();
         json!({ "host": "127.0.0.1", "port": port, "user": REPL, "password": password })
     };
-    stage.cluster.put_source(&source("wrong"));
+    let forced = stage
+        .cluster
+        .admin("PUT", "/source?force=true", &source("wrong").to_string());
+    assert_eq!(forced.map(|response| response.code), Some(200));
     wait_alerts(&stage.cluster, &[0, 1, 2], &[("source-lost", None)]);
     let node = &stage.cluster.nodes[follower];
     let text = alerts::wait_raised(&stage.scratch, node, "source-lost");

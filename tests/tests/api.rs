@@ -230,7 +230,7 @@ fn source_is_tested_before_it_is_configured() {
         "--user",
         REPL,
     ];
-    let (text, done) = node.command(&set, Some("wrong"));
+    let (text, done) = node.command(&[&set[..], &["--force"]].concat(), Some("wrong"));
     assert!(
         done && text.contains("Cannot replicate from the source"),
         "{text}"

@@ -181,7 +181,7 @@ fn source_connection_supports_each_algorithm() {
 
     // If the source disallows the requested algorithm, the status says how to fix it.
     source.run(&["SET GLOBAL protocol_compression_algorithms = 'zlib'"]);
-    let (text, done) = set(&["--compression-algorithms", "zstd"]);
+    let (text, done) = set(&["--compression-algorithms", "zstd", "--force"]);
     assert!(done, "{text}");
     cluster.wait_source("failed");
     let error = node.text("/source/error").expect("the reason");

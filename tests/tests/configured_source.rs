@@ -50,7 +50,7 @@ fn password_changed_in_the_file_takes_effect_and_an_unchanged_file_does_not() {
     cluster.wait_executed(&source.executed());
 
     let follower = &cluster.nodes[(cluster.leader() + 1) % 3];
-    let (text, _) = follower.command(&["source", "set"], Some("wrong"));
+    let (text, _) = follower.command(&["source", "set", "--force"], Some("wrong"));
     assert!(text.contains("1045") && text.contains("warning:"), "{text}");
     let (text, _) = follower.command(&["source", "show"], None);
     assert!(text.contains("ssl_mode: preferred"), "{text}");

@@ -48,18 +48,24 @@ fn source_that_requires_tls_is_replicated_without_plaintext() {
         (&own, "verify_identity", Some("certificate")),
     ] {
         let ca = std::fs::read_to_string(ca).expect("an authority");
-        cluster.put_source(&json!({
+        let settings = json!({
             "host": "127.0.0.1", "port": source.port(), "user": "tls", "password": "a long password",
             "ssl_ca": ca, "ssl_mode": mode,
-        }));
-        let Some(error) = error else {
-            cluster.wait_source("streaming");
-            continue;
-        };
-        wait::until("the status has the error", || {
-            let said = cluster.nodes[0].text("/source/error")?;
-            said.contains(error).then_some(())
         });
+        let response = cluster.nodes[0].call("PUT", "/source", &settings.to_string());
+        assert_eq!(
+            response.code,
+            if error.is_some() { 409 } else { 200 },
+            "{response:?}"
+        );
+        assert!(
+            response
+                .body
+                .to_string()
+                .contains(error.unwrap_or_default()),
+            "{response:?}"
+        );
+        cluster.wait_source("streaming");
     }
 }
 

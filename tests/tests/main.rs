@@ -23,6 +23,7 @@ mod events;
 mod failover;
 mod file_position;
 mod gate;
+mod guides;
 mod harness;
 mod init;
 mod invalid_input;

@@ -26,8 +26,7 @@ impl Kind {
                 Critical,
                 "Applications hang in COMMIT until the semi-sync timeout expires, unless another replica \
                  acknowledges.",
-                "Restore the acknowledgements: bring back a quorum or run `kingbus recover`, run `kingbus \
-                 source resume`, or fix the other alerts. To let commits continue unprotected, run `SET \
+                "Fix the cause that this alert names. To let commits continue unprotected, run `SET \
                  GLOBAL rpl_semi_sync_source_enabled = OFF` on the source (`rpl_semi_sync_master_enabled` \
                  with the older plugin).",
             ),

@@ -34,6 +34,8 @@ pub struct SourceFacts {
     pub semi_sync_enabled: Option<bool>,
     /// Whether the connection is encrypted.
     pub encrypted: bool,
+    /// Whether it has enough semi-sync replicas to do without one. Only a probe asks.
+    pub has_spare_acknowledgements: bool,
     /// The source's binlog settings.
     pub variables: SourceVariables,
     /// Whether the source is read-only.

@@ -97,7 +97,7 @@ string_enum! {
         Quorum = "quorum",
         /// They do not wait.
         Asynchronous = "asynchronous",
-        /// They wait for other semi-sync replicas, because kingbus does not acknowledge.
+        /// Other semi-sync replicas can release them, or kingbus does not acknowledge.
         OtherReplicas = "other_replicas",
         /// They wait for an acknowledgement that does not come.
         Blocked = "blocked",

@@ -114,6 +114,16 @@ pub struct Status {
     pub supported_version: u8,
 }
 
+impl Status {
+    /// Whether a member is unreachable, so that its latest report says nothing about the present.
+    pub fn is_unreachable(&self, id: u64) -> bool {
+        let mut alerts = self.alerts.iter();
+        alerts.any(|alert| {
+            alert.name == crate::alert::Kind::NodeUnreachable.name() && alert.node == Some(id)
+        })
+    }
+}
+
 /// Status of the source, as seen by this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -26,6 +26,7 @@ mod inventory;
 mod log_state;
 mod manifest;
 mod objects;
+mod other_writer;
 mod rebuild_chunks;
 mod replay;
 mod round;
@@ -44,6 +45,7 @@ pub use self::inventory::{Fork, Gap, Inventory, RetainedStart};
 pub use self::log_state::LogState;
 pub use self::manifest::{FORMAT, Manifest, Part};
 pub use self::objects::{Object, ObjectKind, ObjectName, Objects};
+pub use self::other_writer::OtherWriter;
 pub use self::rebuild_chunks::ChunkRebuilder;
 pub use self::replay::{Next, Replay};
 pub use self::round::{

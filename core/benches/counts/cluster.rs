@@ -223,6 +223,7 @@ pub(crate) fn facts() -> SourceFacts {
         semi_sync_enabled: None,
         version: "9.7.4".to_owned(),
         encrypted: false,
+        has_spare_acknowledgements: false,
         server_id: binlog::SERVER_ID,
         server_uuid: binlog::UUID,
         binlog_checksum: "CRC32".to_owned(),

@@ -25,6 +25,7 @@ mod servers;
 mod status;
 mod task;
 mod topology;
+mod trials;
 mod view;
 
 pub use hooks::{HOOK_TIMEOUT_MS, Hook, HookEvent};
@@ -32,4 +33,5 @@ pub use liveness::{GAP_MS_MAX, GAP_SEMI_SYNC_MS_MAX};
 pub use reconciler::{Output, Proposal, Reconciler, Request, Switchover};
 pub use servers::SERVERS_MAX;
 pub use task::{Task, TaskResult};
+pub use trials::test_refusal;
 pub use view::{HookOptions, LoginRules, Replica, Stream, View};

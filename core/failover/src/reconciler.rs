@@ -9,17 +9,18 @@ use kingbus_base::types::Tick;
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server, Targets};
-use kingbus_log::state::intents::Intents;
+use kingbus_log::state::intents::{Cause, Intents};
 use serde::{Deserialize, Serialize};
 
 use crate::choice::{Chooser, Setbacks};
 use crate::hooks::{HOOK_TIMEOUT_MS, HookRuns};
 use crate::liveness::Liveness;
 use crate::mysql::VisitResult;
-use crate::plan::{Planner, Progress};
+use crate::plan::{Planner, Progress, too_late_to_cancel};
 use crate::servers::{Reach, Servers};
 use crate::task::{Task, TaskResult};
 use crate::topology::Topology;
+use crate::trials::Trials;
 use crate::view::{Replica, View};
 
 /// A task whose result has not arrived after this time is given up. The shell's limits are shorter.
@@ -39,6 +40,9 @@ pub struct Reconciler {
     pub(crate) setbacks: Setbacks,
     pub(crate) hook: Option<HookRuns>,
     pub(crate) request: Option<PendingRequest>,
+    /// The token of a request to cancel, until the operation has ended.
+    pub(crate) cancel: Option<u64>,
+    trials: Trials,
     /// The number of the latest task. It is never reset, so that a late result matches no later task.
     pub(crate) last_task: u64,
     #[serde(skip)]
@@ -74,6 +78,10 @@ pub enum Request {
     Switchover(Switchover),
     /// Treat the hook that is being retried as successful.
     SkipHook,
+    /// Test these settings. Needs cluster version 4.
+    Test(Box<SourceDefinition>),
+    /// Abandon the switchover in progress. Needs cluster version 4.
+    Cancel,
 }
 
 /// The options of a switchover.
@@ -127,6 +135,11 @@ impl Reconciler {
             self.out
                 .push_back(Output::Answer(request.token, Some(refusal)));
         }
+        if let Some(token) = self.cancel.take() {
+            let refusal = Refusal::new(ErrorCode::NoLeader, "The leader changed. Try again.");
+            self.out.push_back(Output::Answer(token, Some(refusal)));
+        }
+        self.trials.abandon(&mut self.out);
         self.servers.clear();
         if injected(Bug::OrdersNumberedAnew) {
             self.last_task = 0;
@@ -168,6 +181,28 @@ impl Reconciler {
                     "No hook is being retried.",
                 )),
             },
+            Request::Test(server) => {
+                self.last_task += 1;
+                return self
+                    .out
+                    .push_back(self.trials.start(self.last_task, token, server));
+            }
+            Request::Cancel => match &view.intents.operation {
+                Some(operation) if operation.cause != Cause::Switchover => Some(Refusal::rejected(
+                    "This is a failover, which would start again. Run `kingbus failover disable`, and then \
+                     `kingbus source set` with the old source.",
+                )),
+                Some(_) if self.cancel.is_some() => {
+                    Some(Refusal::new(ErrorCode::InProgress, "It is being canceled."))
+                }
+                Some(_) => {
+                    self.cancel = Some(token);
+                    return;
+                }
+                None => Some(too_late_to_cancel(view).unwrap_or_else(|| {
+                    Refusal::new(ErrorCode::NotFound, "No switchover is in progress.")
+                })),
+            },
             Request::Switchover(_) if self.request.is_some() => Some(Refusal::new(
                 ErrorCode::InProgress,
                 "Another switchover is starting.",
@@ -206,6 +241,7 @@ impl Reconciler {
             .filter(|runs| runs.running.is_some_and(|(one, _)| one == number));
         match (result, runs) {
             (TaskResult::Visited(result), _) => self.visited(view, number, *result),
+            (TaskResult::Tested(result), _) => self.out.extend(self.trials.finish(number, result)),
             (TaskResult::Resolved(result), _) => self.resolved(view, number, result),
             (TaskResult::HookCancelled, Some(runs)) => runs.running = None,
             (TaskResult::HookRan(result), Some(runs)) => {

@@ -2,6 +2,7 @@
 
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Targets;
+use kingbus_source::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::hooks::Hook;
@@ -12,6 +13,8 @@ use crate::mysql::{Visit, VisitResult};
 pub enum Task {
     /// Connect to a server and run a [`Conversation`](crate::mysql::Conversation).
     Visit(Box<SourceDefinition>, Visit),
+    /// Log in with these settings and request a dump, as a replica of its own.
+    Test(Box<SourceDefinition>),
     /// Look up SRV records.
     Resolve(String),
     /// Ask for a permit, and then run the operator's hooks.
@@ -22,6 +25,7 @@ pub enum Task {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TaskResult {
     Visited(Box<VisitResult>),
+    Tested(Result<(), Failure>),
     Resolved(Result<Targets, String>),
     HookRan(Result<(), String>),
     /// The hook did not run because its permit was denied.

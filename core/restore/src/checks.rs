@@ -194,9 +194,10 @@ pub(crate) fn channel_blockers(seen: &Observation) -> Vec<String> {
             channel.filters
         )),
         false => Some(format!(
-            "The server has a replication channel to {}:{}, which would take it past the target. If this \
-             is the right server, run STOP {replica}; RESET {replica} ALL;",
-            channel.host, channel.port
+            "The server has a replication channel to {}:{}, which would take it past the target. A backup of \
+             a replica has that replica's channel. If it has run, load the backup again and start it with \
+             --skip-{}-start. Then run STOP {replica}; RESET {replica} ALL;",
+            channel.host, channel.port, replica.to_lowercase()
         )),
     });
     blockers.collect()

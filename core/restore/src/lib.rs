@@ -22,7 +22,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::Release;
 
 pub use self::guards::{arrival_guard, guards};
-pub use self::run::{Restore, Settings, check};
+pub use self::run::{Restore, Settings, check, check_channels};
 pub use self::server::{Connection, Server};
 pub use self::watch::Progress;
 

@@ -70,6 +70,11 @@ pub fn check(server: &mut Server<'_>, target: &Target, settings: &Settings) -> R
     refuse(blockers)
 }
 
+/// Refuses a server with a channel of its own, which may be applying the mistake again.
+pub fn check_channels(server: &Server<'_>) -> Result<(), String> {
+    refuse(channel_blockers(&server.seen))
+}
+
 impl<'a> Restore<'a> {
     /// Checks the server and starts replication, in place of that of an interrupted restore.
     pub fn start(

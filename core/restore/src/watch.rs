@@ -98,7 +98,10 @@ impl Watch {
         let is_overdue = now_ms - self.connected_ms > DISCONNECTED_MS_MAX;
         if !channel.receiver {
             Err(error.map_or(Failure::Stopped, Failure::Receiver))
-        } else if channel.is_denied || is_overdue {
+        } else if channel.is_denied
+            || is_overdue
+            || channel.source_uuid.is_none() && error.is_some()
+        {
             Err(Failure::Receiver(
                 error.unwrap_or_else(|| "no response".to_owned()),
             ))
@@ -170,13 +173,24 @@ mod tests {
     }
 
     #[test]
-    fn node_may_be_away_for_a_while() {
+    fn node_may_be_away_for_a_while_once_it_was_reached() {
         let mut watch = Watch::new(gtids("1-9"));
         let away = Channel {
             is_connected: false,
             receiver_error: Some("error 2003".to_owned()),
+            source_uuid: Some(kingbus_binlog::gtid::Uuid([1; 16])),
             ..running("1-5")
         };
+        let never_connected = Channel {
+            source_uuid: None,
+            ..away.clone()
+        };
+        let wrong_address = watch.assess(&gtids("1-5"), Some(&never_connected), 0);
+        assert_eq!(
+            wrong_address,
+            Err(Failure::Receiver("error 2003".to_owned()))
+        );
+
         assert!(watch.assess(&gtids("1-5"), Some(&away), 59_000).is_ok());
         let late = watch.assess(&gtids("1-5"), Some(&away), 61_000);
         assert_eq!(late, Err(Failure::Receiver("error 2003".to_owned())));

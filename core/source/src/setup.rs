@@ -48,6 +48,10 @@ enum Step {
     Variables,
     /// Identifies a server on which the first query failed.
     Kind,
+    /// Counts the source's semi-sync replicas.
+    SemiSyncClients,
+    /// Asks how many of this many a commit needs.
+    SemiSyncCount(u64),
     /// Checks that no other cluster holds the lease.
     Lease,
     Heartbeat,
@@ -130,7 +134,10 @@ impl Setup {
             Step::Checksum => "the checksum setup",
             Step::Uuid => "the replica UUID setup",
             Step::Register => "the replica registration",
-            Step::SemiSyncSource | Step::SemiSyncMaster => "the semi-sync query",
+            Step::SemiSyncClients
+            | Step::SemiSyncCount(_)
+            | Step::SemiSyncSource
+            | Step::SemiSyncMaster => "the semi-sync query",
             Step::SemiSync(_) => "the semi-sync setup",
         }
     }
@@ -145,6 +152,10 @@ impl Setup {
                     .chain(SEMI_SYNC_ENABLED);
                 let names = names.collect::<Vec<_>>().join("', '");
                 format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}')")
+            }
+            Step::SemiSyncClients => "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%_clients'".to_owned(),
+            Step::SemiSyncCount(_) => {
+                "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%_wait_for_%_count'".to_owned()
             }
             Step::Kind => "SELECT @@GLOBAL.VERSION_COMMENT".to_owned(),
             Step::Lease => format!(
@@ -208,7 +219,24 @@ impl Setup {
                 } else {
                     Step::Heartbeat
                 };
-                return Ok(self.registers.then_some(next));
+                let is_semi_sync = self
+                    .facts
+                    .as_ref()
+                    .is_some_and(|facts| facts.semi_sync_enabled == Some(true));
+                return Ok(self
+                    .registers
+                    .then_some(next)
+                    .or(is_semi_sync.then_some(Step::SemiSyncClients)));
+            }
+            (Step::SemiSyncClients, answer) => {
+                return Ok(counter(&answer)
+                    .filter(|clients| *clients > 1)
+                    .map(Step::SemiSyncCount));
+            }
+            (Step::SemiSyncCount(clients), answer) => {
+                let facts = self.facts.as_mut().expect("the first step brings them");
+                facts.has_spare_acknowledgements = clients > counter(&answer).unwrap_or(1);
+                return Ok(None);
             }
             (Step::Lease, Answer::Rows(rows)) if rows == [[None]] => {
                 return Ok(Some(Step::Heartbeat));
@@ -257,6 +285,17 @@ impl Setup {
             step => Err(refused(step, self.what(), &error)),
         }
     }
+}
+
+/// Returns the number in the first row of SHOW VARIABLES or SHOW STATUS.
+fn counter(answer: &Answer) -> Option<u64> {
+    let Answer::Rows(rows) = answer else {
+        return None;
+    };
+    str::from_utf8(rows.first()?.get(1)?.as_deref()?)
+        .ok()?
+        .parse()
+        .ok()
 }
 
 /// Whether a row of SHOW VARIABLES says that this one is on.

@@ -5,15 +5,17 @@ use std::collections::{BTreeMap, VecDeque};
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::api::failover::FailoverStatus;
 use kingbus_core::api::refusal::Refusal;
-use kingbus_core::base::types::TICK_MS;
+use kingbus_core::base::types::{Epoch, TICK_MS};
 use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::binlog::gtid::{Gtid, Uuid};
 use kingbus_core::failover::mysql::{Action, ChangeError, Channel, Observation, VisitResult};
 use kingbus_core::failover::{Request, Switchover, Task, TaskResult};
+use kingbus_core::log::chunk::{ChunkBuilder, Part, Transaction};
 use kingbus_core::log::state::catalog::Start;
 use kingbus_core::log::state::failover_state::{Candidate, FailoverChange};
 use kingbus_core::node::io::{AdminEffect, AdminInput, Input, SourceEffect, SourceInput};
 
+use crate::support::binlog::Binlog;
 use crate::support::nodes::Cluster;
 use crate::support::{member, upstream};
 
@@ -24,7 +26,7 @@ pub const DB2: &str = "db2";
 /// The node that holds the cluster at version 2.
 pub const OLD_NODE: u64 = 3;
 
-/// A MySQL 8.4 server without transactions.
+/// A MySQL 8.4 server whose only transaction is the proof of its promotion.
 pub struct Server {
     pub seen: Observation,
     pub is_down: bool,
@@ -43,6 +45,8 @@ pub struct Topology {
     effects: VecDeque<(u64, SourceEffect)>,
     /// The tasks that wait for a permit, by node and task number.
     waiting: BTreeMap<(u64, u64), Task>,
+    /// The epoch of the latest dump.
+    epoch: Epoch,
 }
 
 impl Server {
@@ -89,6 +93,7 @@ impl Server {
             }
             Action::Remove(_) => self.seen.channels = Some(Vec::new()),
             Action::RotateBinlog => {}
+            Action::Commit(gtid) => assert!(self.seen.executed.add(*gtid)),
             other => panic!("unexpected action: {other}"),
         }
     }
@@ -129,6 +134,7 @@ impl Topology {
                 .into(),
             effects: VecDeque::new(),
             waiting: BTreeMap::new(),
+            epoch: Epoch(0),
         };
         if leader == OLD_NODE {
             topology.transfer_leadership();
@@ -327,11 +333,15 @@ impl Topology {
                 let seen = &self.server(&definition.host).seen;
                 let facts = SourceFacts {
                     read_only: !seen.is_writable(),
+                    executed: seen.executed.clone(),
                     ..upstream::empty(seen.uuid)
                 };
                 Some(SourceInput::Established { epoch, facts })
             }
-            SourceEffect::Dump { epoch, .. } => Some(SourceInput::Begun { epoch }),
+            SourceEffect::Dump { epoch, .. } => {
+                self.epoch = epoch;
+                Some(SourceInput::Begun { epoch })
+            }
             SourceEffect::Task {
                 number,
                 task: Task::Visit(definition, visit),
@@ -347,14 +357,14 @@ impl Topology {
             }
             SourceEffect::Permit { number, is_granted } => {
                 let task = self.waiting.remove(&(node, number))?;
-                let result = self.run(task, is_granted);
+                let result = self.run(node, task, is_granted);
                 Some(SourceInput::TaskFinished { number, result })
             }
             _ => None,
         }
     }
 
-    fn run(&mut self, task: Task, is_granted: bool) -> TaskResult {
+    fn run(&mut self, node: u64, task: Task, is_granted: bool) -> TaskResult {
         let Task::Visit(definition, visit) = task else {
             return if is_granted {
                 TaskResult::HookRan(Ok(()))
@@ -366,6 +376,11 @@ impl Topology {
         let mut result = self
             .server(&definition.host)
             .visit(change.as_ref().map_or(&[], |change| &change.actions));
+        for action in change.iter().flat_map(|change| &change.actions) {
+            if let (Action::Commit(gtid), None) = (action, &result.error) {
+                self.deliver(node, *gtid);
+            }
+        }
         if !is_granted {
             result.error = Some(ChangeError::Skipped);
         }
@@ -374,5 +389,30 @@ impl Topology {
             "{change:?} left two writable servers"
         );
         TaskResult::Visited(Box::new(result))
+    }
+
+    /// Sends a node a binlog file with one transaction.
+    fn deliver(&mut self, node: u64, gtid: Gtid) {
+        let (epoch, file, len) = (self.epoch, Binlog::new(true), 100);
+        let mut head = ChunkBuilder::new(epoch, &file.file, 1, 4, true);
+        head.begins_file(0);
+        head.push(&file.bytes);
+        let mut commit = ChunkBuilder::new(epoch, &file.file, 1, file.position, true);
+        commit.push(&vec![7; len as usize]);
+        commit.transaction(Transaction {
+            gtid,
+            offset: 0,
+            len,
+            commit_timestamp: 1,
+        });
+        let chunks = [
+            (head, file.position),
+            (commit, file.position + u64::from(len)),
+        ];
+        for (seq, (chunk, end)) in (0..).zip(chunks) {
+            let body = chunk.finish(Part::Whole, end).into();
+            self.cluster
+                .tell(node, Input::Source(SourceInput::Chunk { epoch, seq, body }));
+        }
     }
 }

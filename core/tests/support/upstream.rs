@@ -24,6 +24,7 @@ pub fn empty(server_uuid: Uuid) -> SourceFacts {
         semi_sync_enabled: None,
         version: "9.7.4".to_owned(),
         encrypted: false,
+        has_spare_acknowledgements: false,
         server_id: 1,
         server_uuid,
         binlog_checksum: "CRC32".to_owned(),

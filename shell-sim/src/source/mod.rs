@@ -275,6 +275,7 @@ impl Source {
             semi_sync_enabled: None,
             version,
             encrypted: false,
+            has_spare_acknowledgements: false,
             server_id: self.context.server_id,
             server_uuid: self.uuid(),
             binlog_checksum: checksum.to_owned(),

@@ -78,6 +78,7 @@ impl Wire {
         while wire.deliver(source)? {}
         let due = SourceFacts {
             encrypted: tls,
+            has_spare_acknowledgements: false,
             ..source.facts()
         };
         let is_as_wanted = (wire.encrypted, wire.packets.method) == (tls, method);

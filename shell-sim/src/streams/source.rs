@@ -62,6 +62,7 @@ impl Source {
             semi_sync: true,
             semi_sync_enabled: Some(true),
             encrypted: false,
+            has_spare_acknowledgements: false,
             variables: Default::default(),
             read_only: false,
         }

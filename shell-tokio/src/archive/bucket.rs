@@ -85,7 +85,7 @@ impl Bucket {
         let failed = |why: &str| self.failed(format_args!("read {object}"), why);
         match error {
             Error::NotFound { .. } => match location::check_mounted(&self.settings) {
-                Ok(()) => ArchiveError::Lost(failed("the object is missing")),
+                Ok(_) => ArchiveError::Lost(failed("the object is missing")),
                 Err(text) => ArchiveError::Unavailable(text),
             },
             _ if is_cold(error) => ArchiveError::Unavailable(failed(
@@ -109,9 +109,17 @@ impl Bucket {
 
     /// Lists the objects that are named like those of kingbus.
     pub(super) async fn objects(&self) -> Result<Objects, String> {
-        location::check_mounted(&self.settings)?;
-        let listed = self.store.list_with_delimiter(Some(&self.prefix)).await;
-        let listed = listed.map_err(|error| self.failed("list the objects", reason(&error)))?;
+        let directory = location::check_mounted(&self.settings)?;
+        let listed = match (
+            self.store.list_with_delimiter(Some(&self.prefix)).await,
+            directory,
+        ) {
+            (Err(Error::InvalidPath { .. }), Some(directory)) => self.valid_files(directory).await,
+            (listed, _) => listed
+                .map(|listed| listed.objects)
+                .map_err(|error| reason(&error)),
+        };
+        let listed = listed.map_err(|why| self.failed("list the objects", why))?;
         let own = |meta: ObjectMeta| {
             let encoded = meta.location.filename()?;
             let name = ObjectName::parse(&percent_decode_str(encoded).decode_utf8().ok()?)?;
@@ -126,7 +134,26 @@ impl Bucket {
             };
             (self.path(&name).filename() == Some(encoded)).then_some((name, object))
         };
-        Ok(listed.objects.into_iter().filter_map(own).collect())
+        Ok(listed.into_iter().filter_map(own).collect())
+    }
+
+    /// Lists a directory in which some file has a name that is not a valid path.
+    async fn valid_files(&self, directory: std::path::PathBuf) -> Result<Vec<ObjectMeta>, String> {
+        let paths = crate::os::blocking(move || super::foreign_keys::valid_files(&directory)).await;
+        let mut all = Vec::new();
+        for path in paths
+            .ok_or("the listing was interrupted")?
+            .map_err(|error| error.to_string())?
+        {
+            match self.store.head(&path).await {
+                Ok(meta) => all.push(meta),
+                Err(Error::NotFound { .. }) => {}
+                // An upload in progress has a name that cannot be looked up.
+                Err(_) if path.as_ref().contains('#') => {}
+                Err(error) => return Err(reason(&error)),
+            }
+        }
+        Ok(all)
     }
 
     /// Whether an object exists.
@@ -134,6 +161,8 @@ impl Bucket {
         match self.store.head(&self.path(object)).await {
             Ok(_) => Ok(true),
             Err(Error::NotFound { .. }) => Ok(false),
+            // This is how S3 reports a missing key to an account that may list only a prefix.
+            Err(Error::PermissionDenied { .. }) => Ok(self.objects().await?.contains_key(object)),
             Err(error) => Err(self.failed(format_args!("look up {object}"), reason(&error))),
         }
     }
@@ -189,7 +218,19 @@ pub(super) fn is_cold(error: &Error) -> bool {
 
 fn is_not_implemented(error: &Error) -> bool {
     let text = root_cause(error);
-    matches!(error, Error::NotImplemented { .. })
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
+        error.source()
+    });
+    let os_error = causes.last().and_then(|cause| {
+        cause
+            .downcast_ref()
+            .and_then(rustix::io::Errno::from_io_error)
+    });
+    // A directory creates a file with a hard link, which some network file systems do not have.
+    matches!(
+        os_error,
+        Some(rustix::io::Errno::PERM | rustix::io::Errno::NOTSUP | rustix::io::Errno::NOSYS)
+    ) || matches!(error, Error::NotImplemented { .. })
         || text.contains("NotImplemented")
         || text.contains("501 Not Implemented")
 }

@@ -148,7 +148,9 @@ fn build(
     macro_rules! built {
         ($builder:ident) => {{
             let mut builder = $builder::new().with_url(url.as_str()).with_retry(retry);
-            builder = builder.with_client_options(client);
+            builder = builder
+                .with_client_options(client)
+                .with_http_connector(super::foreign_keys::Connector);
             for (name, value) in options.iter() {
                 builder = builder.with_config(name.parse()?, value);
             }
@@ -164,9 +166,9 @@ fn build(
 }
 
 /// Fails if the archive is a directory that no longer exists.
-pub(super) fn check_mounted(settings: &Archive) -> Result<(), String> {
+pub fn check_mounted(settings: &Archive) -> Result<Option<PathBuf>, String> {
     let url = archive_url::parse(&settings.url)?;
-    provider(&url).map_or_else(|| directory(&url, settings).map(drop), |_| Ok(()))
+    provider(&url).map_or_else(|| directory(&url, settings).map(Some), |_| Ok(None))
 }
 
 /// Returns the archive directory. The configured one is never created: if its disk is not mounted,

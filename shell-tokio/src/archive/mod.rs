@@ -10,6 +10,7 @@ pub mod blocks;
 pub mod bucket;
 mod credentials;
 mod download;
+mod foreign_keys;
 mod locate;
 mod location;
 mod manifests;
@@ -31,6 +32,7 @@ use tokio::sync::watch::Receiver;
 
 pub use self::bucket::Bucket;
 pub use self::download::Download;
+pub use self::location::check_mounted;
 pub use self::manifests::Manifests;
 use self::read_failures::ReadFailures;
 pub use self::repair_copies::serve_repair_copies;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::Status;
 use kingbus_core::archive::{
-    Archiver, Cleanup, Conflict, FORMAT, LastScn, LogState, Manifest, OpenStep, Round, Step,
-    Transfer, check_chain, check_owner,
+    Archiver, Cleanup, Conflict, FORMAT, LastScn, LogState, Manifest, OpenStep, OtherWriter, Round,
+    Step, Transfer, check_chain, check_owner,
 };
 use kingbus_core::base::version::Version;
 use kingbus_core::binlog::gtid::{GtidSet, Uuid};
@@ -33,6 +33,7 @@ pub(super) struct Rounds {
     shared: Arc<Shared>,
     cluster: Uuid,
     archiver: Archiver,
+    other_writer: OtherWriter,
     open_file: OpenFile,
     /// A separate client, so that readers' connections never wait for this thread.
     bucket: Option<Bucket>,
@@ -44,6 +45,7 @@ impl Rounds {
             shared,
             cluster,
             archiver: Archiver::default(),
+            other_writer: OtherWriter::default(),
             open_file: OpenFile::default(),
             bucket: None,
         }
@@ -56,7 +58,7 @@ impl Rounds {
         while let Some(status) = shared.node.next_status().await {
             let error = self.round(&status).await.err();
             let has_failed = error.is_some();
-            shared.set_error(error);
+            shared.set_error(error.or_else(|| self.other_writer.warning(shared.now_ms())));
             if has_failed {
                 sleep(Duration::from_millis(self.archiver.retry_ms())).await;
             } else {
@@ -74,6 +76,9 @@ impl Rounds {
             return Ok(());
         };
         let is_reconfigured = self.bucket.as_ref().map(Bucket::settings) != Some(&settings);
+        if is_reconfigured || !LogState::from(status).is_leader {
+            self.other_writer = OtherWriter::default();
+        }
         let seen = shared.archive().seen().map(|seen| seen.contents);
         let Some(round) = self.archiver.begin(
             status.into(),
@@ -107,6 +112,8 @@ impl Rounds {
         });
         listing.bucket = bucket.map_or_else(|| listing.bucket.reopen(), Ok)?;
         self.bucket = Some(listing.bucket.clone());
+        self.other_writer
+            .observe(&listing.contents, self.cluster, self.shared.now_ms());
         Ok(Some(listing))
     }
 
@@ -259,7 +266,8 @@ impl Rounds {
         };
         files.commit(file, history, mode).await?;
         self.archiver.upload_succeeded();
-        self.shared.set_error(None);
+        self.shared
+            .set_error(self.other_writer.warning(self.shared.now_ms()));
         Ok(())
     }
 

@@ -7,6 +7,7 @@ use kingbus_core::api::failover::{CheckCode, FailoverStatus};
 use serde_json::{Value, json};
 
 use super::client::{Client, Method, encoded};
+use super::confirm::store_settings;
 use super::failover_text;
 use super::node_args::NodeArgs;
 use super::output::{message, parse, response};
@@ -41,6 +42,9 @@ pub struct AddArgs {
     server: Option<String>,
     #[command(flatten)]
     source: Box<SourceArgs>,
+    /// Store the settings even if the server rejects them
+    #[arg(long)]
+    force: bool,
     /// Lower values are preferred [default: unchanged, or 100]
     #[arg(long)]
     priority: Option<u32>,
@@ -66,13 +70,14 @@ impl CandidatesCommand {
                 server,
                 mut source,
                 priority,
+                force,
             }) => {
                 source.host = server.or(source.host);
                 let mut body = json!({ "server": source.body()? });
                 if let Some(priority) = priority {
                     body["priority"] = priority.into();
                 }
-                node.client()?.ask(Method::Post(body), PATH)?;
+                store_settings(&node.client()?, &Method::Post(body), PATH, force)?;
                 message("Saved the candidate. Check it with `kingbus candidates`.")
             }
             CandidatesCommand::Remove(RemoveArgs { node, server }) => {

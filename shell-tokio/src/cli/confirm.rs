@@ -1,8 +1,10 @@
 //! Shows the effect of a destructive command, and asks for confirmation on a terminal.
 
 use clap::Args;
+use kingbus_core::api::refusal::ErrorCode;
 use serde_json::json;
 
+use super::client::{Client, Method};
 use super::init::terminal::{Terminal, note};
 use super::output::{detail, done};
 
@@ -57,6 +59,34 @@ impl ConfirmArgs {
             Ok(false) | Err(_) => Err("cancelled; nothing was changed".to_owned()),
         }
     }
+}
+
+/// Stores a server's connection settings. If they do not work yet, it asks first or warns.
+pub(super) fn store_settings(
+    client: &Client,
+    method: &Method,
+    path: &str,
+    force: bool,
+) -> Result<(), String> {
+    let send = |flag: &str| {
+        client.with_leader(|| client.call_once(method, &format!("{path}?{flag}=true")))
+    };
+    match send(if force { "force" } else { "strict" }) {
+        Err(refusal) if refusal.code == ErrorCode::Unavailable && !force => {
+            let confirm = ConfirmArgs {
+                dry_run: false,
+                yes: false,
+            };
+            note(&format!(
+                "warning: these settings do not work yet: {}\n",
+                refusal.text
+            ));
+            confirm.proceed("Store them anyway?", || Ok(String::new()))?;
+            send("force")?
+        }
+        sent => sent?,
+    };
+    Ok(())
 }
 
 fn is_yes(answer: &str) -> Result<bool, String> {

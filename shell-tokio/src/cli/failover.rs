@@ -1,11 +1,15 @@
 //! Implements `kingbus failover` and `kingbus switchover`.
 
+use std::cell::Cell;
+
 use clap::{Args, Subcommand};
+use kingbus_core::api::failover::FailoverStatus;
 use kingbus_core::api::input::duration;
 use serde_json::{Value, json};
 
 use super::candidates::checked_status;
-use super::client::Method;
+use super::client::{Method, note};
+use super::interrupt::say_on_interrupt;
 use super::node_args::NodeArgs;
 use super::output::{detail, done, message, parse, response};
 use super::{failover_text, listings};
@@ -58,6 +62,9 @@ pub struct SwitchoverArgs {
     /// Attach the old source as a replica afterwards
     #[arg(long)]
     attach_old_source: bool,
+    /// Cancel the switchover in progress. Ctrl-C only stops waiting for it
+    #[arg(long, conflicts_with_all = ["to", "dry_run", "force", "attach_old_source"])]
+    cancel: bool,
 }
 
 impl FailoverCommand {
@@ -114,6 +121,7 @@ impl SwitchoverArgs {
             ("force", self.force),
             ("attach_old_source", self.attach_old_source),
             ("dry_run", self.dry_run),
+            ("cancel", self.cancel),
         ];
         let body = with_flags(json!({ "to": self.to }), &flags);
         let mut steps = String::new();
@@ -122,7 +130,23 @@ impl SwitchoverArgs {
             detail(&(failover_text::candidates(&status) + "\n"))?;
             steps = failover_text::plan(&status, self.to.clone(), self.attach_old_source);
         }
-        let text = listings::run_operation(&client, "/v1/source/switch", body)? + &steps;
+        if !self.dry_run && !self.cancel {
+            say_on_interrupt(
+                "The switchover continues. To stop it, run `kingbus switchover --cancel`.",
+            );
+        }
+        let shown = Cell::new(String::new());
+        let show_step = || {
+            let status = client.get::<FailoverStatus>("/v1/source/candidates").ok();
+            if let Some(operation) = status.and_then(|status| status.operation) {
+                let line = format!("Switching to {}: {}", operation.to, operation.step);
+                if shown.replace(line.clone()) != line && !self.cancel {
+                    note(&line);
+                }
+            }
+        };
+        let text =
+            listings::watch_operation(&client, "/v1/source/switch", body, &show_step)? + &steps;
         done(&text, json!({ "dry_run": self.dry_run }))
     }
 }

@@ -146,7 +146,9 @@ pub(super) fn search_statements(
     (text, is_whole_words): (&str, bool),
     count: usize,
 ) -> Result<Vec<FoundStatement>, String> {
-    if text.trim().is_empty() {
+    // The binlog has statements without the delimiter that a pasted one ends with.
+    let text = text.trim().trim_end_matches([';', ' ']);
+    if text.is_empty() {
         return Err("The text to search for is empty.".to_owned());
     }
     let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), None);

@@ -43,11 +43,29 @@ pub fn run_operation(
     path: &str,
     body: serde_json::Value,
 ) -> Result<String, String> {
-    let start = Method::Post(body);
-    Ok(client.with_leader(|| wait_for_operation(client, &client.call_once(&start, path)?))?)
+    watch_operation(client, path, body, &|| {})
 }
 
-fn wait_for_operation(client: &Client, begun: &serde_json::Value) -> Result<String, Refusal> {
+/// Like [`run_operation`], and calls `progress` for as long as it waits.
+pub fn watch_operation(
+    client: &Client,
+    path: &str,
+    body: serde_json::Value,
+    progress: &dyn Fn(),
+) -> Result<String, String> {
+    super::interrupt::say_on_interrupt(
+        "The operation continues on the node. `kingbus events` will show its result.",
+    );
+    let start = Method::Post(body);
+    Ok(client
+        .with_leader(|| wait_for_operation(client, &client.call_once(&start, path)?, progress))?)
+}
+
+fn wait_for_operation(
+    client: &Client,
+    begun: &serde_json::Value,
+    progress: &dyn Fn(),
+) -> Result<String, Refusal> {
     let id = begun["id"]
         .as_str()
         .ok_or_else(|| Refusal::rejected("the node returned no operation ID"))?;
@@ -57,7 +75,7 @@ fn wait_for_operation(client: &Client, begun: &serde_json::Value) -> Result<Stri
         let now = client.call_once(&Method::Get, &path)?;
         let text = now["text"].as_str().unwrap_or_default().to_owned();
         match now["state"].as_str().map(OperationState::from_name) {
-            Some(OperationState::Running) => {}
+            Some(OperationState::Running) => progress(),
             Some(OperationState::Done) => return Ok(text),
             Some(OperationState::Failed | OperationState::Unknown) | None => {
                 let code = now["code"].as_str().map(ErrorCode::from_name);

@@ -122,7 +122,10 @@ impl MembersCommand {
             MembersCommand::List(node) => {
                 let client = node.client()?;
                 return show(&match is_json() {
-                    true => pretty(&client.ask(Method::Get, "/members")?),
+                    true => pretty(&with_health(
+                        client.ask(Method::Get, "/members")?,
+                        &fetch_status(&client)?.status,
+                    )),
                     false => status_text::nodes(&fetch_status(&client)?.status),
                 });
             }
@@ -372,4 +375,21 @@ fn when_caught_up(
         }
         sleep(PAUSE);
     }
+}
+
+/// Adds to each member what the table shows besides the membership.
+fn with_health(
+    mut members: serde_json::Value,
+    status: &kingbus_core::api::status::Status,
+) -> serde_json::Value {
+    for member in members.as_array_mut().into_iter().flatten() {
+        let node = status.nodes.iter().find(|node| member["node"] == node.node);
+        let current = node.filter(|node| !status.is_unreachable(node.node));
+        let report = current.and_then(|node| node.report.as_ref());
+        member["reachable"] = report.is_some().into();
+        member["lag_entries"] = report
+            .map(|report| status.commit.saturating_sub(report.applied))
+            .into();
+    }
+    members
 }

@@ -2,7 +2,6 @@
 
 use std::fmt::Write as _;
 
-use kingbus_core::api::alert::Kind;
 use kingbus_core::api::states::MemberRole;
 use kingbus_core::api::status::Status;
 
@@ -29,7 +28,7 @@ pub(super) fn removal(
             .flat_map(|node| &node.report)
             .flat_map(|report| &report.replicas);
         let replicas: Vec<&str> = replicas.map(|replica| replica.client.as_str()).collect();
-        if !replicas.is_empty() && !is_unreachable(status, *id) {
+        if !replicas.is_empty() && !status.is_unreachable(*id) {
             let _ = write!(
                 text,
                 " Its replicas are disconnected: {}.",
@@ -54,7 +53,7 @@ pub(super) fn removal(
     }
     let up = voters
         .iter()
-        .filter(|id| !is_unreachable(status, **id))
+        .filter(|id| !status.is_unreachable(**id))
         .count();
     let ids: Vec<String> = voters.iter().map(u64::to_string).collect();
     let state = format!(
@@ -71,9 +70,4 @@ pub(super) fn removal(
             "{text}{state}. Further failures tolerated: {spare}.\n"
         )),
     }
-}
-
-fn is_unreachable(status: &Status, id: u64) -> bool {
-    let mut alerts = status.alerts.iter();
-    alerts.any(|alert| alert.name == Kind::NodeUnreachable.name() && alert.node == Some(id))
 }

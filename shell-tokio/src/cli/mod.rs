@@ -19,6 +19,7 @@ mod history;
 mod import;
 mod init;
 mod inspect_log;
+mod interrupt;
 mod leader;
 mod listings;
 mod local_node;
@@ -328,6 +329,9 @@ fn check_config(file: &Path) -> Result<(), String> {
     let mistakes: Vec<String> = config.mistakes().iter().map(ToString::to_string).collect();
     if !mistakes.is_empty() {
         return Err(mistakes.join("\n"));
+    }
+    if let Some(archive) = &config.archive {
+        crate::archive::check_mounted(archive)?;
     }
     let (file, node) = (file.display().to_string(), config.node());
     done(

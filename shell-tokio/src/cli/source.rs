@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::candidates::{AddArgs, CandidatesCommand, RemoveArgs};
 use super::client::{Client, Method, note};
+use super::confirm::store_settings;
 use super::failover::{self, FailoverCommand, PromotionArgs, SwitchoverArgs};
 use super::node_args::NodeArgs;
 use super::option_files::{secret, text_of};
@@ -28,8 +29,11 @@ pub enum SourceCommand {
     /// Configure the source, or change some of its settings
     ///
     /// With both --host and --user, omitted options other than the TLS ones return to their defaults.
-    /// Otherwise only the given settings change.
+    /// Otherwise only the given settings change. The leader tests them first.
     Set {
+        /// Store the settings even if the server rejects them
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         node: NodeArgs,
         #[command(flatten)]
@@ -143,20 +147,26 @@ impl SourceCommand {
                     source.body()?,
                 )?)
             }
-            SourceCommand::Set { node, source } => {
+            SourceCommand::Set {
+                node,
+                source,
+                force,
+            } => {
                 let client = node.client()?;
                 let (body, before) = (source.body()?, client.ask(Method::Get, SETTINGS).ok());
                 if source.no_semi_sync {
                     warn_of_semi_sync(&client);
                 }
                 match &body {
-                    _ if source.is_complete() => client.ask(Method::Put(body), "/source")?,
+                    _ if source.is_complete() => {
+                        store_settings(&client, &Method::Put(body), "/source", force)?
+                    }
                     Value::Object(named) if named.is_empty() => {
                         let text =
                             "Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD.";
                         return Err(text.to_owned());
                     }
-                    _ => client.ask(Method::Patch(body), "/v1/source")?,
+                    _ => store_settings(&client, &Method::Patch(body), "/v1/source", force)?,
                 };
                 detail("Saved the source's settings.\n")?;
                 if let (Some(before), Ok(after)) = (before, client.ask(Method::Get, SETTINGS)) {

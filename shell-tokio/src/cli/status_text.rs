@@ -76,8 +76,11 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
             file => format!("{file}:{}", status.binlog.position),
         },
     );
-    line("executed", or_none(&status.executed.position().to_string()));
-    let purged = or_none(&status.purged.position().to_string());
+    line(
+        "executed",
+        shortened(&status.executed.position().to_string()),
+    );
+    let purged = shortened(&status.purged.position().to_string());
     line(
         "purged",
         match &status.first_file {
@@ -186,6 +189,7 @@ fn role(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Corrupt => "corrupt",
         NodeRole::Outside => "not a member",
+        NodeRole::Candidate => "electing",
         other => other.as_str(),
     }
 }
@@ -237,6 +241,19 @@ pub(crate) fn alert_line(alert: &AlertStatus) -> String {
     format!("{severity} {text} (for {})", span(*for_s))
 }
 
+/// Shortens a GTID set with very many server UUIDs.
+fn shortened(gtids: &str) -> String {
+    const SHOWN_MAX: usize = 20;
+    let all: Vec<&str> = gtids.split(',').collect();
+    match all.len().saturating_sub(SHOWN_MAX) {
+        0 => or_none(gtids),
+        more => format!(
+            "{} and {more} more; --json shows all",
+            all[..SHOWN_MAX].join(",")
+        ),
+    }
+}
+
 /// Formats the cluster version and the nodes that hold back the next one.
 fn version(status: &Status) -> String {
     let Status {
@@ -254,6 +271,16 @@ fn version(status: &Status) -> String {
         Some(format!("; node {} supports only {is}", member.node))
     });
     let older: String = older.collect();
+    let mut unseen = status
+        .members
+        .iter()
+        .filter(|member| member.supported_version.is_none());
+    if let Some(member) = unseen.next().filter(|_| older.is_empty()) {
+        return format!(
+            "cluster version {cluster_version}; may rise once node {} has been seen",
+            member.node
+        );
+    }
     format!(
         "cluster version {cluster_version}; moves to {supported_version} once all nodes are upgraded{older}"
     )
@@ -289,8 +316,7 @@ fn commits(commits: Commits) -> &'static str {
         Commits::Quorum => "wait until a quorum has them on disk",
         Commits::Asynchronous => "do not wait for kingbus",
         Commits::OtherReplicas => {
-            "blocked unless another replica acknowledges: semi-sync is enabled on the source but not in \
-             kingbus. See `kingbus source set --semi-sync`"
+            "wait for other semi-sync replicas, and not for kingbus. See `kingbus doctor`"
         }
         Commits::Blocked => "blocked, waiting for a semi-sync acknowledgement",
         Commits::MayBeBlocked => "blocked if the source is running with semi-sync",
@@ -306,6 +332,9 @@ pub(crate) fn source(status: &Status) -> String {
             None => "unknown until a leader is elected".to_owned(),
         };
     };
+    if port == 0 {
+        return "none; an import is running or did not finish".to_owned();
+    }
     let state = match source.state {
         SourceState::OnLeader if status.leader.is_none() => "stopped (no quorum)",
         SourceState::OnLeader => "replicated by the leader",
@@ -323,6 +352,16 @@ pub(crate) fn source(status: &Status) -> String {
     }
     if source.encrypted {
         text.push_str(", over TLS");
+    }
+    if let Some(operation) = source
+        .failover_state
+        .as_ref()
+        .and_then(|status| status.operation.as_ref())
+    {
+        text += &format!(
+            "\n          switching to {}: {}",
+            operation.to, operation.step
+        );
     }
     if let Some(error) = &source.error {
         write!(text, "\n          {error}").expect("text can be written to a string");

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::response::Response;
 use futures_util::future::join_all;
 use kingbus_core::api::doctor::Diagnosis;
-use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_core::node::doctor::{Evidence, NodeSettings, SourceEvidence, diagnose};
 
 use super::source::leaders_source;
@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::node::logins::Logins;
 use crate::os;
 use crate::source::{Identity, check, inspect};
+use crate::tls::Validity;
 
 pub(super) async fn doctor(port: Port) -> Result<Json<Vec<Diagnosis>>, Response> {
     let (catalog, config) = (port.catalog().await?, port.config.borrow().clone());
@@ -44,18 +45,36 @@ pub(super) async fn doctor(port: Port) -> Result<Json<Vec<Diagnosis>>, Response>
         .map(|one| async { (one.server(), inspect(&identity, &config, one).await) });
     let (source, candidates) = tokio::join!(source, join_all(candidates.collect::<Vec<_>>()));
     let status = port.status().await?;
+    let archive_error = port.dumps.archive().list(&status).await.err();
     Ok(Json(diagnose(&Evidence {
         status: &status,
         replication: leaders_source(&status),
-        settings: node_settings(&config),
+        settings: node_settings(&config, &catalog, archive_error),
         source,
         candidates,
     })))
 }
 
-fn node_settings(config: &Config) -> NodeSettings {
+fn node_settings(
+    config: &Config,
+    catalog: &Catalog,
+    archive_error: Option<String>,
+) -> NodeSettings {
     let (admin, replicas) = (&config.admin, &config.replicas);
-    let certificates = config.certificates.iter();
+    let candidates = catalog
+        .failover_state
+        .candidates
+        .iter()
+        .map(|one| &one.definition);
+    let stored = catalog.source.iter().chain(candidates).flat_map(|server| {
+        let pems = [
+            ("ssl_cert", &server.encryption.certificate),
+            ("ssl_ca", &server.encryption.ca),
+        ];
+        pems.map(|(key, pem)| Validity::of_stored(key, &server.server().to_string(), pem.as_ref()?))
+    });
+    let stored: Vec<Validity> = stored.flatten().collect();
+    let certificates = config.certificates.iter().chain(&stored);
     NodeSettings {
         has_admin_token: admin.token.is_some(),
         has_monitor_token: admin.monitor_token.is_some(),
@@ -64,6 +83,7 @@ fn node_settings(config: &Config) -> NodeSettings {
             && !replicas.requires_certificate
             && !cross_site::is_loopback(&replicas.listen),
         has_archive: config.archive.is_some(),
+        archive_error,
         certificate_warnings: certificates
             .filter_map(|validity| validity.warning(os::unix_time()))
             .collect(),

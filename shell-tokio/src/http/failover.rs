@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use super::operations::Started;
+use super::precheck::PrecheckQuery;
 use super::signature::JsonBody;
 use super::source::leaders_source;
 use super::{Done, Port, bad_request, error, node_refusal};
@@ -76,6 +77,9 @@ pub struct NewSwitch {
     /// Whether to run only the checks. The operation then fails if the switchover would be refused.
     #[serde(default)]
     pub dry_run: bool,
+    /// Whether to cancel the switchover in progress instead.
+    #[serde(default)]
+    pub cancel: bool,
 }
 
 /// A node receives the leader's health report within this time.
@@ -103,7 +107,11 @@ pub(super) async fn candidates(port: Port) -> Result<Json<FailoverStatus>, Respo
     Ok(Json(failover_state.unwrap_or_default()))
 }
 
-pub(super) async fn add(port: Port, body: JsonBody<NewCandidate>) -> Result<Json<Done>, Response> {
+pub(super) async fn add(
+    port: Port,
+    query: PrecheckQuery,
+    body: JsonBody<NewCandidate>,
+) -> Result<Json<Done>, Response> {
     let NewCandidate { server, priority } = body.parse_redacted().map_err(bad_request)?;
     let catalog = port.catalog().await?;
     let (host, server_port) = server.server(None).map_err(bad_request)?;
@@ -127,6 +135,24 @@ pub(super) async fn add(port: Port, body: JsonBody<NewCandidate>) -> Result<Json
             .unwrap_or(PRIORITY_DEFAULT),
         named_by: None,
     });
+    let status = port.status().await?;
+    let mut known = leaders_source(&status)
+        .failover_state
+        .iter()
+        .flat_map(|status| &status.candidates);
+    let has_failed = known.any(|one| {
+        (&one.host, one.port) == (&candidate.definition.host, candidate.definition.port)
+            && one
+                .blockers
+                .iter()
+                .any(|check| check.code == CheckCode::Unreachable)
+    });
+    port.precheck(
+        query,
+        &candidate.definition,
+        stored.is_some() && !has_failed,
+    )
+    .await?;
     info!(
         "request to add the candidate {}",
         candidate.definition.server()
@@ -179,6 +205,14 @@ pub(super) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Star
         false => body.parse(),
     };
     let new = new.map_err(bad_request)?;
+    if new.cancel {
+        info!("request to cancel the switchover");
+        let this = port.clone();
+        return port.begin("cancel the switchover".to_owned(), async move {
+            this.node().await?.failover(Request::Cancel).await?;
+            Ok("Canceled the switchover. The source is unchanged.\n".to_owned())
+        });
+    }
     let to = new
         .to
         .as_deref()

@@ -23,6 +23,7 @@ mod lobby;
 pub mod members;
 mod metrics;
 mod operations;
+pub mod precheck;
 mod query_server;
 pub mod replicas;
 pub mod restore_point;

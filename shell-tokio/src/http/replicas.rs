@@ -24,7 +24,10 @@ pub struct Replica {
 /// Lists the clients of all nodes.
 pub fn all_replicas(status: &Status) -> Vec<Replica> {
     let nodes = status.nodes.iter().filter_map(|node| {
-        let report = node.report.as_ref()?;
+        let report = node
+            .report
+            .as_ref()
+            .filter(|_| !status.is_unreachable(node.node))?;
         Some((node.node, &report.replicas))
     });
     let each = nodes.flat_map(|(node, replicas)| {

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_core::api::refusal::Refusal;
+
 use kingbus_core::api::status::{SourceStatus, Status};
 use kingbus_core::log::state::catalog::Catalog;
 use kingbus_core::protocol::encryption::PublicKey;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use super::operations::Started;
+use super::precheck::PrecheckQuery;
 use super::signature::JsonBody;
 use super::{Done, Port, bad_request, error, node_refusal};
 use crate::config::new_source::NewSource;
@@ -76,8 +78,19 @@ impl Port {
         source_settings::plan(new, &self.catalog().await?, &self.keys).map_err(bad_request)
     }
 
-    async fn change_source(&self, new: Result<NewSource, String>) -> Result<Json<Done>, Response> {
+    async fn change_source(
+        &self,
+        query: PrecheckQuery,
+        new: Result<NewSource, String>,
+    ) -> Result<Json<Done>, Response> {
         let change = self.source_change(new).await?;
+        let node = self.node().await.map_err(node_refusal)?;
+        node.check_source(&change.definition, None)
+            .map_err(node_refusal)?;
+        // The leader's report may be older than the source, so only a known failure counts.
+        let has_failed = leaders_source(&*self.status().await?).error.is_some();
+        let is_working = self.catalog().await?.source.is_some() && !has_failed;
+        self.precheck(query, &change.definition, is_working).await?;
         info!(
             "request to configure the source {}",
             change.definition.server()
@@ -113,17 +126,22 @@ pub(super) async fn source(port: Port) -> Result<Json<SourceStatus>, Response> {
 
 pub(super) async fn put_source(
     port: Port,
+    query: PrecheckQuery,
     body: JsonBody<NewSource>,
 ) -> Result<Json<Done>, Response> {
-    port.change_source(body.parse_redacted().and_then(NewSource::with_defaults))
-        .await
+    port.change_source(
+        query,
+        body.parse_redacted().and_then(NewSource::with_defaults),
+    )
+    .await
 }
 
 pub(super) async fn patch_source(
     port: Port,
+    query: PrecheckQuery,
     body: JsonBody<NewSource>,
 ) -> Result<Json<Done>, Response> {
-    port.change_source(body.parse_redacted()).await
+    port.change_source(query, body.parse_redacted()).await
 }
 
 pub(super) async fn delete_source(port: Port) -> Result<Json<Done>, Response> {

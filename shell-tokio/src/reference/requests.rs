@@ -29,6 +29,7 @@ const ANSWERS: &str = r#"
 | 403 | The request is cross-site, or its token does not permit it |
 | 404 | The endpoint or the object does not exist |
 | 405 | The endpoint does not support this method |
+| 409 | The server rejects the new connection settings, and the current ones work |
 | 413 | The body is larger than 4 MiB |
 | 426 | `admin.require_tls` is set; use `https://` |
 | 503 | The request failed, or the node is unavailable |

@@ -35,8 +35,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval, timeout};
 use tracing::{Instrument as _, warn};
 
-pub use self::queries::test_connection;
 use self::queries::{fetch_facts, fetch_header};
+pub use self::queries::{test_connection, test_settings};
 use self::stream::SourceStream;
 use self::tasks::{ConfigHandle, Tasks};
 pub use self::visit::inspect;

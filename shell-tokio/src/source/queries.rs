@@ -191,3 +191,14 @@ pub async fn test_connection(
     let tested = tested.unwrap_or_else(|_| Err(Failure::from(late(TRY_TIMEOUT))));
     tested.map_err(|failure| failure.at(&source.server().to_string()))
 }
+
+/// Like [`test_connection`], but ends before a node that has forwarded the request gives up.
+pub async fn test_settings(server: &SourceDefinition, keys: &Keys) -> Result<(), Failure> {
+    let tested = timeout(
+        CONNECT_TIMEOUT,
+        test_connection(&Identity::anonymous(keys), server),
+    )
+    .await;
+    let late = |_| Failure::from(late(CONNECT_TIMEOUT)).at(&server.server().to_string());
+    tested.map_err(late)?.map(drop)
+}

@@ -82,6 +82,9 @@ impl Tasks {
                         }
                         TaskResult::Visited(result)
                     }
+                    Task::Test(server) => {
+                        TaskResult::Tested(super::test_settings(&server, &identity.keys).await)
+                    }
                     Task::Resolve(name) => {
                         TaskResult::Resolved(srv::resolve(&name, &config.name_servers).await)
                     }

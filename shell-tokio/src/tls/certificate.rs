@@ -27,6 +27,15 @@ pub struct Validity {
 impl Validity {
     /// Reads the validity from a file's content. Returns `None` if it has no readable certificates.
     pub fn of_file(key: &str, file: &Path, text: &str) -> Option<Validity> {
+        Validity::of(key, format!("in {}", file.display()), text)
+    }
+
+    /// The same for a certificate that is stored in the log, and is used whatever its file holds now.
+    pub fn of_stored(key: &str, server: &str, text: &str) -> Option<Validity> {
+        Validity::of(key, format!("that is stored for {server}"), text)
+    }
+
+    fn of(key: &str, place: String, text: &str) -> Option<Validity> {
         let all = certificates(text).ok()?;
         let all = all.iter().filter_map(dates);
         let (from_s, until_s) = match key.ends_with("ssl_ca") {
@@ -36,7 +45,7 @@ impl Validity {
             false => all.reduce(|a, b| (a.0.max(b.0), a.1.min(b.1)))?,
         };
         Some(Validity {
-            name: format!("{key}: the certificate in {}", file.display()),
+            name: format!("{key}: the certificate {place}"),
             from_s,
             until_s,
         })

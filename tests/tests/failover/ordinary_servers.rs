@@ -57,7 +57,10 @@ fn switchover_refuses_beforehand_and_proves_its_outcome() {
     set.source(&["switch", "--attach-old-source"]);
     set_limit("DEFAULT");
     let proof = format!("{}:1", second.uuid());
-    assert_contains(&first.executed(), &[&proof]);
+    assert_contains(
+        &set.cluster.nodes[0].text("/executed").expect("a GTID set"),
+        &[&proof],
+    );
     write(second);
 
     let data = second.directory().join("data");

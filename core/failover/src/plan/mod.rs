@@ -24,6 +24,7 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Intents;
 use serde::Serialize;
 
+pub(crate) use self::start::too_late_to_cancel;
 use crate::choice::Chooser;
 use crate::hooks::{HOOK_TIMEOUT_MS, Hook, HookEvent, HookRuns};
 use crate::mysql::{Action, Change, Observation, Visit};
@@ -131,7 +132,7 @@ impl<'a> Planner<'a> {
 
     fn reconcile(&mut self) {
         let intents = self.view.intents;
-        if self.view.source().is_some() && self.view.manages_servers() {
+        if !self.cancel_operation() && self.view.source().is_some() && self.view.manages_servers() {
             match (&intents.operation, &intents.promotion) {
                 (Some(operation), _) => self.advance_operation(operation),
                 (None, _) if self.start_operation() => {}

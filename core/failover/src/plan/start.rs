@@ -8,7 +8,7 @@ use super::Planner;
 use crate::choice::Verdict;
 use crate::precautions::busy;
 use crate::reconciler::Output;
-use crate::view::Stream;
+use crate::view::{Stream, View};
 
 /// A request waits this long for new observations of the servers, or for a step to finish.
 const CHECK_MS_MAX: u64 = 6_000;
@@ -76,6 +76,23 @@ impl Planner<'_> {
         }
     }
 
+    /// Abandons the operation if an operator has asked for that, and returns whether it did.
+    pub(super) fn cancel_operation(&mut self) -> bool {
+        let Some(token) = self.state.cancel else {
+            return false;
+        };
+        if let Some(operation) = &self.view.intents.operation {
+            let text = format!("The switchover to {} was canceled.", operation.to);
+            self.intents().abandon(&text);
+            return true;
+        }
+        self.state.cancel = None;
+        self.state
+            .out
+            .push_back(Output::Answer(token, too_late_to_cancel(self.view)));
+        false
+    }
+
     /// Answers a request whose operation is in the log, or that has waited too long.
     pub(super) fn expire_request(&mut self) {
         let Some(request) = &self.state.request else {
@@ -122,4 +139,13 @@ impl Planner<'_> {
                 .push_back(Output::Answer(request.token, refusal));
         }
     }
+}
+
+/// A promotion is never undone.
+pub(crate) fn too_late_to_cancel(view: &View<'_>) -> Option<Refusal> {
+    let origin = view.intents.promotion.as_ref()?.origin.as_ref()?;
+    let text = format!(
+        "The new source is already being promoted. To go back, run `kingbus switchover {origin}`."
+    );
+    Some(Refusal::rejected(text))
 }

@@ -48,7 +48,14 @@ pub(super) fn check_cluster(report: &mut Report, status: &Status, settings: &Nod
         let fix = "Add an [archive] section to the configuration of every node.";
         report.warn("archive", text, fix);
     }
-    report.otherwise_ok("archive", "An archive is configured.");
+    if let Some(error) = &settings.archive_error {
+        report.fail(
+            "archive",
+            error,
+            "Every node needs access to the same archive.",
+        );
+    }
+    report.otherwise_ok("archive", "This node can list the archive.");
 }
 
 fn voters(report: &mut Report, status: &Status) {
@@ -71,6 +78,18 @@ fn voters(report: &mut Report, status: &Status) {
         report.warn("voters", text, fix);
     }
     let quorum = count / 2 + 1;
+    let up = voters
+        .iter()
+        .filter(|one| !status.is_unreachable(one.node))
+        .count();
+    if up < count || status.leader.is_none() {
+        let text =
+            format!("{up} of {count} voters are known to be up, and {quorum} form a quorum.");
+        match up < quorum || status.leader.is_none() {
+            true => report.fail("voters", text, "Start the others, or repair the network."),
+            false => report.warn("voters", text, "Start the others, or replace them."),
+        }
+    }
     report.otherwise_ok(
         "voters",
         format!("{count} voters are configured, and {quorum} form a quorum."),
@@ -87,10 +106,28 @@ fn voters(report: &mut Report, status: &Status) {
 }
 
 fn nodes(report: &mut Report, status: &Status) {
-    let nodes = status.nodes.iter();
+    let nodes = status
+        .nodes
+        .iter()
+        .filter(|node| !status.is_unreachable(node.node));
     let nodes: Vec<_> = nodes
         .filter_map(|node| Some((node, node.report.as_ref()?)))
         .collect();
+    let is_unknown = |id: &u64| !nodes.iter().any(|(node, _)| node.node == *id);
+    if let Some(id) = status
+        .members
+        .iter()
+        .map(|member| member.node)
+        .find(is_unknown)
+    {
+        for check in ["versions", "clocks", "disk-space"] {
+            report.warn(
+                check,
+                format!("Node {id} has no current report, so this is unknown."),
+                "",
+            );
+        }
+    }
 
     let versions: BTreeSet<&str> = nodes.iter().map(|(_, health)| &*health.program).collect();
     let versions = Vec::from_iter(versions);

@@ -33,6 +33,8 @@ pub struct NodeSettings {
     /// The same for the MySQL port.
     pub replicas_allow_plaintext: bool,
     pub has_archive: bool,
+    /// Why this node could not archive if it were the leader.
+    pub archive_error: Option<String>,
     /// Describes each certificate that is invalid or expires soon.
     pub certificate_warnings: Vec<String>,
 }

@@ -2,6 +2,7 @@
 
 use kingbus_api::doctor::Verdict;
 use kingbus_api::failover::{CandidateStatus, FailoverStatus, Fence};
+use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
 use kingbus_failover::mysql::{FOREVER_MS, Observation};
 use kingbus_protocol::encryption::SslMode;
@@ -24,7 +25,8 @@ pub(super) fn check_source(report: &mut Report, source: &SourceEvidence, status:
     let mode = source.definition.encryption.mode;
     if mode < SslMode::VerifyCa {
         let text = format!("ssl_mode is {mode}, so the source's certificate is not verified.");
-        let fix = "Run `kingbus source set --ssl-mode verify_identity --ssl-ca FILE`.";
+        let fix = "Run `kingbus source set --ssl-mode verify_ca --ssl-ca FILE`, or use verify_identity if \
+            the certificate names the host.";
         report.warn("tls", text, fix);
     }
     report.otherwise_ok("tls", "The source's certificate is verified.");
@@ -39,6 +41,13 @@ pub(super) fn check_source(report: &mut Report, source: &SourceEvidence, status:
     }
     report.otherwise_ok("binlog-format", "binlog_format is ROW.");
 
+    if matches!(status.commits, Commits::Blocked | Commits::MayBeBlocked) {
+        report.fail(
+            "semi-sync",
+            "Commits on the source may be blocked.",
+            "See the alerts.",
+        );
+    }
     match source.definition.semi_sync {
         true => semi_sync(report, seen, status),
         false => report.warn(
@@ -93,11 +102,11 @@ fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {
         let text = "Other sessions can see a commit before kingbus has it.";
         report.warn("semi-sync", text, &change("wait_point", "'AFTER_SYNC'"));
     }
-    let needed = seen.variable("rpl_semi_sync_source_wait_for_replica_count");
+
     let others = seen
         .semi_sync_clients()
         .saturating_sub(status.semi_sync.into());
-    if others >= needed.parse().unwrap_or(1) {
+    if others >= seen.acknowledgements() {
         let text = "Other semi-sync replicas can acknowledge a commit before kingbus has it.";
         let fix = "Disable semi-sync on them, or let them replicate from kingbus.";
         report.warn("semi-sync", text, fix);

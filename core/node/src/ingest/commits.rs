@@ -24,11 +24,15 @@ pub(super) struct SemiSyncWatch {
     committing: GtidSet,
     /// Whether one of them was also committing at the probe before.
     is_stuck: bool,
+    /// Whether the other semi-sync replicas are enough for a commit.
+    pub(super) has_rivals: bool,
     /// What the leader last reported.
     reported: Commits,
     /// When the source was last probed while replication is paused.
     probed_at: Tick,
 }
+
+const REGAIN_QUORUM: &str = "Bring back the other nodes, or run `kingbus recover`";
 
 impl SemiSyncWatch {
     pub(super) fn connected(&mut self, facts: &SourceFacts) {
@@ -42,6 +46,7 @@ impl SemiSyncWatch {
     pub(super) fn probed(&mut self, facts: &SourceFacts) {
         let is_enabled = facts.semi_sync_enabled == Some(true);
         let committing = facts.owned.of_uuid(facts.server_uuid);
+        self.has_rivals = facts.has_spare_acknowledgements;
         self.is_stuck = is_enabled && committing.intersects(&self.committing);
         (self.is_enabled, self.committing) = (Some(is_enabled), committing);
     }
@@ -74,7 +79,7 @@ impl Ingest {
         if self.source_state(node, consensus) == SourceState::Streaming {
             return match watch.is_enabled == Some(true) {
                 _ if watch.is_stuck => Commits::Blocked,
-                true if !self.semi_sync => Commits::OtherReplicas,
+                true if !self.semi_sync || watch.has_rivals => Commits::OtherReplicas,
                 true if self.not_waiting_since.is_none() => Commits::Quorum,
                 true | false => Commits::Asynchronous,
             };
@@ -103,21 +108,24 @@ impl Ingest {
             (Commits::MayBeBlocked, _) if !has_leader => {
                 return Some(format!(
                     "Commits on the source {address} are blocked if it uses semi-sync: node {id} has \
-                     no quorum"
+                     no quorum. {REGAIN_QUORUM}"
                 ));
             }
-            (Commits::Blocked, _) if !has_leader => format!("node {id} has no quorum"),
+            (Commits::Blocked, _) if !has_leader => format!("node {id} has no quorum. {REGAIN_QUORUM}"),
             (Commits::Blocked, _) if !consensus.is_leader() => return None,
-            (Commits::Blocked, SourceState::Paused) => "replication is paused".to_owned(),
+            (Commits::Blocked, SourceState::Paused) => "replication is paused. Run `kingbus source \
+                resume`".to_owned(),
             (Commits::Blocked, SourceState::Streaming) if !self.semi_sync => {
-                "semi-sync is enabled there, but kingbus is configured not to acknowledge".to_owned()
+                "semi-sync is enabled there, but kingbus is configured not to acknowledge. Run `kingbus \
+                 source set --semi-sync`".to_owned()
             }
             (Commits::Blocked, SourceState::Streaming) => {
                 "a commit has been waiting for several seconds. Either a quorum has not stored it, or the \
                  source requires more than one acknowledgement"
                     .to_owned()
             }
-            (Commits::Blocked, _) => "kingbus is not replicating from it".to_owned(),
+            (Commits::Blocked, _) => "kingbus is not replicating from it. See the error of the \
+                source".to_owned(),
             _ => return None,
         };
         Some(format!(

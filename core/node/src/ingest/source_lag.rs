@@ -86,6 +86,12 @@ impl Ingest {
                                 acknowledgements"
             );
             all.push((Kind::SourceDoesNotWait, text));
+        } else if self.semi_sync && self.watch.has_rivals {
+            let text = format!(
+                "Another semi-sync replica of {address} can acknowledge a commit before kingbus has it. \
+                 Disable semi-sync on that replica, or raise rpl_semi_sync_source_wait_for_replica_count"
+            );
+            all.push((Kind::SourceDoesNotWait, text));
         }
         if let Some(source) = &node.applied.catalog.identity
             && node.applied.catalog.flavor().is_mariadb()

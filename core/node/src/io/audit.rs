@@ -37,7 +37,17 @@ impl Action {
                 Some(source) => (SET, format!("the source to {}", source.server())),
                 None => (REMOVE, "the source".to_owned()),
             },
-            AdminInput::UpdateSource { .. } => (CHANGE, "the settings of the source".to_owned()),
+            AdminInput::UpdateSource { update, .. } => {
+                let values = update.definition.as_ref().map(|source| {
+                    let (user, mode, semi_sync) =
+                        (&source.user, source.encryption.mode, source.semi_sync);
+                    format!(" to user {user}, ssl_mode {mode}, semi_sync {semi_sync}")
+                });
+                (
+                    CHANGE,
+                    format!("the settings of the source{}", values.unwrap_or_default()),
+                )
+            }
             AdminInput::Follow { follow, .. } => {
                 let verb = match follow {
                     true => ("resume", "Resumed"),
@@ -72,6 +82,8 @@ impl Action {
                     (START, format!("a {forced}switchover to {to}"))
                 }
                 Request::SkipHook => (("skip", "Skipped"), "the failing hook".to_owned()),
+                Request::Cancel => (("cancel", "Canceled"), "the switchover".to_owned()),
+                Request::Test(_) => return None,
             },
             AdminInput::SetLimits { limits, .. } => match limits {
                 Some(limits) => (SET, format!("the retention to {limits}")),

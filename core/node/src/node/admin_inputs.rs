@@ -137,14 +137,15 @@ impl Node {
                 }) => {
                     self.execute_or_forward(token, LeaderRequest::SwitchSource(to));
                 }
-                request
-                    if self
-                        .failover_handler()
-                        .require_version(token, Version::THIRD) =>
-                {
-                    self.execute_or_forward(token, LeaderRequest::Failover(request));
+                request => {
+                    let version = match request {
+                        Request::Switchover(_) | Request::SkipHook => Version::THIRD,
+                        Request::Test(_) | Request::Cancel => Version::FOURTH,
+                    };
+                    if self.failover_handler().require_version(token, version) {
+                        self.execute_or_forward(token, LeaderRequest::Failover(request));
+                    }
                 }
-                Request::Switchover(_) | Request::SkipHook => {}
             },
         }
     }

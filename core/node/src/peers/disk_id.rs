@@ -23,8 +23,8 @@ use crate::consensus::envelope::Envelope;
 use crate::state::NodeState;
 
 /// Advice for the operator.
-const REJOIN_ADVICE: &str =
-    "Start it with an empty data directory and run `kingbus members rejoin`";
+const REJOIN_ADVICE: &str = "Run `kingbus members rejoin` on it, after a restart with an empty data \
+    directory if it has any data";
 
 /// The disk IDs and votes that members reported in one term.
 #[derive(Debug, Default, Serialize)]

@@ -185,6 +185,7 @@ impl World {
             purged: GtidSet::new(),
             semi_sync: model.options.has_semi_sync,
             encrypted: false,
+            has_spare_acknowledgements: false,
             variables: Arc::default(),
             read_only: !model.is_writable(),
         }

@@ -44,6 +44,7 @@ impl World {
         self.judge_task(node, number, is_new);
         let work = match task {
             failover::Task::Resolve(_) => unreachable!("no candidate is an SRV name"),
+            failover::Task::Test(_) => unreachable!("the operator tests no settings"),
             failover::Task::Hook(hook) => {
                 self.in_process(0, process, move |world| world.ask_permit(id));
                 Work::Hook(hook)

@@ -351,7 +351,7 @@ impl Client {
             (200 | 202, _) => Ok(value),
             (401, _) if self.token.is_some() => {
                 let text = format!(
-                    "{} requires a token, and rejected the one given",
+                    "{} rejected the token. Check that it is that node's admin.token",
                     self.address
                 );
                 Err(Refusal::new(ErrorCode::Unauthorized, text))

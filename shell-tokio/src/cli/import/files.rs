@@ -213,6 +213,7 @@ impl Files {
             purged,
             semi_sync: false,
             encrypted: false,
+            has_spare_acknowledgements: false,
             variables: Arc::default(),
             read_only: false,
         })

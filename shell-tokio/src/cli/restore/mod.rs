@@ -23,6 +23,7 @@ pub(super) use self::steps::RestorePointArgs;
 use super::client::{Client, note};
 use super::confirm::ConfirmArgs;
 use super::find::{parse_position, search_statements};
+use super::interrupt::say_on_interrupt;
 use super::node_args::NodeArgs;
 use super::output::done;
 use super::progress::show;
@@ -84,6 +85,7 @@ impl RestoreArgs {
         let server = self.server.definition(&keys)?;
         // Searches and prompts can take long, so each phase has a connection of its own.
         let (executed, local) = session(&server, &keys, &client, |server, local| {
+            restore::check_channels(&server)?;
             Ok((server.observation().executed.clone(), local))
         })?;
         let point = self.point.resolve(&client, &executed)?;
@@ -98,10 +100,15 @@ impl RestoreArgs {
         session(&server, &keys, &client, |mut server, _| {
             restore::check(&mut server, &target, &settings)
         })?;
-        let plan = plan(&server, &point, &point.executed.minus(&executed), &settings);
+        let plan = plan(&server, &point, &point.executed.minus(&executed), &settings)
+            + "The checks have created and removed a stopped replication channel, to see the filters.\n";
         if !self.confirm.proceed("Restore?", || Ok(plan))? {
             return Ok(());
         }
+        say_on_interrupt(
+            "The server continues up to the target. Run this command again to verify the result, or STOP \
+             REPLICA there to stop it. Its replica_parallel_* variables stay changed until it restarts.",
+        );
         let began = Instant::now();
         let applied = session(&server, &keys, &client, |server, _| {
             let mut restore = Restore::start(server, &target, &settings)?;

@@ -2,6 +2,7 @@
 
 mod client_memory;
 mod cluster;
+mod mistakes;
 mod monitoring;
 mod quantities;
 mod readers;
@@ -161,7 +162,11 @@ impl ConfigReader<'_> {
             .and_then(|line| line.split_once('='));
         let key = key.map(|(key, _)| key.trim()).filter(is_key);
         let key = key.map_or(String::new(), |key| format!("{key}: "));
-        let what = user_input::without_value(error.message());
+        let hint = text
+            .lines()
+            .nth(line - 1)
+            .and_then(|line| mistakes::remedy(line, error.message()));
+        let what = hint.map_or_else(|| user_input::without_value(error.message()), str::to_owned);
         self.error(
             "",
             format!("line {line}: {key}{what}{copied}; kingbus.example.toml shows every key"),

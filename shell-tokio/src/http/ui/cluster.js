@@ -135,6 +135,7 @@ export function fenceState(fence) {
  */
 export function nodeState(node) {
   const report = currentReport(node);
+  if (!report && node.report?.role === 'learner') return ['warning', 'Unreachable learner'];
   if (!report) return ['critical', 'Unreachable'];
   if (report.disk === 'damaged') return ['critical', 'Corrupt'];
   if (report.role === 'candidate') return ['warning', 'Electing'];

@@ -215,6 +215,7 @@ impl LogWriter {
                     semi_sync_enabled: None,
                     version: VERSION.to_owned(),
                     encrypted: false,
+                    has_spare_acknowledgements: false,
                     server_id: 7,
                     server_uuid: SOURCE,
                     binlog_checksum: "CRC32".to_owned(),
