@@ -245,6 +245,16 @@ impl Dump {
         payload
     }
 
+    /// Returns the error with which the server answers the request.
+    pub fn refusal(&mut self) -> String {
+        while self.ready.len() <= FRAME_BYTES {
+            self.fill();
+        }
+        let ready = &self.buffer[self.ready.clone()];
+        assert_eq!(ready[HEADER_LEN], 0xff, "the dump has started");
+        String::from_utf8_lossy(&ready[FRAME_BYTES..]).into_owned()
+    }
+
     /// Reads up to the next start or commit of a transaction.
     ///
     /// # Panics

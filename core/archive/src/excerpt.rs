@@ -50,6 +50,9 @@ pub struct Excerpt {
     splitter: Splitter,
     is_wanted: bool,
     is_over: bool,
+    /// The length of the output so far.
+    len: u64,
+    is_shifted: bool,
 }
 
 impl Excerpt {
@@ -68,6 +71,8 @@ impl Excerpt {
             splitter: Splitter::verifying(),
             is_wanted: false,
             is_over: false,
+            len: MAGIC.len() as u64,
+            is_shifted: false,
         }
     }
 
@@ -95,10 +100,18 @@ impl Excerpt {
                 out.extend(MAGIC);
             }
             if !self.is_over && (self.is_wanted || piece.transaction.is_none()) {
+                self.is_shifted |=
+                    piece.offset == 0 && piece.transaction.is_some() && piece.position != self.len;
+                self.len += piece.bytes.len() as u64;
                 out.extend_from_slice(piece.bytes);
             }
             Ok(())
         })
+    }
+
+    /// Whether a transaction's offset in the output differs from its position on the source.
+    pub fn is_shifted(&self) -> bool {
+        self.is_shifted
     }
 
     /// Ends the input. Fails if the file is truncated.

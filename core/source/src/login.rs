@@ -30,8 +30,8 @@ const REQUEST_LEN: usize = 32;
 const MALFORMED: &str = "malformed handshake from the source. Is it a MySQL server?";
 
 const NO_KEY: &str = "the source requested the cleartext password, which is unsafe on an unencrypted \
-                      connection. Enable TLS on the source (ssl_cert, ssl_key), or use --public-key with \
-                      its public_key.pem, or --get-public-key on a trusted network";
+                      connection. Enable TLS (--ssl-mode, and ssl_cert on the source), or use --public-key \
+                      with its public_key.pem, or --get-public-key on a trusted network";
 
 const TLS: CapabilityFlags = CapabilityFlags::CLIENT_SSL;
 const ZLIB: CapabilityFlags = CapabilityFlags::CLIENT_COMPRESS;

@@ -46,6 +46,8 @@ const VERSION_BYTES_MAX: usize = 255;
 enum Step {
     Facts,
     Variables,
+    /// Lifts a global `sql_select_limit` that has cut the list of variables short.
+    LiftLimit,
     /// Identifies a server on which the first query failed.
     Kind,
     /// Counts the source's semi-sync replicas.
@@ -76,6 +78,7 @@ pub(super) struct Setup {
     pub(super) lease: Option<String>,
     reader: AnswerReader,
     facts: Option<SourceFacts>,
+    has_lifted_limit: bool,
     /// The error that shows the server is unsupported, kept while its kind is queried.
     lacks: Option<ServerError>,
 }
@@ -98,6 +101,7 @@ impl Setup {
             lease: None,
             reader: AnswerReader::default(),
             facts: None,
+            has_lifted_limit: false,
             lacks: None,
         };
         let command = setup.command(settings);
@@ -127,7 +131,7 @@ impl Setup {
     pub(super) fn what(&self) -> &'static str {
         match self.step {
             Step::Facts => "the version and GTID query",
-            Step::Variables => "the binlog format query",
+            Step::Variables | Step::LiftLimit => "the binlog format query",
             Step::Kind => "the server type query",
             Step::Lease => "the check of the lease",
             Step::Heartbeat => "the heartbeat setup",
@@ -153,6 +157,7 @@ impl Setup {
                 let names = names.collect::<Vec<_>>().join("', '");
                 format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}')")
             }
+            Step::LiftLimit => format!("SET sql_select_limit = {}", u64::MAX),
             Step::SemiSyncClients => "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%_clients'".to_owned(),
             Step::SemiSyncCount(_) => {
                 "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%_wait_for_%_count'".to_owned()
@@ -197,6 +202,15 @@ impl Setup {
                 self.facts = Some(checked(settings, facts)?);
                 return Ok(Some(Step::Variables));
             }
+            // `version_comment` sorts last, and every server has it.
+            (Step::Variables, Answer::Rows(rows))
+                if !self.has_lifted_limit
+                    && !rows.iter().any(|row| is_named(row, VERSION_COMMENT)) =>
+            {
+                self.has_lifted_limit = true;
+                return Ok(Some(Step::LiftLimit));
+            }
+            (Step::LiftLimit, _) => return Ok(Some(Step::Variables)),
             // These variables are optional, so a failure is ignored.
             (Step::Variables, answer) => {
                 if let Answer::Rows(rows) = answer {
@@ -299,6 +313,10 @@ fn counter(answer: &Answer) -> Option<u64> {
 }
 
 /// Whether a row of SHOW VARIABLES says that this one is on.
+fn is_named(row: &[Value], name: &str) -> bool {
+    matches!(row, [Some(variable), _] if variable == name.as_bytes())
+}
+
 fn is_on(row: &[Value], name: &str) -> bool {
     let is = |value: &Value, text: &str| value.as_deref() == Some(text.as_bytes());
     matches!(row, [variable, value] if is(variable, name) && is(value, "ON"))

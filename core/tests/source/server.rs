@@ -312,11 +312,15 @@ pub(crate) fn stream(events: &[Vec<u8>], semi_sync: bool) -> Vec<u8> {
 }
 
 #[test]
-fn variables_are_those_that_were_asked_for_and_the_source_has() {
+fn variables_are_those_that_were_asked_for_whatever_the_select_limit() {
     let mut wire = Wire::new(settings());
     wire.log_in();
     wire.next();
     wire.row(&FACTS);
+    wire.next();
+    wire.rows(&[&["binlog_format", "ROW"]]);
+    assert!(wire.next().1.starts_with(b"\x03SET sql_select_limit = "));
+    wire.says(1, OK);
     wire.next();
     let long = "x".repeat(240);
     wire.rows(&[

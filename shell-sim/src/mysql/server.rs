@@ -241,7 +241,8 @@ impl Server {
                 ))
             }
             ("SHOW", names) if names.contains("'read_only'") => {
-                let mut rows = vec![["read_only", "OFF"].map(str::to_owned).to_vec()];
+                let fixed = [["read_only", "OFF"], ["version_comment", "model"]];
+                let mut rows = Vec::from(fixed.map(|row| row.map(str::to_owned).to_vec()));
                 rows.extend(
                     source
                         .facts()

@@ -220,6 +220,9 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String>
             new.write(&block)?;
         }
         progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
+        if !file.whole {
+            super::file_order::warn_of_offsets(&file.name);
+        }
     }
     super::file_order::explain(to)?;
     // mysqlbinlog silently skips over a gap.

@@ -87,6 +87,9 @@ impl DumpArgs {
             })?;
             excerpt.finish().map_err(|text| file.with_name(&text))?;
             progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
+            if excerpt.is_shifted() {
+                file_order::warn_of_offsets(&file.name);
+            }
         }
         file_order::explain(&self.output_dir)?;
         let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();

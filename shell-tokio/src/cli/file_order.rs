@@ -41,6 +41,15 @@ pub(super) fn explain(directory: &Path) -> Result<(), String> {
     Ok(())
 }
 
+/// Warns that a file omits a part of the source's file.
+pub(super) fn warn_of_offsets(name: &str) {
+    note(&format!(
+        "warning: {name} omits transactions of the source's file, so its offsets differ from the \
+         positions that kingbus shows. Select by GTID, not with mysqlbinlog --start-position or \
+         --stop-position"
+    ));
+}
+
 fn binlog_names(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {

@@ -113,13 +113,8 @@ enum Command {
         /// Configuration file [default: ./kingbus.toml or /etc/kingbus/kingbus.toml]
         #[arg(value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Same as FILE
-        #[arg(
-            long = "config",
-            value_name = "FILE",
-            conflicts_with = "file",
-            env = "KINGBUS_CONFIG"
-        )]
+        /// Used if FILE is not given
+        #[arg(long = "config", value_name = "FILE", env = "KINGBUS_CONFIG")]
         named: Option<PathBuf>,
     },
     /// Run a node

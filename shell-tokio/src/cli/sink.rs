@@ -211,7 +211,9 @@ impl SinkCommand {
                 start,
                 confirm,
             } => match confirm.proceed("Reset it?", || {
-                sink.standing("A later position skips changes, and an earlier one repeats them.")
+                sink.standing(
+                    "A later position skips changes. An earlier one, or a snapshot, repeats them.",
+                )
             })? {
                 true => sink.change(Method::Post(json!(start)), "/reset", "Reset"),
                 false => Ok(()),

@@ -154,9 +154,10 @@ impl SourceCommand {
             } => {
                 let client = node.client()?;
                 let (body, before) = (source.body()?, client.ask(Method::Get, SETTINGS).ok());
-                if source.no_semi_sync {
-                    warn_of_semi_sync(&client);
-                }
+                let blocks_commits = source.no_semi_sync && commits_wait(&client);
+                let needs_key = body["ssl_mode"] == "disabled"
+                    && body["public_key"].is_null()
+                    && body["get_public_key"] != true;
                 match &body {
                     _ if source.is_complete() => {
                         store_settings(&client, &Method::Put(body), "/source", force)?
@@ -168,6 +169,13 @@ impl SourceCommand {
                     }
                     _ => store_settings(&client, &Method::Patch(body), "/v1/source", force)?,
                 };
+                warn_of_blocked_commits(blocks_commits);
+                if needs_key {
+                    note(
+                        "warning: without TLS, a caching_sha2_password account needs --public-key or \
+                         --get-public-key once the source has restarted",
+                    );
+                }
                 detail("Saved the source's settings.\n")?;
                 if let (Some(before), Ok(after)) = (before, client.ask(Method::Get, SETTINGS)) {
                     detail(&changes(&before, &after))?;
@@ -176,8 +184,9 @@ impl SourceCommand {
             }
             SourceCommand::Unset(node) => {
                 let client = node.client()?;
-                warn_of_semi_sync(&client);
+                let blocks_commits = commits_wait(&client);
                 client.ask(Method::Delete, "/source")?;
+                warn_of_blocked_commits(blocks_commits);
                 message("Removed the source.")
             }
             SourceCommand::Candidates(node) => CandidatesCommand::List(node).run(),
@@ -193,8 +202,9 @@ impl SourceCommand {
             SourceCommand::SkipHook(node) => FailoverCommand::SkipHook(node).run(),
             SourceCommand::Pause(node) => {
                 let client = node.client()?;
-                warn_of_semi_sync(&client);
+                let blocks_commits = commits_wait(&client);
                 client.ask(Method::Post(json!({})), "/v1/source/pause")?;
+                warn_of_blocked_commits(blocks_commits);
                 message("Paused replication until `kingbus source resume`.")
             }
             SourceCommand::Resume(node) => {
@@ -215,10 +225,13 @@ impl SourceCommand {
     }
 }
 
-fn warn_of_semi_sync(client: &Client) {
-    if status::fetch_status(client)
+fn commits_wait(client: &Client) -> bool {
+    status::fetch_status(client)
         .is_ok_and(|now| leaders_source(&now.status).commits == Commits::Quorum)
-    {
+}
+
+fn warn_of_blocked_commits(are_blocked: bool) {
+    if are_blocked {
         note(
             "warning: commits on the source wait for kingbus. They are now blocked until kingbus \
              acknowledges again or semi-sync is disabled on the source",

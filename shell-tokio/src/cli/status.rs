@@ -123,7 +123,10 @@ pub(super) fn wait_until_streaming(client: &Client) -> String {
             }
             (Some(SourceState::Failed), Some(error)) => {
                 // The exit code is 0, so a script that discards the output would not notice.
-                note("warning: the settings are saved, but replication has stopped");
+                note(
+                    "warning: the settings are saved, but replication has stopped. That blocks semi-sync \
+                     commits",
+                );
                 return format!("Cannot replicate from the source: {error}\n");
             }
             (Some(SourceState::Paused), _) => {

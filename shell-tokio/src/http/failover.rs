@@ -103,8 +103,17 @@ pub(super) async fn candidates(port: Port) -> Result<Json<FailoverStatus>, Respo
             "Only the leader checks the candidates, and there is none. See `kingbus status`.";
         return Err(node_refusal(Refusal::new(ErrorCode::NoLeader, text)));
     }
-    let failover_state = leaders_source(&status).failover_state.clone();
-    Ok(Json(failover_state.unwrap_or_default()))
+    // The leader's report may be older than a change that this node has just confirmed.
+    let policy = port.catalog().await?.failover_state.policy;
+    Ok(Json(FailoverStatus {
+        after_ms: policy.after_ms,
+        promotes: policy.promotes,
+        attaches_old_source: policy.attaches,
+        ..leaders_source(&status)
+            .failover_state
+            .clone()
+            .unwrap_or_default()
+    }))
 }
 
 pub(super) async fn add(

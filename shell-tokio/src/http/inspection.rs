@@ -284,7 +284,7 @@ async fn range(
     };
     let last = last(streams, "until", until.unwrap_or("latest")).await?;
     if first > last + 1 {
-        return Err("the range ends before it starts. Give an earlier since".into());
+        return Err("the range ends before it starts. Check `since` and `until`".into());
     }
     Ok(first..=last)
 }

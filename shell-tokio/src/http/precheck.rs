@@ -57,7 +57,7 @@ impl Port {
             ErrorCode::Rejected if replaces_working => {
                 let text = format!(
                     "The new settings do not work, so nothing was changed: {text}. To store them anyway, \
-                     use --force."
+                     use --force, or ?force=true over HTTP."
                 );
                 Err(refused(StatusCode::CONFLICT, Refusal::rejected(text)))
             }

@@ -36,7 +36,8 @@ impl Port {
             .await
             .map_err(|refusal| unavailable(refusal.text))?;
         let history = self.tracker.current(&requests).await.map_err(unavailable)?;
-        let text = "there is no schema history. Run `kingbus schema snapshot`";
+        let text = "there is no schema history. `kingbus status` shows any missing GRANT; then run \
+            `kingbus schema snapshot`";
         let history = history.ok_or_else(|| error(StatusCode::NOT_FOUND, text))?;
         let source = self
             .tracker

@@ -269,7 +269,7 @@ async fn range(streams: &Streams, since: &str, until: &str) -> Result<Scope, Fai
     };
     let last = change_range::last_scn(&streams.dumps, &streams.node, &until).await?;
     if last.is_some_and(|last| last.number() + 1 < first) {
-        return Err("the range ends before it starts. Give an earlier since".into());
+        return Err("the range ends before it starts. Check `since` and `until`".into());
     }
     let newest = streams.node.current_status().await?.scn.number();
     Ok(Scope {

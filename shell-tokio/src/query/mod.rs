@@ -69,7 +69,8 @@ impl QuerySession {
         let [id, uuid, comment, gtid_mode] = identity.unwrap_or_default();
         if comment.starts_with("kingbus") || gtid_mode != "ON" {
             let text = format!(
-                "{} cannot be the query server. Choose a MySQL server with gtid_mode = ON.",
+                "{} is a kingbus node or does not use GTIDs, so it cannot be the query server. Choose a \
+                 MySQL server with gtid_mode = ON.",
                 server.server()
             );
             return Err(Refusal::new(ErrorCode::InvalidRequest, text));

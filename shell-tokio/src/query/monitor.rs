@@ -17,16 +17,22 @@ use crate::secret::Keys;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// A new login at this interval shows that the account still works.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
+
 pub async fn run(node: Arc<NodeHandle>, archive: Arc<Archive>, keys: Keys) {
     let changed = node
         .events
         .subscribe(|event| matches!(event, Event::CdcChanged | Event::CaughtUp));
-    let mut session = None;
+    let (mut session, mut logged_in) = (None, Instant::now());
     while let Some(status) = node.next_status().await {
         if status.leader != Some(status.node) || status.query_server.is_none() {
             session = None;
             changed.wait().await;
             continue;
+        }
+        if logged_in.elapsed() >= LOGIN_INTERVAL {
+            (session, logged_in) = (None, Instant::now());
         }
         let health = check(&node, &archive, &keys, &mut session, &status.executed).await;
         let health = health.unwrap_or_else(|refusal| QueryServerHealth {

@@ -94,7 +94,7 @@ fn files_are_dumped_imported_and_verified() {
     assert_eq!(changes(&place, &format!("{uuid}:6")), [5, 6]);
     assert_eq!(changes("scn:5", &found(8)[2]), [6, 7]);
     let to = scratch.directory("by-name");
-    done(
+    let output = done(
         node,
         &[
             "dump",
@@ -107,6 +107,7 @@ fn files_are_dumped_imported_and_verified() {
         ],
     );
     assert_eq!(numbers(&to), [5, 6, 7]);
+    assert!(output.contains("its offsets differ"), "{output}");
 
     done(
         node,

@@ -88,4 +88,5 @@ fn broken_settings_are_refused_and_a_switchover_can_be_canceled() {
         &text,
         &["2 of 3 voters are known to be up", "has no current report"],
     );
+    assert!(!text.contains("All nodes run the same version"), "{text}");
 }

@@ -119,15 +119,8 @@ pub fn flavors_stay_apart(version: Version) {
         "START SLAVE",
     ]);
     wait_io_error(&replica, "--listen-port");
-    let shared = node.port();
-    let refusal = std::panic::catch_unwind(|| Dump::start_mariadb(shared, 7, "0-1-1").read())
-        .expect_err("refused");
-    assert!(
-        refusal
-            .downcast::<String>()
-            .expect("text")
-            .contains("The source is MySQL")
-    );
+    let refusal = Dump::start_mariadb(node.port(), 7, "0-1-1").refusal();
+    assert!(refusal.contains("The source is MySQL"), "{refusal}");
     follow(mysql, &[port]);
     wait_io_error(mysql, "MariaDB");
 }

@@ -15,6 +15,10 @@ use kingbus_tests::proxy::Proxy;
 
 /// Feeds the SQL to a `mysql` client with awkward settings that continues after errors. Returns its output.
 pub fn undo(stage: &Stage, arguments: &[&str]) -> String {
+    undo_as(stage, "root", arguments)
+}
+
+fn undo_as(stage: &Stage, user: &str, arguments: &[&str]) -> String {
     let (printed, file) = (
         stage.node().succeeds(&[&["undo"], arguments].concat()),
         stage.scratch.path().join("undo.sql"),
@@ -25,7 +29,8 @@ pub fn undo(stage: &Stage, arguments: &[&str]) -> String {
     )
     .expect("written");
     let output = Command::new(binaries::mysql_tool_of(stage.source.version(), "mysql"))
-        .args(["--no-defaults", "--user=root", "--force", "--safe-updates", "--default-character-set=latin1"])
+        .args(["--no-defaults", "--force", "--safe-updates", "--default-character-set=latin1"])
+        .arg(format!("--user={user}"))
         .arg("--init-command=SET time_zone = '-09:30', sql_mode = 'ANSI,TRADITIONAL,PAD_CHAR_TO_FULL_LENGTH'")
         .arg(format!("--socket={}", stage.source.socket().display()))
         .stdin(File::open(file).expect("the script"))
@@ -113,6 +118,17 @@ fn later_changes_survive_and_obstacles_are_named() {
     refuses(&update, "the trigger audit");
     stage.run(&["REVOKE TRIGGER ON *.* FROM reader"]);
     assert!(undo(&stage, &[&update]).contains("Triggers of d.t would fire"));
+    stage.run(&[
+        "CREATE USER editor",
+        "GRANT SELECT, UPDATE ON d.* TO editor",
+    ]);
+    assert!(undo_as(&stage, "editor", &[&update]).contains("needs the TRIGGER privilege"));
+    stage.run(&["GRANT TRIGGER ON d.* TO editor"]);
+    let output = undo_as(&stage, "editor", &[&update]);
+    assert!(
+        output.contains("would fire") && !output.contains("TRIGGER privilege"),
+        "{output}"
+    );
     stage.run(&["ALTER TABLE d.t ADD c INT FIRST"]);
     refuses(&update, "ADD c INT");
     assert_eq!(

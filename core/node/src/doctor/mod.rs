@@ -99,10 +99,10 @@ impl Report {
         self.add(check, Verdict::Skipped, text, "");
     }
 
-    /// Ends a check, which has passed unless it has just added a result.
+    /// Ends a check, which has passed unless it has added a result.
     fn otherwise_ok(&mut self, check: &str, text: impl Into<String>) {
-        let is_same = |last: &Diagnosis| last.subject == self.subject && last.check == check;
-        if !self.all.last().is_some_and(is_same) {
+        let is_same = |one: &Diagnosis| one.subject == self.subject && one.check == check;
+        if !self.all.iter().any(is_same) {
             self.add(check, Verdict::Ok, text, "");
         }
     }

@@ -6,6 +6,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::apply::{CheckpointContext, count};
 use kingbus_log::state::base::Base;
 use kingbus_log::state::catalog::Command;
+use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::meta::Change;
 
 use super::Node;
@@ -91,11 +92,17 @@ impl Node {
     /// Answers the request that proposed a command, and notifies the components that it concerns.
     fn command_applied(&mut self, command: &Command) {
         self.failover.command_applied(command);
-        if let Command::SetSource { by: 1.., .. }
-        | Command::UpdateSource { by: 1.., .. }
-        | Command::Follow { by: 1.., .. }
-        | Command::ChangeFailover { by: 1.., .. } = command
-        {
+        let is_configured = match command {
+            Command::Cdc { change, .. } => matches!(**change, CdcChange::SetQueryServer(_)),
+            _ => matches!(
+                command,
+                Command::SetSource { by: 1.., .. }
+                    | Command::UpdateSource { by: 1.., .. }
+                    | Command::Follow { by: 1.., .. }
+                    | Command::ChangeFailover { by: 1.., .. }
+            ),
+        };
+        if is_configured {
             self.out.push_back(Effect::Event(Event::ServerConfigured));
         }
         match command {

@@ -37,8 +37,13 @@ pub fn add_facts(
         sql::table(name),
     ];
     let shows_triggers = |(privileges, object): (&str, &str)| {
-        (privileges.contains("TRIGGER") || privileges.contains("ALL PRIVILEGES"))
-            && objects.iter().any(|one| object.starts_with(one))
+        (privileges.contains("TRIGGER") || privileges.contains("ALL PRIVILEGES")) && {
+            // ANSI_QUOTES changes the quotes, and an underscore may be escaped.
+            let plain = object.replace('"', "`").replace("\\_", "_");
+            objects
+                .iter()
+                .any(|one| object.starts_with(one) || plain.starts_with(one))
+        }
     };
     facts.sees_triggers |= grants
         .iter()
@@ -61,7 +66,32 @@ pub(super) fn triggers((database, table): &Name) -> String {
     )
 }
 
-/// Returns the same for the foreign keys that refer to it.
+/// Returns clauses that have a row unless the session's account is seen to have `TRIGGER` on a table. The
+/// privileges of roles are not listed. The quotes of a grantee, and the backslash before an underscore in a
+/// database name, are removed.
+pub(super) fn hidden_triggers((database, table): &Name) -> String {
+    let (database, table) = (sql::text(database), sql::text(table));
+    let levels = [
+        ("USER", String::new()),
+        (
+            "SCHEMA",
+            format!(" AND REPLACE(TABLE_SCHEMA, CHAR(92 USING ascii), '') = {database}"),
+        ),
+        (
+            "TABLE",
+            format!(" AND TABLE_SCHEMA = {database} AND TABLE_NAME = {table}"),
+        ),
+    ];
+    let conditions = levels.map(|(level, object)| {
+        format!(
+            "NOT EXISTS (SELECT 1 FROM information_schema.{level}_PRIVILEGES WHERE PRIVILEGE_TYPE = \
+             'TRIGGER' AND REPLACE(GRANTEE, CHAR(39 USING ascii), '') = CURRENT_USER(){object})"
+        )
+    });
+    format!("FROM DUAL WHERE {}", conditions.join(" AND "))
+}
+
+/// Returns the FROM and WHERE clauses for the foreign keys that refer to a table.
 pub(super) fn references((database, table): &Name) -> String {
     format!(
         "FROM information_schema.KEY_COLUMN_USAGE AS k JOIN information_schema.REFERENTIAL_CONSTRAINTS \
@@ -70,4 +100,24 @@ pub(super) fn references((database, table): &Name) -> String {
         sql::text(database),
         sql::text(table)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trigger_privilege_is_found_however_the_grant_is_quoted() {
+        for (object, sees_triggers) in [
+            ("`my_shop`.*", true),
+            ("\"my_shop\".\"t\"", true),
+            ("`my\\_shop`.*", true),
+            ("`shop`.*", false),
+        ] {
+            let (mut facts, mut replies) = (TableFacts::default(), <[Rows; 5]>::default());
+            replies[4] = vec![vec![format!("GRANT SELECT, TRIGGER ON {object} TO dba")]];
+            add_facts(&mut facts, &("my_shop".to_owned(), "t".to_owned()), replies);
+            assert_eq!(facts.sees_triggers, sees_triggers, "{object}");
+        }
+    }
 }

@@ -140,7 +140,11 @@ impl Plan {
             let text = format!(
                 "This cannot be undone completely.\n{}{}",
                 self.obstacles_text(),
-                if self.rows() > 0 { &rest } else { "" }
+                if self.rows() > 0 {
+                    &rest
+                } else {
+                    "No row change is left to undo."
+                }
             );
             return Err(Refusal::rejected(text.trim_end()));
         }
@@ -384,8 +388,8 @@ impl PlannedTable {
             ),
             (
                 is_seen && !facts.sees_triggers,
-                "triggers are unknown, because the replication and query accounts lack the TRIGGER \
-                 privilege. The SQL checks for them again.",
+                "triggers are unknown, because no account that kingbus has used has the TRIGGER privilege. \
+                 The SQL checks for them again, and needs that privilege.",
             ),
             (
                 is_seen && !["InnoDB", "ROCKSDB"].contains(&facts.engine.as_str()),

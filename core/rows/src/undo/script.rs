@@ -468,6 +468,12 @@ fn guards(table: &PlannedTable, ignored: &[Obstacle]) -> Vec<(String, String)> {
             clauses,
             format!("Triggers of {label} would fire; see kingbus undo --ignore"),
         ));
+        if !table.facts.sees_triggers {
+            all.push((
+                facts::hidden_triggers(name),
+                format!("Checking {label} for triggers needs the TRIGGER privilege; see kingbus undo --host"),
+            ));
+        }
     }
     if !ignored.contains(&Obstacle::Cascades)
         && table.changes.inserts > 0

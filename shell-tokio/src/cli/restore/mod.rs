@@ -183,7 +183,7 @@ fn only_statement(client: &Client, text: &str, executed: &GtidSet) -> Result<Pos
         }
         [] => Err(format!(
             "No statement since the backup contains `{text}`. Look for it with `kingbus find --text`, \
-             and check that the backup is older."
+             and check that this server holds an older backup and is not the source."
         )),
         all => Err(all.iter().fold(
             format!(

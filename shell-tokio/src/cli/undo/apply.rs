@@ -148,8 +148,8 @@ impl Server {
                 .map_err(|text| {
                     progress::show("");
                     format!(
-                        "{text}\n{before} of {total} row changes are committed, and any in non-transactional \
-                         tables. To resume, run the same command in this directory."
+                        "{text}\n{before} of {total} row changes are committed. Non-transactional tables may \
+                         have more. To resume, run the same command in this directory."
                     )
                 })?;
             let after = journal.state.committed.processed;

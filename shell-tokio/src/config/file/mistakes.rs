@@ -12,7 +12,7 @@ pub(super) fn remedy(line: &str, error: &str) -> Option<&'static str> {
         let alone = toml::from_str::<File>(line).err();
         let is_top_level =
             is_toml && alone.is_none_or(|error| !error.message().starts_with("unknown field"));
-        is_top_level.then_some("this key belongs to no section. Move it above the first [section]")
+        is_top_level.then_some("this is a top-level key. Move it above the first [section]")
     } else if is_switch && (!is_toml || error.contains("boolean")) {
         Some("write true or false, without quotes")
     } else {
