@@ -63,7 +63,9 @@ export function switchOver(status, candidate) {
     .filter((one) => one.forceable);
   const run = (/** @type {boolean} */ isDryRun) => {
     /** @type {Schema<'NewSwitch'>} */
-    const body = { to, force: force.checked, attach_old_source: attach.checked, dry_run: isDryRun };
+    const body = {
+      to, force: force.checked, attach_old_source: attach.checked, dry_run: isDryRun, cancel: false,
+    };
     return runOperation('/v1/source/switch', body);
   };
   const accept = confirm(`Switch over to ${to}?`, 'Switch over', [
