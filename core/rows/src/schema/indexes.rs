@@ -149,11 +149,22 @@ impl Indexes {
     /// Returns the columns of the unique index that the server uses if no primary key is declared:
     /// none if no index qualifies, and `None` if that cannot be determined.
     pub(super) fn promoted_key(&self, columns: &[Column]) -> Option<Vec<usize>> {
-        for index in self
-            .0
-            .iter()
-            .filter(|index| !matches!(index.kind, IndexKind::Other | IndexKind::Hashed))
-        {
+        let all = self.0.iter();
+        let all = all.filter(|index| !matches!(index.kind, IndexKind::Other | IndexKind::Hashed));
+        // MariaDB does not rank a formerly hashed index by its prefixes.
+        let may_be_first = |index: &Index| {
+            let mut parts = index.parts.iter();
+            index.kind == IndexKind::Doubtful
+                && parts.any(|part| {
+                    let column = position(columns, &part.column).map(|at| &columns[at]);
+                    part.prefix.is_some()
+                        && column.and_then(|column| part.qualifies(column)) != Some(false)
+                })
+        };
+        if all.clone().any(may_be_first) {
+            return None;
+        }
+        for index in all {
             let key = index.positions(columns)?;
             let parts = index.parts.iter().zip(&key);
             let verdicts: Vec<_> = parts
