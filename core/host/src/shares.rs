@@ -8,6 +8,10 @@ use kingbus_base::types::StreamId;
 /// The busy streams share this much cache, and as much again for binlog that is not committed yet.
 const POOL_BYTES: usize = 64 << 20;
 
+/// The busy streams share this much uncommitted binlog while commits are queueing, and each keeps the second.
+const CONGESTED_POOL_BYTES: usize = 256 << 10;
+const CONGESTED_BYTES_MIN: usize = 32 << 10;
+
 /// More does not make one stream faster.
 const STREAM_BYTES_MAX: usize = 16 << 20;
 
@@ -29,6 +33,8 @@ const DEFAULT_SEGMENTS: u64 = 4;
 pub struct Share {
     pub cache_bytes: usize,
     pub uncommitted_bytes: usize,
+    /// What remains of that while commits are queueing.
+    pub uncommitted_bytes_min: usize,
     pub segment_bytes: u64,
     /// The free disk space, less what is reserved for the other streams.
     pub free_bytes: u64,
@@ -39,6 +45,7 @@ impl Share {
     pub const MIN: Share = Share {
         cache_bytes: 128 << 10,
         uncommitted_bytes: 128 << 10,
+        uncommitted_bytes_min: 128 << 10,
         segment_bytes: 8 << 20,
         free_bytes: u64::MAX,
     };
@@ -83,6 +90,10 @@ impl Shares {
                 Share {
                     cache_bytes: memory.max(Share::MIN.cache_bytes),
                     uncommitted_bytes: memory.max(Share::MIN.uncommitted_bytes),
+                    uncommitted_bytes_min: match is_busy(id) {
+                        true => (CONGESTED_POOL_BYTES / busy).max(CONGESTED_BYTES_MIN),
+                        false => Share::MIN.uncommitted_bytes_min,
+                    },
                     segment_bytes: segment(status),
                     free_bytes: free_bytes.saturating_sub(reserve - own_reserve),
                 },

@@ -35,6 +35,7 @@ mod session;
 pub mod settings;
 mod setup;
 mod stored_binlog;
+mod window;
 
 pub use assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 pub use chunks::{FEW_BYTES, FEW_CHUNKS, UNCOMMITTED_BYTES_MAX};
@@ -46,6 +47,7 @@ pub use release::Release;
 pub use row_reader::RowReader;
 pub use session::Session;
 pub use stored_binlog::{StoredFile, number, raised};
+pub use window::Window;
 
 /// The settings of a connection to a source.
 #[derive(Clone)]

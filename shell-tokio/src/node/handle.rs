@@ -91,7 +91,7 @@ pub struct NodeHandle {
     pub host: Arc<HostHandle>,
     /// Each source connection holds a clone, including one that another node is taking over.
     pub source_connections: Arc<()>,
-    uncommitted_max: AtomicUsize,
+    uncommitted_bounds: [AtomicUsize; 2],
     copy_status: Mutex<Option<CopyStatus>>,
 }
 
@@ -111,7 +111,7 @@ impl NodeHandle {
             stream: StreamId::DEFAULT,
             host: Arc::default(),
             source_connections: Arc::default(),
-            uncommitted_max: AtomicUsize::new(Share::MIN.uncommitted_bytes),
+            uncommitted_bounds: [Share::MIN.uncommitted_bytes; 2].map(AtomicUsize::new),
             copy_status: Mutex::default(),
         }
     }
@@ -136,13 +136,18 @@ impl NodeHandle {
             .unwrap_or_else(PoisonError::into_inner) = Some(status);
     }
 
-    /// Returns the stream's share of uncommitted binlog. The default stream has a budget of its own.
-    pub fn uncommitted_max(&self) -> Option<usize> {
-        (self.stream != StreamId::DEFAULT).then(|| self.uncommitted_max.load(Ordering::Relaxed))
+    /// Returns the lowest and highest limit of uncommitted binlog. The default stream has a budget of
+    /// its own.
+    pub fn uncommitted_bounds(&self) -> Option<[usize; 2]> {
+        let bounds = self.uncommitted_bounds.each_ref();
+        (self.stream != StreamId::DEFAULT)
+            .then(|| bounds.map(|bound| bound.load(Ordering::Relaxed)))
     }
 
-    pub fn set_uncommitted_max(&self, bytes: usize) {
-        self.uncommitted_max.store(bytes, Ordering::Relaxed);
+    pub fn set_uncommitted_bounds(&self, share: Share) {
+        let [min, max] = &self.uncommitted_bounds;
+        min.store(share.uncommitted_bytes_min, Ordering::Relaxed);
+        max.store(share.uncommitted_bytes, Ordering::Relaxed);
     }
 
     pub async fn change_registry(&self, change: Box<RegistryChange>) -> Result<(), Refusal> {

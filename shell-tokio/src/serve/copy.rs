@@ -69,7 +69,7 @@ impl Resources {
 impl CopyHandle {
     pub(super) fn set_share(&self, share: Share) {
         self.cache.set_limit(share.cache_bytes);
-        self.node.set_uncommitted_max(share.uncommitted_bytes);
+        self.node.set_uncommitted_bounds(share);
         for input in [
             DiskInput::SegmentBytes(share.segment_bytes),
             DiskInput::Free(share.free_bytes),

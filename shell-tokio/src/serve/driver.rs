@@ -3,16 +3,15 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::Node;
-use kingbus_core::node::config::CONFIRM_MS;
 use kingbus_core::node::io::{Effect, Event, Input, PeerInput};
 use kingbus_core::server::StoredAccounts;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
+use super::ticker::Ticker;
 use crate::disk::Disk;
 use crate::node::event_log;
 use crate::node::handle::NodeHandle;
@@ -27,14 +26,8 @@ use crate::source::Connector;
 /// Maximum number of inputs per batch.
 const BATCH_MAX: usize = 64;
 
-/// Maximum number of ticks to catch up on after a stall. The rest are dropped, so that a frozen
-/// process does not declare its peers unreachable before it has read their messages.
-const TICKS_BEHIND_MAX: u32 = 5;
-
 /// Interval at which the node receives the wall-clock time.
 const CLOCK_TICKS: u64 = 10_000 / TICK_MS;
-
-const TICK: Duration = Duration::from_millis(TICK_MS);
 
 /// Interval at which the node's state is published for the host.
 const PUBLISH_TICKS: u64 = 500 / TICK_MS;
@@ -71,8 +64,7 @@ pub struct Driver {
     recording: Option<Recording>,
     /// Ticks since startup.
     ticks: u64,
-    /// All streams tick at whole intervals from this time, so the thread wakes once for all of them.
-    epoch: Instant,
+    ticker: Ticker,
 }
 
 /// Why the driver stopped unexpectedly.
@@ -100,13 +92,17 @@ impl Driver {
         epoch: Instant,
     ) -> Driver {
         Driver {
+            ticker: Ticker::new(
+                epoch,
+                Instant::now(),
+                matches!(outlets.network, Network::Shared(_)),
+            ),
             node,
             inputs,
             outlets,
             own: VecDeque::new(),
             recording,
             ticks: 0,
-            epoch,
         }
     }
 
@@ -123,43 +119,38 @@ impl Driver {
 
     async fn drive(&mut self, mut stop: oneshot::Receiver<()>) -> Result<(), DriverError> {
         self.effects()?;
-        let mut due = self.tick_after(Instant::now());
-        let tick = sleep_until(due);
-        tokio::pin!(tick);
+        let timer = sleep_until(self.ticker.plan());
+        tokio::pin!(timer);
         let (mut from_disk, mut inputs) = (Vec::new(), Vec::new());
         loop {
-            tokio::select! {
+            let has_expired = tokio::select! {
                 biased;
                 _ = &mut stop => return Ok(()),
-                () = &mut tick => {
-                    due = self.ticks(due)?;
-                    tick.as_mut().reset(due);
-                }
-                _ = self.inputs.disk.recv_many(&mut from_disk, BATCH_MAX) => {
-                    for input in from_disk.drain(..) {
-                        self.step(Input::Disk(input))?;
-                    }
-                }
-                _ = self.inputs.inputs.recv_many(&mut inputs, BATCH_MAX) => {
-                    for input in inputs.drain(..) {
-                        self.step(input)?;
-                    }
-                }
+                () = &mut timer => true,
+                _ = self.inputs.disk.recv_many(&mut from_disk, BATCH_MAX) => false,
+                _ = self.inputs.inputs.recv_many(&mut inputs, BATCH_MAX) => false,
+            };
+            if has_expired || self.ticker.is_batching() {
+                self.deliver_ticks()?;
+            }
+            for input in from_disk.drain(..).map(Input::Disk).chain(inputs.drain(..)) {
+                self.ticker.observe(&input);
+                self.step(input)?;
+            }
+            let wake = self.ticker.plan();
+            if has_expired || wake != timer.deadline() {
+                timer.as_mut().reset(wake);
             }
         }
     }
 
-    /// Delivers the ticks that are due and returns the time of the next one.
-    fn ticks(&mut self, mut due: Instant) -> Result<Instant, DriverError> {
-        let now = Instant::now();
-        if due + Duration::from_millis(CONFIRM_MS) < now {
+    fn deliver_ticks(&mut self) -> Result<(), DriverError> {
+        let due = self.ticker.take(Instant::now());
+        if due.follows_stall {
             self.step(Input::Resumed)?;
             self.step(Input::Clock(os::unix_time()))?;
         }
-        for _ in 0..TICKS_BEHIND_MAX {
-            if due > now {
-                return Ok(due);
-            }
+        for _ in 0..due.count {
             self.step(Input::Tick)?;
             self.ticks += 1;
             if self.ticks % CLOCK_TICKS == 1 {
@@ -171,14 +162,8 @@ impl Driver {
             if !self.outlets.disk.tick() {
                 return Err(DriverError::DiskGone);
             }
-            due += TICK;
         }
-        Ok(self.tick_after(now))
-    }
-
-    fn tick_after(&self, time: Instant) -> Instant {
-        let ticks = (time - self.epoch).as_millis() as u64 / TICK_MS;
-        self.epoch + Duration::from_millis((ticks + 1) * TICK_MS)
+        Ok(())
     }
 
     fn step(&mut self, input: Input) -> Result<(), DriverError> {

@@ -10,6 +10,7 @@ mod ports;
 pub(crate) mod reload;
 mod stream;
 pub mod systemd;
+mod ticker;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -22,6 +22,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BufMut as _;
 use bytes::BytesMut;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::Uuid;
@@ -29,7 +30,7 @@ use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::{SourceEffect, SourceInput};
 
 use kingbus_core::source::lease::{Claim, Permission};
-use kingbus_core::source::{Failure, Input, Output, Retry, Session, Settings};
+use kingbus_core::source::{Failure, Input, Output, Retry, Session, Settings, Window};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval, timeout};
@@ -142,6 +143,7 @@ impl Connector {
                     inbox: self.inbox.clone(),
                     orders: received,
                     given: VecDeque::new(),
+                    window: Window::default(),
                     claim,
                     login: None,
                     lease: None,
@@ -216,8 +218,9 @@ struct Connection {
     address: String,
     inbox: Inbox,
     orders: mpsc::UnboundedReceiver<Input>,
-    /// When each uncommitted chunk was passed to the node.
-    given: VecDeque<(u64, Instant)>,
+    /// The number and size of each uncommitted chunk, and when it was passed to the node.
+    given: VecDeque<(u64, usize, Instant)>,
+    window: Window,
     claim: Claim,
     /// `None` once the login has succeeded.
     login: Option<Login>,
@@ -333,6 +336,7 @@ impl Connection {
     ) -> Result<std::convert::Infallible, CloseReason> {
         let mut began = Instant::now();
         let mut ticks = interval(TICK);
+        let mut read_bytes_max = usize::MAX;
         loop {
             let reads = session.wants_input();
             let mut read_bytes = 0;
@@ -346,7 +350,7 @@ impl Connection {
                     }
                 },
                 _ = ticks.tick() => Input::Tick(began.elapsed().as_millis() as u64),
-                read = read(&mut wire.stream, &mut session), if reads => match read {
+                read = read(&mut wire.stream, &mut session, read_bytes_max), if reads => match read {
                     Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
                     Ok(bytes) => {
                         read_bytes = bytes;
@@ -358,9 +362,10 @@ impl Connection {
             if let Input::Committed { seq } = &input {
                 self.committed(*seq);
             }
-            let share = self.node.uncommitted_max();
-            if let Some(bytes) = share {
-                session.share_memory(&self.node.host.buffers, bytes);
+            let share = self.node.uncommitted_bounds();
+            if let Some(bounds) = share {
+                read_bytes_max = self.window.limit(bounds);
+                session.share_memory(&self.node.host.buffers, read_bytes_max);
             }
             session.step(input);
             if let Some(file) = session.missing_header() {
@@ -414,8 +419,10 @@ impl Connection {
 
     /// Records the commit latency of all chunks up to `seq`.
     fn committed(&mut self, seq: u64) {
-        while let Some((_, at)) = self.given.pop_front_if(|(given, _)| *given <= seq) {
-            histogram::COMMIT.observe(at.elapsed().as_secs_f64());
+        while let Some((_, bytes, at)) = self.given.pop_front_if(|(given, ..)| *given <= seq) {
+            let latency = at.elapsed();
+            histogram::COMMIT.observe(latency.as_secs_f64());
+            self.window.committed(bytes, latency.as_micros() as u64);
         }
     }
 
@@ -448,7 +455,7 @@ impl Connection {
                     .await?)
             }
             Output::Chunk { seq, body } => {
-                self.given.push_back((seq, Instant::now()));
+                self.given.push_back((seq, body.len(), Instant::now()));
                 let chunk = SourceInput::Chunk { epoch, seq, body };
                 Ok(self.inbox.source(chunk).await?)
             }
@@ -529,11 +536,13 @@ fn connection_lost(error: &io::Error) -> Input {
     })
 }
 
-async fn read(stream: &mut Stream, session: &mut Session) -> io::Result<usize> {
-    if let Some(mut memory) = session.memory() {
-        return stream.read_buf(&mut memory).await;
+async fn read(stream: &mut Stream, session: &mut Session, bytes_max: usize) -> io::Result<usize> {
+    if let Some(memory) = session.memory() {
+        return stream.read_buf(&mut memory.limit(bytes_max)).await;
     }
-    stream.read_buf(session.buffer()).await
+    stream
+        .read_buf(&mut session.buffer().limit(bytes_max))
+        .await
 }
 
 #[cfg(test)]
@@ -553,6 +562,7 @@ mod tests {
             inbox,
             orders,
             given: VecDeque::new(),
+            window: Window::default(),
             claim: Claim::default(),
             login: None,
             lease: None,

@@ -136,7 +136,7 @@ async fn ask_once(
     };
     let (mut facts, mut done) = (None, matches!(then, FollowUp::Quit));
     loop {
-        let input = match read(&mut wire.stream, &mut session).await {
+        let input = match read(&mut wire.stream, &mut session, usize::MAX).await {
             Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
             Ok(_) => Input::Received,
             Err(error) => connection_lost(&error),
