@@ -338,6 +338,11 @@ impl FullSlots {
     /// Fills the slots and disconnects kingbus, whose logins then fail with error 1040.
     pub fn fill(server: &Server) -> FullSlots {
         let mut held = [server.connect(), server.connect()];
+        // The server's own wait_timeout may be too short to hold a slot.
+        for conn in &mut held {
+            conn.query_drop("SET wait_timeout = 3600")
+                .expect("a setting");
+        }
         held[0]
             .query_drop("SET GLOBAL max_connections = 1")
             .expect("a lower limit");

@@ -81,9 +81,11 @@ impl Planner<'_> {
         let is_recent = self
             .watch(source)
             .is_some_and(|watch| watch.is_as_of(self.state.progress.since));
+        // Without SET PERSIST, a restart has undone what the promotion had lowered.
+        let has_forgotten = promotion.persist.is_none() && seen.persisted.is_none();
         let surplus = self
             .surplus_acknowledgements(source, seen)
-            .filter(|_| is_replacement);
+            .filter(|_| is_replacement || has_forgotten);
         match promotion.stage {
             Stage::Connecting if seen.lock == Some(Lock::Commits) && !promotion.force => {}
             Stage::Connecting if is_streaming && is_alone => {
