@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// A server family. The two have different GTIDs and events, and a stream never mixes them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Flavor {
     #[default]
     MySql,

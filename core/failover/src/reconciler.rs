@@ -241,7 +241,10 @@ impl Reconciler {
             .filter(|runs| runs.running.is_some_and(|(one, _)| one == number));
         match (result, runs) {
             (TaskResult::Visited(result), _) => self.visited(view, number, *result),
-            (TaskResult::Tested(result), _) => self.out.extend(self.trials.finish(number, result)),
+            (TaskResult::Tested(result), _) => {
+                let stored = view.applied.executed.flavor();
+                self.out.extend(self.trials.finish(number, result, stored));
+            }
             (TaskResult::Resolved(result), _) => self.resolved(view, number, result),
             (TaskResult::HookCancelled, Some(runs)) => runs.running = None,
             (TaskResult::HookRan(result), Some(runs)) => {

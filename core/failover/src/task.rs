@@ -1,5 +1,6 @@
 //! Defines the work that the reconciler gives to the shell, and its results.
 
+use kingbus_binlog::Flavor;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Targets;
 use kingbus_source::Failure;
@@ -25,7 +26,7 @@ pub enum Task {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TaskResult {
     Visited(Box<VisitResult>),
-    Tested(Result<(), Failure>),
+    Tested(Result<Flavor, Failure>),
     Resolved(Result<Targets, String>),
     HookRan(Result<(), String>),
     /// The hook did not run because its permit was denied.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_binlog::Flavor;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_source::Failure;
 use serde::Serialize;
@@ -35,11 +36,21 @@ impl Trials {
         Output::Run(number, Task::Test(server))
     }
 
-    pub(crate) fn finish(&mut self, number: u64, result: Result<(), Failure>) -> Option<Output> {
-        Some(Output::Answer(
-            self.0.remove(&number)?,
-            result.err().map(test_refusal),
-        ))
+    /// `stored` is the flavor of the stored binlog, if there is any.
+    pub(crate) fn finish(
+        &mut self,
+        number: u64,
+        result: Result<Flavor, Failure>,
+        stored: Option<Flavor>,
+    ) -> Option<Output> {
+        let refusal = match (result, stored) {
+            (Err(failure), _) => Some(test_refusal(failure)),
+            (Ok(found), Some(stored)) if found != stored => Some(Refusal::rejected(format!(
+                "the server is {found}, but the stored binlog is from {stored}"
+            ))),
+            (Ok(_), _) => None,
+        };
+        Some(Output::Answer(self.0.remove(&number)?, refusal))
     }
 
     pub(crate) fn abandon(&mut self, out: &mut VecDeque<Output>) {

@@ -12,12 +12,13 @@ use crate::{Failure, Misconfiguration, Release};
 /// An empty name stands for the oldest file, whose start tells what has been purged.
 pub(crate) const FACTS: &str = "SELECT VERSION(), @@GLOBAL.SERVER_ID, @@GLOBAL.BINLOG_CHECKSUM, \
     BINLOG_GTID_POS('', 4), @@GLOBAL.GTID_SLAVE_POS, @@GLOBAL.GTID_BINLOG_STATE";
-pub(crate) const VARIABLES: [&str; 6] = [
+pub(crate) const VARIABLES: [&str; 7] = [
     "binlog_storage_engine",
     "encrypt_binlog",
     "gtid_domain_id",
     "gtid_strict_mode",
     WAIT_POINT,
+    "sync_binlog",
     "wsrep_on",
 ];
 const WAIT_POINT: &str = "rpl_semi_sync_master_wait_point";
@@ -87,6 +88,13 @@ pub fn wait_point_warning(variables: &SourceVariables) -> Option<&'static str> {
     (variables.get(WAIT_POINT)? == "AFTER_COMMIT").then_some(
         "Other sessions can see a commit before kingbus has it. Run SET GLOBAL \
          rpl_semi_sync_master_wait_point = AFTER_SYNC, and add it to my.cnf",
+    )
+}
+
+/// Warns of a source that can lose the end of its binlog, which is MariaDB's default too.
+pub fn sync_warning(variables: &SourceVariables) -> Option<&'static str> {
+    (variables.get("sync_binlog")? != "1").then_some(
+        "After a power failure it can reuse GTIDs. Run SET GLOBAL sync_binlog = 1, and add it to my.cnf",
     )
 }
 

@@ -218,7 +218,10 @@ impl Target {
                     ));
                 }
                 _ if Instant::now() >= deadline => {
-                    note("warning: the stream exists, but is not ready");
+                    note(
+                        "warning: the stream exists, but is not ready. Its first election needs all of \
+                         its nodes",
+                    );
                     format!("See `kingbus status --stream {name}`.")
                 }
                 _ => {
@@ -247,6 +250,9 @@ impl Target {
             self.find(&all)?,
             if no_wait { "is moving to" } else { "is on" },
         );
+        if stream.nodes.len() == 1 && all.nodes.len() > 1 {
+            note("warning: the stream has only one copy, which is lost with that node's disk");
+        }
         if stream.source.is_some() {
             note(
                 "Replicas that know only other nodes need a new address, \
@@ -286,6 +292,10 @@ impl Target {
         if let Some(source) = &stream.source {
             effect +=
                 &format!("Commits on the source {source} will block if they wait for kingbus.\n");
+        }
+        if all.streams.iter().any(|one| one.port.is_some()) {
+            effect += "With both MySQL and MariaDB streams, the shared port then serves the oldest one's \
+                flavor.\n";
         }
         effect += &format!(
             "Any archived files stay in streams/{name}-{}/.\n",

@@ -43,7 +43,10 @@ impl Port {
         let node = self.node().await.map_err(node_refusal)?;
         let tested = match node.failover(Request::Test(Box::new(new.clone()))).await {
             Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
-                test_settings(new, &self.keys).await.map_err(test_refusal)
+                test_settings(new, &self.keys)
+                    .await
+                    .map(drop)
+                    .map_err(test_refusal)
             }
             tested => tested,
         };

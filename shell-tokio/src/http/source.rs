@@ -184,8 +184,9 @@ pub(super) async fn test_source(
             return Ok(text);
         };
         if let Some(stored) = status.executed.flavor().filter(|stored| *stored != facts.flavor()) {
-            let why = format!("the stored binlog is from {stored}");
-            return Err(Refusal::rejected(format!("{text}It would be refused, because {why}")));
+            let found = facts.flavor();
+            let text = format!("The server is {found}, but the stored binlog is from {stored}.");
+            return Err(Refusal::rejected(text));
         }
         facts.resolve(&status.executed);
         let mut lacks = status.executed.minus(&facts.executed);

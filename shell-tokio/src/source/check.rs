@@ -37,7 +37,10 @@ fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
             Some(true) => mariadb::wait_point_warning(&facts.variables),
             _ => Some("Its commits do not wait for kingbus. See docs/guides/mariadb.md"),
         };
-        out.extend(warning.map(|text| format!("  {text}.\n")));
+        let warnings = warning
+            .into_iter()
+            .chain(mariadb::sync_warning(&facts.variables));
+        out.extend(warnings.map(|text| format!("  {text}.\n")));
     } else if !facts.semi_sync {
         let word = Release::of(&facts.version).semi_sync_role();
         out += &format!(

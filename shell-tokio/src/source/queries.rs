@@ -2,6 +2,7 @@
 
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::Flavor;
 use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::source::{Failure, HeaderReader, Input, Output, Session};
@@ -193,12 +194,12 @@ pub async fn test_connection(
 }
 
 /// Like [`test_connection`], but ends before a node that has forwarded the request gives up.
-pub async fn test_settings(server: &SourceDefinition, keys: &Keys) -> Result<(), Failure> {
+pub async fn test_settings(server: &SourceDefinition, keys: &Keys) -> Result<Flavor, Failure> {
     let tested = timeout(
         CONNECT_TIMEOUT,
         test_connection(&Identity::anonymous(keys), server),
     )
     .await;
     let late = |_| Failure::from(late(CONNECT_TIMEOUT)).at(&server.server().to_string());
-    tested.map_err(late)?.map(drop)
+    tested.map_err(late)?.map(|facts| facts.flavor())
 }

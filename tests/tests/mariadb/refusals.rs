@@ -37,10 +37,14 @@ pub fn histories_never_merge(version: Version) {
     // Both servers use the next sequence number.
     let shared = source.executed();
     let lost = stage.run(&["CREATE DATABASE lost", "FLUSH BINARY LOGS"]);
-    other.run(&["SET GLOBAL gtid_strict_mode = ON", "CREATE DATABASE errant"]);
+    other.run(&[
+        "SET GLOBAL gtid_strict_mode = ON, GLOBAL sync_binlog = 0",
+        "CREATE DATABASE errant",
+    ]);
     let errant = other.executed();
     other.run(&["CREATE DATABASE ahead"]);
     assert_refused(with_source(node, "source test", &other), &lost);
+    assert_refused(with_source(node, "source test", &other), "sync_binlog = 1");
     with_source(node, "source set", &other);
     node.wait_output(&["status"], "missing");
     stage.cluster.follow(source.port(), "earliest");
@@ -95,7 +99,11 @@ pub fn flavors_stay_apart(version: Version) {
         .map(|name| Server::start_version(&stage.scratch, name, version, &[]));
     load::prepare(&mariadb);
     assert_refused(with_source(node, "source test", &mariadb), "from MySQL");
-    with_source(node, "source set", &mariadb);
+    assert_refused(
+        with_source(node, "source set", &mariadb),
+        "nothing was changed",
+    );
+    with_source(node, "source set --force", &mariadb);
     node.wait_output(&["status"], "the stored binlog is from MySQL");
     stage.cluster.follow(mysql.port(), "earliest");
     node.wait_overview("it is back", |all| {

@@ -89,7 +89,8 @@ impl Ingest {
         } else if self.semi_sync && self.watch.has_rivals {
             let text = format!(
                 "Another semi-sync replica of {address} can acknowledge a commit before kingbus has it. \
-                 Disable semi-sync on that replica, or raise rpl_semi_sync_source_wait_for_replica_count"
+                 Disable semi-sync on that replica, or on MySQL raise \
+                 rpl_semi_sync_source_wait_for_replica_count"
             );
             all.push((Kind::SourceDoesNotWait, text));
         }
