@@ -265,6 +265,12 @@ impl Planner<'_> {
         let Some(seen) = self.settled(to) else {
             return Ok(false);
         };
+        // A former source that restarts writable is a second writer, target or not.
+        let has_returned = self.view.intents.demoted(to).is_some() && seen.group.is_none();
+        if has_returned && seen.is_writable() && !self.topology().was_promoted(to, &seen) {
+            self.fence(to);
+            return Ok(false);
+        }
         let may_rotate = operation.promotes && seen.has(Privilege::Reload);
         if may_rotate && !self.state.progress.has_rotated {
             // A rotation waits for a blocked applier, and holds the lock that unblocking it needs.
