@@ -1,6 +1,7 @@
 //! Tests the parser through the history. The differential test compares it with real servers.
 
 use kingbus_base::version::Version;
+use kingbus_binlog::Flavor;
 
 use super::{Author, Ddl, Definition, History, Name, Statement};
 
@@ -163,6 +164,24 @@ fn first_unique_index_on_whole_non_null_columns_is_the_key() {
             "CREATE TABLE t (a INT, b CHAR(2) NOT NULL, {indexes}); ALTER TABLE t {change}"
         );
         assert_eq!(outline(after(&script)), expected, "{script}");
+    }
+}
+
+#[test]
+fn key_is_unknown_after_mariadb_may_have_rebuilt_a_hashed_prefix_index() {
+    let mut history = History::default();
+    let script = [
+        "CREATE TABLE t (a TINYBLOB NOT NULL, b INT NOT NULL, UNIQUE (a(255)) USING HASH)",
+        "CREATE UNIQUE INDEX k ON t (b)",
+    ];
+    for (text, expected) in script.into_iter().zip(["a b ()", "unknown"]) {
+        history.until += 1;
+        let statement = Statement {
+            flavor: Flavor::MariaDb,
+            ..statement(text)
+        };
+        history.follow(history.until, &statement);
+        assert_eq!(outline(table(&history)), expected, "{text}");
     }
 }
 

@@ -45,7 +45,7 @@ fn stream_reproduces_a_source_with_lowercase_table_names() {
 
 #[test]
 fn stream_reproduces_mariadb_11_8() {
-    play(Versions::all(Version::Maria11_8), false, 40..48);
+    play(Versions::all(Version::Maria11_8), false, GATE_SEEDS);
 }
 
 #[test]
