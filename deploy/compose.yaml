@@ -3,7 +3,7 @@
 name: kingbus
 
 x-node: &node
-  image: kingbus:0.2.0
+  image: kingbus:1.0.0
   depends_on:
     source: {condition: service_healthy}
   restart: unless-stopped

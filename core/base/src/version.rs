@@ -4,8 +4,8 @@
 //! |---|---|---|
 //! | 1 | 0.1 | |
 //! | 2 | 0.2 | the version itself; persistent refusals; skipped GTIDs; compression; future voters |
-//! | 3 | 0.3 | the intents of the failover reconciler |
-//! | 4 | 0.4 | the query server, snapshots, sinks, streams, MariaDB; column types in the schema history |
+//! | 3 | later builds of 0.2 | the intents of the failover reconciler |
+//! | 4 | 1.0 | the query server, snapshots, sinks, streams, MariaDB; column types in the schema history |
 //!
 //! The Raft log records the cluster version, and each message carries the sender's highest
 //! supported version. The leader raises the cluster version to the highest that all members
