@@ -158,9 +158,12 @@ fn configurations_on_pages_are_read() {
 }
 
 #[test]
-fn images_are_of_this_version() {
+fn images_and_the_chart_have_this_version() {
     let is_old = |line: &&str| {
-        let names = line.contains("image: kingbus:") || line.contains("newTag:");
+        let names = line.contains("image: kingbus:")
+            || line.contains("newTag:")
+            || line.starts_with("version:")
+            || line.starts_with("appVersion:");
         names && !line.ends_with(env!("CARGO_PKG_VERSION"))
     };
     for (file, text) in files("deploy", ".yaml") {

@@ -1,0 +1,9 @@
+apiVersion: v2
+name: kingbus
+description: A distributed binlog server for MySQL and MariaDB
+type: application
+version: 1.0.0
+appVersion: 1.0.0
+# Pod ordinals that start at 1 are stable since 1.31.
+kubeVersion: ">=1.31.0-0"
+keywords: [mysql, mariadb, binlog, replication, cdc]

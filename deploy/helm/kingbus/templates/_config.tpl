@@ -1,0 +1,70 @@
+{{/* kingbus.toml: the user's settings, plus those that the pods' ports and volumes determine. */}}
+{{- define "kingbus.config" -}}
+{{- $name := include "kingbus.name" . -}}
+{{- $nodes := list -}}
+{{- range $id := untilStep 1 (int (add1 .Values.nodes)) 1 -}}
+  {{- $nodes = append $nodes (dict "id" $id "address" (printf "%s-%d.%s-nodes:7307" $name $id $name)) -}}
+{{- end -}}
+{{- $own := dict
+  "replicas" (dict "listen" "0.0.0.0:3307" "password_file" "/etc/kingbus/replicas.password")
+  "admin" (dict "listen" "0.0.0.0:9306" "token_file" "/etc/kingbus/admin.token"
+    "monitor_token_file" "/etc/kingbus/monitor.token")
+  "cluster" (dict "listen" "0.0.0.0:7307" "secret_file" "/etc/kingbus/cluster.secret" "nodes" $nodes) -}}
+{{- if .Values.config.source -}}
+  {{- $_ := set $own "source" (dict "password_file" "/etc/kingbus/source.password") -}}
+{{- end -}}
+{{- include "kingbus.refuseOwnKeys" (list .Values.config $own) -}}
+{{- $config := mergeOverwrite (deepCopy .Values.config) $own -}}
+data = "/var/lib/kingbus"
+{{- range $key, $value := $config }}
+  {{- if not (kindIs "map" $value) }}
+{{ $key }} = {{ include "kingbus.tomlValue" $value }}
+  {{- end }}
+{{- end }}
+{{- range $section, $keys := $config }}
+  {{- if kindIs "map" $keys }}
+
+[{{ $section }}]
+    {{- range $key, $value := $keys }}
+{{ $key }} = {{ include "kingbus.tomlValue" $value }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* Fails if the user's settings have one of the chart's keys, or the inline form of one of its secrets. */}}
+{{- define "kingbus.refuseOwnKeys" -}}
+{{- $given := first . -}}
+{{- if hasKey $given "data" -}}
+  {{- fail "config.data is set by the chart. Remove it." -}}
+{{- end -}}
+{{- range $section, $keys := last . -}}
+  {{- $givenKeys := get $given $section | default dict -}}
+  {{- range $key, $_ := $keys -}}
+    {{- if hasKey $givenKeys $key -}}
+      {{- fail (printf "config.%s.%s is set by the chart. Remove it." $section $key) -}}
+    {{- else if hasKey $givenKeys (trimSuffix "_file" $key) -}}
+      {{- fail (printf "config.%s.%s would be stored in a ConfigMap. Use sourcePassword or existingSecret."
+        $section (trimSuffix "_file" $key)) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Helm's toToml would write the whole numbers of a values file as floats. */}}
+{{- define "kingbus.tomlValue" -}}
+{{- $items := list -}}
+{{- if kindIs "map" . -}}
+  {{- range $key, $value := . -}}
+    {{- $items = append $items (printf "%s = %s" $key (include "kingbus.tomlValue" $value)) -}}
+  {{- end -}}
+  { {{ join ", " $items }} }
+{{- else if kindIs "slice" . -}}
+  {{- range . -}}
+    {{- $items = append $items (include "kingbus.tomlValue" .) -}}
+  {{- end -}}
+  [{{ join ", " $items }}]
+{{- else -}}
+  {{ toJson . }}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,67 @@
+image:
+  repository: kingbus
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of secrets for a private registry.
+  pullSecrets: []
+
+# The number of nodes, all of them voters: 1, 3, 5 or 7. It cannot change after the installation.
+nodes: 3
+
+# The contents of kingbus.toml, with the same sections and keys. The chart sets the data directory, the listen
+# addresses, the list of nodes and the paths of the secrets. A change triggers a rolling restart.
+config:
+  replicas:
+    user: repl
+  # retain_for: 7d
+  # source:
+  #   host: mysql
+  #   user: kingbus
+  # archive:
+  #   url: s3://my-bucket/shop
+  #   region: eu-central-1
+
+# The password of config.source.user. It is required at the installation, unless existingSecret has it.
+sourcePassword: ""
+
+# A secret with the keys cluster.secret, replicas.password, admin.token, monitor.token and, with a source,
+# source.password. By default, the chart generates one. Set this if the chart is rendered without access to the
+# cluster, as in Argo CD, where every rendering would generate other values.
+existingSecret: ""
+
+# Names of further secrets whose keys become files in /etc/kingbus, such as certificates or the archive's key.
+extraSecrets: []
+
+# The container's environment, for example the archive's credentials.
+env: []
+envFrom: []
+serviceAccountName: ""
+
+storage:
+  size: 100Gi
+  # The default is the cluster's default class.
+  className: ""
+
+resources:
+  requests: {cpu: 250m, memory: 256Mi}
+  limits: {memory: 1Gi}
+
+# With `required`, each node runs on a different machine, and pods stay pending if there are too few. With
+# `preferred`, the loss of one machine can lose quorum.
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+priorityClassName: ""
+
+# The service through which replicas reach a node that is serving.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# Scrapes every node with the monitoring token, as a job with the name of the StatefulSet. Requires the Prometheus
+# Operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
