@@ -300,8 +300,8 @@ pub(super) struct IdentitySection {
     pub(super) secret_file: Option<PathBuf>,
 }
 
-/// The initial source, used only while the store is empty and has no source. Change it later with
-/// `kingbus source set`.
+/// The initial source. Once a source is stored, only keys that you edit for the same server are applied,
+/// at the next start. Change to another server with `kingbus source set`.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]

@@ -14,7 +14,8 @@ need the header `Authorization: Bearer TOKEN`. Request and response bodies are J
 [openapi.json](../openapi.json) describes the same API, and every node serves it. Any node accepts any
 request, and forwards it to the leader if necessary.
 
-The `token` column names the least privileged token that a request accepts.
+The `token` column says whether a request needs the admin token, or also accepts the monitoring token.
+[Reader tokens](../guides/changes.md#reader-tokens) are accepted only by the endpoints for changes.
 
 An endpoint that returns an `Operation` runs in the background. Poll `GET /v1/operations/{id}` for its result.
 ";
@@ -29,9 +30,11 @@ const ANSWERS: &str = r#"
 | 403 | The request is cross-site, or its token does not permit it |
 | 404 | The endpoint or the object does not exist |
 | 405 | The endpoint does not support this method |
-| 409 | The server rejects the new connection settings, and the current ones work |
+| 409 | The request conflicts with the current state, or the server rejects new connection settings |
+| 410 | The position has been purged |
 | 413 | The body is larger than 4 MiB |
 | 426 | `admin.require_tls` is set; use `https://` |
+| 429 | Too many operations are running |
 | 503 | The request failed, or the node is unavailable |
 "#;
 
