@@ -10,7 +10,7 @@ const NO_ORACLES: [&str; 5] = ["mod", "all", "configurations", "logs", "record"]
 /// Returns the name and source text of each oracle file.
 fn oracles() -> Vec<(String, String)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/oracles");
-    let files = fs::read_dir(directory).expect("the folder is there");
+    let files = fs::read_dir(directory).expect("the directory is there");
     let files = files.map(|file| file.expect("it can be listed").path());
     let named = files.map(|file| {
         let stem = file.file_stem().expect("a file has a name");

@@ -11,7 +11,7 @@ use kingbus_sim::trace::Print;
 fn every_scenario_holds() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let mut files: Vec<_> = fs::read_dir(&directory)
-        .expect("the folder of scenarios")
+        .expect("the directory of scenarios")
         .map(|entry| entry.expect("an entry of it").path())
         .filter(|path| path.extension().is_some_and(|end| end == "txt"))
         .collect();

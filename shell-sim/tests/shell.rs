@@ -13,7 +13,7 @@ use kingbus_sim::shell::plan::{ArchivePlan, Plan};
 use kingbus_sim::shell::{Outcome, run};
 
 fn play(plan: Plan) -> Outcome {
-    let directory = tempfile::tempdir().expect("a folder for the indexes");
+    let directory = tempfile::tempdir().expect("a directory for the indexes");
     run(plan, directory.path())
 }
 
@@ -163,7 +163,7 @@ fn two_processes_with_one_seed_print_the_same_trace() {
 /// Returns the segments that survive a machine crash after a process died with unsynced writes.
 /// With `opened`, another process opens the log in between.
 fn left(opened: bool) -> Vec<Vec<u8>> {
-    let directory = tempfile::tempdir().expect("a folder for the index");
+    let directory = tempfile::tempdir().expect("a directory for the index");
     let data = directory.path().to_owned();
     let found = Rc::new(RefCell::new(Vec::new()));
     let finds = found.clone();

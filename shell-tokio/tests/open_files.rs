@@ -30,7 +30,7 @@ fn without_files<T>(work: impl FnOnce() -> T) -> T {
 
 #[test]
 fn too_many_open_files_delay_the_index_and_do_not_fail_it() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let directory = directory.path().join("index");
     let row = Row {
         index: LogIndex(1),

@@ -161,9 +161,9 @@ pub fn assert_same_events(scratch: &Scratch, source: &Server, cluster: &Cluster)
         let found = scratch.directory(&format!("events-of-node{}", node.id));
         binlog::fetch(node.port(), &first, &found);
         transactions = binlog::assert_same(&wanted, &found);
-        std::fs::remove_dir_all(&found).expect("a folder to remove");
+        std::fs::remove_dir_all(&found).expect("a directory to remove");
     }
-    std::fs::remove_dir_all(&wanted).expect("a folder to remove");
+    std::fs::remove_dir_all(&wanted).expect("a directory to remove");
     transactions
 }
 

@@ -31,7 +31,7 @@ pub fn index(data: &Path) -> PathBuf {
 
 fn collect(directory: &Path, each: &mut dyn FnMut(&Path, bool)) {
     let is_index = directory.ends_with("index");
-    for entry in fs::read_dir(directory).expect("a folder").flatten() {
+    for entry in fs::read_dir(directory).expect("a directory").flatten() {
         let path = entry.path();
         if path.is_dir() {
             collect(&path, each)

@@ -57,12 +57,6 @@ impl Versions {
         self
     }
 
-    /// Sets the oldest version that a candidate, and therefore a replica, may have.
-    pub const fn candidate_min(mut self, version: Version) -> Versions {
-        self.minimums[CANDIDATE] = version;
-        self
-    }
-
     /// Sets the oldest version that a replica may have.
     pub const fn replica_min(mut self, version: Version) -> Versions {
         self.minimums[REPLICA] = version;

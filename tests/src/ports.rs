@@ -91,7 +91,7 @@ fn queued_of(line: &str, port: u16) -> Option<u64> {
 
 fn take_block() -> (File, u16) {
     let directory = cache().join("ports");
-    fs::create_dir_all(&directory).expect("a folder for port locks");
+    fs::create_dir_all(&directory).expect("a directory for port locks");
     for block in 0..BLOCKS {
         let first = FIRST + block * BLOCK;
         let file = File::create(directory.join(first.to_string())).expect("a file for a port lock");

@@ -12,7 +12,7 @@ pub fn files(directory: &str, ending: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut directories = vec![root().join(directory)];
     while let Some(directory) = directories.pop() {
-        for entry in std::fs::read_dir(&directory).expect("a folder of the tree") {
+        for entry in std::fs::read_dir(&directory).expect("a directory of the tree") {
             let path = entry.expect("an entry").path();
             let name = path
                 .file_name()

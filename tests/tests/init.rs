@@ -334,7 +334,7 @@ fn init_prompts_for_missing_flags() {
     let (_, seen) = typing.end();
     assert!(seen.contains(" echo ") && !seen.contains("half"), "{seen}");
     let files = |directory: &Path| -> Vec<PathBuf> {
-        let files = fs::read_dir(directory).expect("a folder").flatten();
+        let files = fs::read_dir(directory).expect("a directory").flatten();
         files
             .map(|file| file.path())
             .filter(|path| path.is_file())

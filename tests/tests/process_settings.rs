@@ -97,7 +97,7 @@ fn segments_are_not_world_accessible() {
     let scratch = Scratch::new("modes");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     let data = cluster.nodes[0].data();
-    fs::create_dir_all(&data).expect("a folder that was there before");
+    fs::create_dir_all(&data).expect("a directory that was there before");
     cluster.bootstrap();
     // After a clean stop, all files have been written.
     cluster.nodes[0].stop();

@@ -211,14 +211,14 @@ fn cli_sets_shows_and_stops_a_source_without_leaking_the_password() {
     cluster.nodes[0].stop();
     assert!(
         !any_file_contains(&data, password.as_bytes()),
-        "the password lies in clear in the data folder"
+        "the password lies in clear in the data directory"
     );
 }
 
 /// Whether any file under `directory` contains these bytes.
 fn any_file_contains(directory: &std::path::Path, needle: &[u8]) -> bool {
     std::fs::read_dir(directory)
-        .expect("a folder")
+        .expect("a directory")
         .flatten()
         .any(|entry| {
             let path = entry.path();

@@ -125,7 +125,7 @@ fn explain(differ: usize, baseline: &str) -> bool {
         return true;
     }
     println!(
-        "A loss is to be mended, or its reason told in the commit; a gain is to be kept:\n\
+        "Fix a regression, or explain it in the  commit. Keep an improvement.\n\
          `ci/counts --update` makes these counts the baseline."
     );
     false

@@ -2,7 +2,7 @@
 
 use kingbus_base::reader::Reader;
 use kingbus_binlog::Flavor;
-use kingbus_binlog::event::{Header, Query, charset};
+use kingbus_binlog::event::{Header, Query, charset, flags};
 
 use super::charset::Charset;
 use crate::line::Op;
@@ -67,14 +67,13 @@ pub(super) fn statement<'a>(
     flavor: Flavor,
     server_version: u32,
 ) -> Statement<'a> {
-    const THREAD_SPECIFIC: u16 = 0x4;
     let mut statement = Statement {
         database: String::from_utf8_lossy(query.schema),
         text: String::from_utf8_lossy(query.statement),
         author: str::from_utf8(query.statement).map_or(Author::Client, author),
         server_version: Some(server_version),
         flavor,
-        may_use_temporary_table: head.flags & THREAD_SPECIFIC != 0,
+        may_use_temporary_table: head.flags & flags::THREAD_SPECIFIC != 0,
         is_uncertain: query.error_code != 0,
         ..Statement::default()
     };

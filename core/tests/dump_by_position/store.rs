@@ -6,28 +6,27 @@ use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
-use kingbus_core::base::types::{
-    Coordinate, DiskId, Epoch, Index, NodeId, ReplicaId, SegmentId, Span, TICK_MS, Term,
-};
+use kingbus_core::base::types::{Coordinate, Epoch, Index, ReplicaId, SegmentId, Span, TICK_MS};
 use kingbus_core::base::version::Version;
 use kingbus_core::binlog::event::{Header, event_len, flags, kind};
 use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::log::chunk::{Chunk, Part};
-use kingbus_core::log::members::{Member, Members};
+
 use kingbus_core::log::state::applied::Applied;
 use kingbus_core::log::state::catalog::{Catalog, Identity};
 use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_core::log::state::meta::Meta;
-use kingbus_core::log::{End, HardState, Recovered};
+
+use kingbus_core::node::Node;
 use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, ListedFile, ReplicaEffect,
     ReplicaInput,
 };
-use kingbus_core::node::{Config, Node};
 use kingbus_core::source::{Assembler, History};
 use raft::eraftpb::Entry;
 
 use crate::support::binlog::{self, Binlog};
+use crate::support::standalone;
 
 const REPLICA: ReplicaId = ReplicaId(1);
 /// Offset of the epoch in a chunk's body.
@@ -401,46 +400,7 @@ impl Store {
     }
 
     fn node(&self) -> Node {
-        let config = Config {
-            id: NodeId(1),
-            members: Members::new(vec![Member::voter(NodeId(1), "")]),
-            cluster: binlog::UUID,
-            server_id: 33_070,
-            seed: 5,
-            opening: 1,
-            segment_bytes: 1 << 20,
-            long_body_bytes: 1 << 10,
-            checkpoint_bytes: 1 << 20,
-            recent_rows_max: 16,
-            limits: Default::default(),
-            options: Default::default(),
-            supported_version: Version::LAST,
-        };
-        let last = self.applied.index;
-        let mut node = Node::new(
-            config,
-            Recovered {
-                applied: self.applied.clone(),
-                terms: vec![(Index(1), Term(1))],
-                hard: HardState { term: 1, vote: 1 },
-                commit: last,
-                begins: Index(1),
-                first_segment: SegmentId(1),
-                disk: Some(DiskId::of_random(1)),
-                end: End {
-                    segment: SegmentId(1),
-                    sealed: true,
-                    ..End::default()
-                },
-                ..Recovered::default()
-            },
-        );
-        while let Some(effect) = node.poll() {
-            if let Effect::Disk(DiskEffect::Write { seq, .. }) = effect {
-                node.step(Input::Disk(DiskInput::Written { seq }));
-            }
-        }
-        node
+        standalone::node(binlog::UUID, self.applied.clone())
     }
 }
 

@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use kingbus_core::base::types::{DiskId, Epoch, Index, NodeId, SegmentId, Span, Term};
+use kingbus_core::base::types::{Epoch, Index, SegmentId, Span, Term};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_core::log::chunk::{HEAD_LEN, Part};
-use kingbus_core::log::members::{Member, Members};
+
 use kingbus_core::log::state::applied::Applied;
 use kingbus_core::log::state::catalog::{Catalog, Identity};
 use kingbus_core::log::state::commit_times::CommitTimes;
 use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, IndexOp, Row};
 use kingbus_core::log::state::meta::{Change, Meta};
 use kingbus_core::log::state::search::last_within;
-use kingbus_core::log::{End, HardState, Recovered};
-use kingbus_core::node::io::{DiskEffect, DiskInput, Effect, Input};
-use kingbus_core::node::{Config, Node};
 
-use crate::support::binlog;
+use kingbus_core::node::Node;
+use kingbus_core::node::io::{DiskEffect, DiskInput};
+
+use crate::support::{binlog, standalone};
 
 const BODY_BYTES: u32 = 400;
 
@@ -271,45 +271,6 @@ impl Log {
     }
 
     pub(crate) fn node(&self) -> Node {
-        let config = Config {
-            id: NodeId(1),
-            members: Members::new(vec![Member::voter(NodeId(1), "")]),
-            cluster: Uuid([7; 16]),
-            server_id: 33_070,
-            seed: 5,
-            opening: 1,
-            segment_bytes: 1 << 20,
-            long_body_bytes: 1 << 10,
-            checkpoint_bytes: 1 << 20,
-            recent_rows_max: 16,
-            limits: Default::default(),
-            options: Default::default(),
-            supported_version: kingbus_core::base::version::Version::LAST,
-        };
-        let last = self.applied.index;
-        let mut node = Node::new(
-            config,
-            Recovered {
-                applied: self.applied.clone(),
-                terms: vec![(Index(1), Term(1))],
-                hard: HardState { term: 1, vote: 1 },
-                commit: last,
-                begins: Index(1),
-                first_segment: SegmentId(1),
-                disk: Some(DiskId::of_random(1)),
-                end: End {
-                    segment: SegmentId(1),
-                    sealed: true,
-                    ..End::default()
-                },
-                ..Recovered::default()
-            },
-        );
-        while let Some(effect) = node.poll() {
-            if let Effect::Disk(DiskEffect::Write { seq, .. }) = effect {
-                node.step(Input::Disk(DiskInput::Written { seq }));
-            }
-        }
-        node
+        standalone::node(Uuid([7; 16]), self.applied.clone())
     }
 }

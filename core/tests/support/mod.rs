@@ -3,4 +3,5 @@
 pub mod binlog;
 pub mod member;
 pub mod nodes;
+pub mod standalone;
 pub mod upstream;

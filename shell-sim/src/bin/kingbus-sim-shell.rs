@@ -50,7 +50,7 @@ fn range(text: &str) -> Result<(u64, u64), String> {
 }
 
 fn play(plan: Plan) -> Outcome {
-    let directory = tempfile::tempdir().expect("a folder for the indexes");
+    let directory = tempfile::tempdir().expect("a directory for the indexes");
     run(plan, directory.path())
 }
 

@@ -2,7 +2,6 @@
 //! run.
 
 use std::fmt;
-use std::time::Duration;
 
 use kingbus::os::Disk;
 
@@ -217,11 +216,6 @@ impl Plan {
     pub fn calm(self) -> Plan {
         let faults = Vec::new();
         Plan { faults, ..self }
-    }
-
-    /// Returns the length of the fault phase.
-    pub fn heal_at(&self) -> Duration {
-        Duration::from_millis(self.heal_ms)
     }
 }
 

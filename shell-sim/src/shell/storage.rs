@@ -317,7 +317,7 @@ impl ObjectStore for Storage {
     }
 
     fn list(&self, _: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        unreachable!("folders below an archive are not its own")
+        unreachable!("directories below an archive are not its own")
     }
 
     async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {

@@ -189,7 +189,7 @@ fn errors_name_the_key_and_the_remedy() {
 
 #[test]
 fn certificates_that_cannot_be_used_are_named_with_their_files() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let file = |name: &str, text: &str| {
         let path = directory.path().join(name);
         std::fs::write(&path, text).expect("written");

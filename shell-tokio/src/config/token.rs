@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn missing_token_is_made_once_for_its_owner_alone() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("admin.token");
         let before = config(&file);
         assert!(before.admin.token.is_none() && !file.exists());
@@ -89,13 +89,16 @@ mod tests {
         // A node that found no file earlier does not replace it either.
         assert_eq!(before.with_token().expect("read").admin.token, made);
         assert_eq!(config(&file).admin.token, made);
-        assert_eq!(fs::read_dir(directory.path()).expect("a folder").count(), 1);
+        assert_eq!(
+            fs::read_dir(directory.path()).expect("a directory").count(),
+            1
+        );
     }
 
     #[test]
     fn token_that_cannot_be_made_is_an_error() {
         let wrong = config(Path::new("/proc/none/admin.token")).with_token();
-        let error = wrong.expect_err("no such folder");
+        let error = wrong.expect_err("no such directory");
         assert!(error.contains("admin.token_file = /proc/none"), "{error}");
     }
 }

@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn directory_is_used_by_one_process_at_a_time() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("a/b");
         let first = Directory::open(&path).expect("opened");
         assert!(
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn notes_are_for_their_owner_alone() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let directory = Directory::open(dir.path()).expect("opened");
         let note = directory.note("secret");
         assert_eq!(note.read(), Ok(None));

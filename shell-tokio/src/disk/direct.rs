@@ -196,7 +196,7 @@ mod tests {
 
     /// Creates a directory with one segment.
     fn segment() -> (tempfile::TempDir, Files, Arc<File>) {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let files = Files::open(directory.path()).expect("opened");
         files.create(SEGMENT, SEGMENT_BYTES).expect("made");
         let file = files.get(SEGMENT).expect("there");

@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn parts_are_read_back_as_one() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let files = Files::open(&directory.path().join("log")).expect("opened");
         files.create(SegmentId(26), 8192).expect("made");
         let parts: Vec<Bytes> = (0..2000u32)
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn open_files_are_bounded() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let files = Files::open(directory.path()).expect("opened");
         for id in 1..=OPEN_MAX as u64 + 5 {
             files.create(SegmentId(id), 16).expect("made");

@@ -311,7 +311,7 @@ mod tests {
 
     #[tokio::test]
     async fn writes_that_wait_are_answered_together() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let create = LogJob::Create {
             segment: SegmentId(1),
             len: 4096,
@@ -337,7 +337,7 @@ mod tests {
 
     #[tokio::test]
     async fn blocks_are_written_before_the_log_gets_there() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let files = Arc::new(Files::open(directory.path()).expect("opened"));
         let segment = SegmentId(1);
         files.create(segment, 120_000).expect("made");
@@ -380,7 +380,7 @@ mod tests {
 
     #[tokio::test]
     async fn log_waits_while_the_index_finds_no_space() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let files = Arc::new(Files::open(directory.path()).expect("opened"));
         files.create(SegmentId(1), 4096).expect("made");
         let (answers, mut answered) = unbounded_channel();
@@ -409,7 +409,7 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_is_written_after_an_error() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let create = LogJob::Create {
             segment: SegmentId(1),
             len: 4096,

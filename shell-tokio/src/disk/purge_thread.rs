@@ -51,7 +51,7 @@ mod tests {
 
     #[tokio::test]
     async fn purged_segments_are_deleted_from_the_oldest_on() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let files = Arc::new(Files::open(directory.path()).expect("opened"));
         for id in 1..=9 {
             files.create(SegmentId(id), 16).expect("made");

@@ -310,7 +310,7 @@ mod tests {
 
     #[test]
     fn record_written_after_its_window_was_read_is_read_again() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (reader, mut told) = reader(directory.path());
         let file = reader.shared.files.get(SEGMENT).expect("there");
         write_at(&file, 64, &[record(64, b"first")]).expect("written");
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn corruption_is_told_with_segment_and_offset() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (reader, mut told) = reader(directory.path());
         let file = reader.shared.files.get(SEGMENT).expect("there");
         write_at(&file, 64, &[record(64, b"body")]).expect("written");
@@ -362,7 +362,7 @@ mod tests {
 
     /// Returns a reader of [`long_records`] with the given number of windows.
     fn of_long_records(windows: usize) -> (tempfile::TempDir, Reader, Arc<Vec<Span>>) {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let files = Arc::new(Files::open(directory.path()).expect("opened"));
         let spans = Arc::new(long_records(&files));
         let (answers, _) = mpsc::unbounded_channel();

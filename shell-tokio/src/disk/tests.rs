@@ -11,7 +11,7 @@ use super::*;
 
 #[test]
 fn index_updates_are_flushed_periodically_and_before_reads() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let (log, _log_jobs) = mpsc::unbounded_channel();
     let (index, mut jobs) = mpsc::unbounded_channel();
     let ended = || os::spawn("nothing", async {});
@@ -124,7 +124,7 @@ async fn until(is_so: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn the_next_segment_is_made_while_this_one_fills() {
-    let data = tempfile::tempdir().expect("a folder");
+    let data = tempfile::tempdir().expect("a directory");
     let next = log_directory(data.path()).join("next");
     let mut running = Running::start(data.path());
     let files = running.disk.files.clone();
@@ -156,7 +156,7 @@ async fn the_next_segment_is_made_while_this_one_fills() {
 #[tokio::test]
 async fn a_purge_of_ten_thousand_files_holds_back_no_write_and_no_stop() {
     const PURGED: u64 = 10_000;
-    let data = tempfile::tempdir().expect("a folder");
+    let data = tempfile::tempdir().expect("a directory");
     let mut running = Running::start(data.path());
     let files = running.disk.files.clone();
     for id in 1..=PURGED {

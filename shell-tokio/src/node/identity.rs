@@ -255,13 +255,13 @@ mod tests {
     }
 
     fn new(config: &Config) -> Identity {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         find(directory.path(), config).expect("found")
     }
 
     #[test]
     fn node_alone_makes_its_identity_once() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let first = find(directory.path(), &config("")).expect("made");
         assert_eq!(find(directory.path(), &config("")), Ok(first.clone()));
         let other = new(&config(""));
@@ -310,7 +310,7 @@ mod tests {
     #[test]
     fn data_of_the_first_version_keep_their_identity() {
         let uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let note = format!("node = 1\nserver_uuid = \"{uuid}\"\n");
         std::fs::write(directory.path().join("node.toml"), note).expect("written");
         let found = find(directory.path(), &config("")).expect("found");
@@ -338,7 +338,7 @@ mod tests {
 
     #[test]
     fn directory_of_another_cluster_is_refused() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         find(directory.path(), &config("")).expect("made");
         let other = "[identity]\nserver_uuid = \"3e11fa47-71ca-11e1-9e33-c80aa9429562\"";
         let error = find(directory.path(), &config(other)).expect_err("refused");

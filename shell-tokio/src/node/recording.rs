@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_recording_ends_with_the_node() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("node1.rec");
         record(&file, 1 << 20, 2_000).expect("recorded");
         let parts = parts(&file);
@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_recording_that_is_there_is_kept() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("node1.rec");
         record(&file, 1 << 20, 3).expect("recorded");
         record(&file, 1 << 20, 5).expect("recorded");
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_recording_that_is_long_enough_ends() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("node1.rec");
         record(&file, 4_096, 2_000).expect("recorded");
         let len = std::fs::metadata(&file).expect("a file").len();
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn a_file_that_cannot_be_made_is_named() {
-        let text = record(Path::new("/nowhere/node1.rec"), 1, 1).expect_err("no such folder");
+        let text = record(Path::new("/nowhere/node1.rec"), 1, 1).expect_err("no such directory");
         assert!(text.contains("/nowhere/node1.rec"), "{text}");
     }
 }

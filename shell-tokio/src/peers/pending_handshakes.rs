@@ -75,9 +75,9 @@ mod tests {
         let node = register(0, 1);
         let known = register(1, 2);
         unknown.leave(1);
-        let mut strangers: Vec<_> = (2..100).map(|number| register(number, 3)).collect();
+        let mut others: Vec<_> = (2..100).map(|number| register(number, 3)).collect();
         assert_eq!(unknown.lock().len(), 1 + PENDING_PER_ADDRESS_MAX);
-        assert!(strangers.remove(0).await.is_err(), "the oldest goes");
+        assert!(others.remove(0).await.is_err(), "the oldest goes");
         assert!(!node.is_finished() && !known.is_finished());
         for number in 100..200 {
             register(number, number as u8);

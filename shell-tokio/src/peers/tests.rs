@@ -67,7 +67,7 @@ async fn listening(own: Credentials) -> (String, Inputs) {
 
 /// Returns connections to node 2, at its configured address or else the one in the log.
 fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> Peers {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let files = Arc::new(Files::open(directory.path()).expect("opened"));
     let (_inbox, answers, _inputs) = inbox::queues();
     let reader = Reader::new(files, Arc::new(Cache::new(0)), answers);

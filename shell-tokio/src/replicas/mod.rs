@@ -128,7 +128,7 @@ pub struct Port {
     /// Limits concurrent listings of the binlog files, each of which can take many megabytes.
     listings: Arc<Semaphore>,
     /// Connections that have not logged in yet.
-    strangers: Arc<PendingLogins>,
+    pending_logins: Arc<PendingLogins>,
     /// Throttles and logs failed logins.
     denials: Arc<LoginThrottle>,
     /// Whether clients are currently served.
@@ -177,7 +177,7 @@ impl Port {
             places: Arc::new(Semaphore::new(connections_max)),
             budget,
             listings: Arc::new(Semaphore::new(LISTINGS_MAX)),
-            strangers: Arc::default(),
+            pending_logins: Arc::default(),
             denials: Arc::default(),
             serving: ServingState::not("this node is starting"),
             reader,
@@ -210,7 +210,7 @@ impl Port {
                 Some(accepted) = of_streams.recv() => accepted,
                 (stream, address) = accept(&listener) => (self.clone(), stream, address),
             };
-            let Some(stranger) = port.enter(address) else {
+            let Some(pending_login) = port.enter(address) else {
                 refused.spawn(connection::refuse(stream, "Too many connections"));
                 continue;
             };
@@ -220,7 +220,7 @@ impl Port {
                 stream,
                 address,
                 number,
-                stranger,
+                pending_login,
             });
         }
         drop(listener);
@@ -246,21 +246,21 @@ impl Port {
                 .refused(address, Refused::Connection, text, now);
             return None;
         }
-        let stranger = self.strangers.enter(address, places_free);
-        if stranger.is_none() {
+        let pending_login = self.pending_logins.enter(address, places_free);
+        if pending_login.is_none() {
             let text = "too many unauthenticated connections";
             let now = Instant::now();
             self.denials
                 .refused(address, Refused::Connection, text, now);
         }
-        stranger
+        pending_login
     }
 
     async fn serve(
         &self,
         stream: TcpStream,
         address: SocketAddr,
-        (place, stranger): (ClientEntry, PendingLogin),
+        (place, pending_login): (ClientEntry, PendingLogin),
         shared: Shared,
     ) {
         if let Err(error) = prepare(&stream) {
@@ -268,7 +268,7 @@ impl Port {
         }
         let _counted = CountGuard::new(&CLIENTS);
         let (key, chosen) = (self.password_key().await, OnceLock::new());
-        connection::Connection::new(self, stream, address, (place, stranger), shared, key)
+        connection::Connection::new(self, stream, address, (place, pending_login), shared, key)
             .run(&chosen)
             .await;
     }
@@ -447,15 +447,15 @@ mod tests {
         }
         assert!(began.elapsed() >= Duration::from_millis(300));
 
-        let mut strangers = Vec::new();
+        let mut pending_logins = Vec::new();
         let refusal = loop {
             let mut stream = TcpStream::connect(address).await.expect("a connection");
             let greeting = payload(&mut stream).await;
             if greeting[0] == 0xff {
                 break greeting;
             }
-            strangers.push(stream);
-            assert!(strangers.len() < 100, "one address has a part of them");
+            pending_logins.push(stream);
+            assert!(pending_logins.len() < 100, "one address has a part of them");
         };
         assert_eq!(refusal[1..3], *b"\x10\x04", "1040");
         stop.send(true).expect("it listens");
@@ -466,8 +466,8 @@ mod tests {
     async fn only_authenticated_clients_use_slots() {
         let (port, _inputs) = serving_port(1);
         let (address, stop, listening) = listen(port).await;
-        let mut stranger = TcpStream::connect(address).await.expect("a connection");
-        assert!(stranger.read_u8().await.expect("a greeting") > 0);
+        let mut pending_login = TcpStream::connect(address).await.expect("a connection");
+        assert!(pending_login.read_u8().await.expect("a greeting") > 0);
         let (_, answer) = log_in(address, "wrong").await;
         assert_eq!(answer[..3], *b"\xff\x15\x04", "1045");
         let (mut first, answer) = log_in(address, "repl").await;

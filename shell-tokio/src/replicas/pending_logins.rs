@@ -88,8 +88,8 @@ mod tests {
 
     #[test]
     fn one_address_leaves_room_for_others() {
-        let strangers = PendingLogins::default();
-        let enter = |address: &str| strangers.enter(address.parse().expect("an address"), 0);
+        let pending_logins = PendingLogins::default();
+        let enter = |address: &str| pending_logins.enter(address.parse().expect("an address"), 0);
         let many = |network: &str| -> Vec<PendingLogin> {
             let address = |at| format!("[{network}::{at:x}]:1");
             (1..=PENDING_LOGINS_MAX)
@@ -104,14 +104,14 @@ mod tests {
         let last = enter("192.0.2.1:1").expect("a place of the first");
         assert!(enter("[::ffff:192.0.2.1]:2").is_none());
         drop((first, others, last));
-        assert!(strangers.is_empty());
+        assert!(pending_logins.is_empty());
     }
 
     #[test]
     fn free_slots_raise_the_pending_login_limit() {
-        let strangers = PendingLogins::default();
+        let pending_logins = PendingLogins::default();
         let address: SocketAddr = "192.0.2.1:1".parse().expect("an address");
-        let all: Vec<_> = std::iter::from_fn(|| strangers.enter(address, 1000)).collect();
+        let all: Vec<_> = std::iter::from_fn(|| pending_logins.enter(address, 1000)).collect();
         assert_eq!(
             all.len(),
             (PENDING_LOGINS_MAX + 1000) / ADDRESS_SHARE_DIVISOR

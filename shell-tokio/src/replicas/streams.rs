@@ -28,7 +28,7 @@ impl Port {
             stream: Some((name.to_owned(), Arc::default())),
             places: self.places.clone(),
             listings: self.listings.clone(),
-            strangers: self.strangers.clone(),
+            pending_logins: self.pending_logins.clone(),
             denials: self.denials.clone(),
             password_key: self.password_key.clone(),
             acceptor: self.acceptor.clone(),

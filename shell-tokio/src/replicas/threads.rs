@@ -25,7 +25,7 @@ pub(super) struct Accepted {
     pub(super) address: SocketAddr,
     pub(super) number: u32,
     /// Held until the client logs in or disconnects.
-    pub(super) stranger: PendingLogin,
+    pub(super) pending_login: PendingLogin,
 }
 
 /// The pool of client threads.
@@ -89,7 +89,7 @@ async fn serve(mut accepted: mpsc::UnboundedReceiver<(Accepted, Arc<()>)>) {
             let Ok(place) = placed.await else { return };
             match os::adopt(next.stream) {
                 Ok(stream) => {
-                    let entered = (place, next.stranger);
+                    let entered = (place, next.pending_login);
                     served.serve(stream, next.address, entered, shared).await;
                 }
                 Err(error) => info!("client {}: {error}", next.address),
@@ -115,7 +115,7 @@ mod tests {
     #[tokio::test]
     async fn connections_are_shared_out_and_closed_at_the_end() {
         let (port, _inputs) = serving_port(9);
-        let strangers = port.strangers.clone();
+        let pending_logins = port.pending_logins.clone();
         let port = Arc::new(port);
         let threads = Threads::start(99);
         let count = threads.0.len();
@@ -130,20 +130,20 @@ mod tests {
             let address = listener.local_addr().expect("an address");
             let mut client = TcpStream::connect(address).await.expect("a connection");
             let (stream, address) = listener.accept().await.expect("a connection");
-            let stranger = strangers.enter(address, 1000).expect("one of few");
+            let pending_login = pending_logins.enter(address, 1000).expect("one of few");
             threads.serve(Accepted {
                 port: port.clone(),
                 stream,
                 address,
                 number,
-                stranger,
+                pending_login,
             });
             client.read_u8().await.expect("a greeting");
             clients.push(client);
         }
         assert_eq!(held(), vec![3; count]);
         threads.stop().await;
-        assert!(strangers.is_empty());
+        assert!(pending_logins.is_empty());
         for mut client in clients {
             let mut rest = Vec::new();
             let ended = timeout(Duration::from_secs(120), client.read_to_end(&mut rest)).await;

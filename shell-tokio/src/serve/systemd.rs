@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn each_state_is_one_message_at_a_path_or_a_name() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("notify").display().to_string();
         for name in [path, format!("@kingbus-test-{}", std::process::id())] {
             let (manager, heard) = listens(&name);

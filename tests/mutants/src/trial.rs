@@ -205,7 +205,7 @@ impl Trial {
         Case::survey(
             program,
             arguments,
-            self.list.parent().expect("a file is in a folder"),
+            self.list.parent().expect("a file is in a directory"),
         )
     }
 

@@ -17,7 +17,7 @@ use super::{assert_files, done, fill, in_directory, refused, stage, text};
 fn numbers(directory: &Path) -> Vec<u64> {
     let mut files: Vec<_> = directory
         .read_dir()
-        .expect("a folder")
+        .expect("a directory")
         .flatten()
         .map(|one| one.path())
         .collect();

@@ -10,7 +10,7 @@ use super::{assert_segments_intact, insert, stage};
 
 fn replace_disk(node: &mut Node) {
     node.kill();
-    fs::remove_dir_all(node.data()).expect("a data folder");
+    fs::remove_dir_all(node.data()).expect("a data directory");
     node.start();
 }
 

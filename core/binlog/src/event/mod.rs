@@ -31,7 +31,7 @@ pub use gtid::{GtidEvent, parse_previous_gtids};
 pub use header::{HEADER_LEN, Header, event_len, flags, kind};
 pub use heartbeat::{Heartbeat, make_heartbeat, make_heartbeat_v2};
 pub use payload::{PayloadCompression, PayloadHeader};
-pub use query::{Query, query_statement};
+pub use query::Query;
 pub use rotate::{Rotate, file_name, make_rotate, rotate_to};
 pub use scn_event::{clock, make_scn_event};
 

@@ -51,9 +51,3 @@ pub(super) fn parse_body(body: &[u8]) -> Option<Query<'_>> {
         statement: r.rest(),
     })
 }
-
-/// Returns the default database and the statement of a QUERY event.
-pub fn query_statement(event: &[u8], checksum: Checksum) -> Result<(&[u8], &[u8]), EventError> {
-    let query = Query::parse(event, checksum)?;
-    Ok((query.schema, query.statement))
-}

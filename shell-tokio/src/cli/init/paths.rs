@@ -197,13 +197,16 @@ mod tests {
 
     #[test]
     fn all_files_are_written_or_none() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let file = |name: &str| (directory.path().join(name), name.to_owned());
         write(&[file("b")], None).expect("written");
         let mode = fs::metadata(file("b").0).expect("there").permissions();
         assert_eq!(mode.mode() & 0o777, 0o600);
         let wrong = write(&[file("a"), file("b")], None).expect_err("refused");
         assert!(wrong.contains("already exists"), "{wrong}");
-        assert_eq!(fs::read_dir(directory.path()).expect("a folder").count(), 1);
+        assert_eq!(
+            fs::read_dir(directory.path()).expect("a directory").count(),
+            1
+        );
     }
 }

@@ -49,7 +49,7 @@ fn file(ordinal: u64, first: u64) -> IndexOp {
 
 #[test]
 fn rows_and_files_are_found_by_index() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let mut index = small(directory.path());
     index
         .put(&(1..=600).map(row).collect::<Vec<_>>())
@@ -99,7 +99,7 @@ fn checkpoint(index: u64) -> IndexOp {
 
 #[test]
 fn last_checkpoint_within_a_set_is_found() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let mut index = small(directory.path());
     let every_tenth: Vec<IndexOp> = (1..=100).map(|n| checkpoint(10 * n)).collect();
     index.put(&every_tenth).expect("put");
@@ -117,7 +117,7 @@ fn last_checkpoint_within_a_set_is_found() {
 
 #[test]
 fn what_is_purged_is_gone_from_the_index() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let mut index = small(directory.path());
     index
         .put(&(1..=600).map(row).collect::<Vec<_>>())
@@ -139,7 +139,7 @@ fn what_is_purged_is_gone_from_the_index() {
 
 #[test]
 fn index_of_the_first_version_is_rebuilt() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     fs::write(directory.path().join(ROCKSDB_MARKER), "MANIFEST-000005").expect("written");
     let opened = Index::open(directory.path());
     assert!(matches!(opened, Err(IndexError::Unusable(_))), "{opened:?}");
@@ -147,7 +147,7 @@ fn index_of_the_first_version_is_rebuilt() {
 
 #[test]
 fn flipped_bit_is_noticed_when_it_is_read() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let mut index = small(directory.path());
     (1..=200).for_each(|number| index.put(&[row(number)]).expect("put"));
     let first = directory.path().join("00000001.volume");
@@ -226,7 +226,7 @@ fn wanted(puts: &[Vec<IndexOp>], before: u64) -> Keys {
 proptest! {
     #[test]
     fn index_has_all_that_was_put_up_to_some_put(steps in prop::collection::vec(step(), 1..120)) {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mut index = small(directory.path());
         let (mut puts, mut next, mut before) = (Vec::<Vec<IndexOp>>::new(), 1, 1);
         for step in steps {
@@ -288,7 +288,7 @@ proptest! {
 
 #[test]
 fn corrupt_volume_returns_no_wrong_row() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let mut index = small(directory.path());
     for at in 1..=60 {
         index.put(&[row(at), file(at, at)]).expect("put");

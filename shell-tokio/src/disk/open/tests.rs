@@ -134,7 +134,7 @@ fn flip(path: &Path, at: u64) {
 
 #[test]
 fn node_resumes_after_a_restart() {
-    let data = tempfile::tempdir().expect("a folder");
+    let data = tempfile::tempdir().expect("a directory");
     let before = run(data.path(), &["127.0.0.2", "127.0.0.3"]);
     let after = run(data.path(), &[]);
     assert_eq!(after.source.host.as_deref(), Some("127.0.0.3"));
@@ -143,7 +143,7 @@ fn node_resumes_after_a_restart() {
 
 #[test]
 fn deleted_or_broken_index_is_rebuilt() {
-    let data = tempfile::tempdir().expect("a folder");
+    let data = tempfile::tempdir().expect("a directory");
     let hosts: Vec<String> = (0..600).map(|n| format!("127.0.{}.1", n % 250)).collect();
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
     let before = run(data.path(), &hosts);
@@ -163,7 +163,7 @@ fn deleted_or_broken_index_is_rebuilt() {
 
 #[test]
 fn torn_last_record_is_cut() {
-    let data = tempfile::tempdir().expect("a folder");
+    let data = tempfile::tempdir().expect("a directory");
     run(data.path(), &["127.0.0.2"]);
     let last = segments(data.path()).pop().expect("a segment");
     let file = File::options().write(true).open(&last).expect("opened");
@@ -183,7 +183,7 @@ fn torn_last_record_is_cut() {
 
 #[test]
 fn flipped_bit_is_refused_with_segment_and_offset() {
-    let data = tempfile::tempdir().expect("a folder");
+    let data = tempfile::tempdir().expect("a directory");
     run(data.path(), &["127.0.0.77", "127.0.0.78", "127.0.0.79"]);
     let path = segments(data.path()).pop().expect("a segment");
     let at = find(&path, "127.0.0.77");
@@ -204,7 +204,7 @@ fn flipped_bit_is_refused_with_segment_and_offset() {
 
 #[test]
 fn log_that_is_gone_is_not_taken_for_an_empty_one() {
-    let data = tempfile::tempdir().expect("a folder");
+    let data = tempfile::tempdir().expect("a directory");
     let hosts = vec!["127.0.0.2"; 600];
     run(data.path(), &hosts);
     std::fs::remove_dir_all(log_directory(data.path())).expect("deleted");

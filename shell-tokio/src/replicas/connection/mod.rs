@@ -129,7 +129,7 @@ impl<'a> Connection<'a> {
         port: &'a Port,
         stream: TcpStream,
         address: SocketAddr,
-        (place, stranger): (ClientEntry, PendingLogin),
+        (place, pending_login): (ClientEntry, PendingLogin),
         shared: Shared,
         key: Option<Arc<ServerKey>>,
     ) -> Self {
@@ -159,7 +159,7 @@ impl<'a> Connection<'a> {
             is_shared,
             access,
             place,
-            counts_as: ConnectionSlot::PendingLogin(stranger),
+            counts_as: ConnectionSlot::PendingLogin(pending_login),
             stream: FromClient::Plain(stream),
             address,
             line: Arc::new(Mutex::new(line)),
@@ -483,8 +483,8 @@ mod tests {
         let (stream, address) = listener.accept().await.expect("a connection");
         let task = tokio::spawn(async {}).abort_handle();
         let place = port.clients.connected(number, address, task);
-        let stranger = port.enter(address).expect("one of few");
-        let entered = (place, stranger);
+        let pending_login = port.enter(address).expect("one of few");
+        let entered = (place, pending_login);
         let mut connection =
             Connection::new(port, stream, address, entered, Shared::default(), None);
         let line = connection.line.clone();
@@ -529,7 +529,7 @@ mod tests {
 
     #[tokio::test]
     async fn lagging_client_does_not_count_as_waiting() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (port, _inputs, _attempts) = port(directory.path());
         let (mut connection, _end) = client(&port, 1).await;
         let line = connection.line.clone();
@@ -557,7 +557,7 @@ mod tests {
             to: 50,
         };
         for (is_alone, expected) in [(true, 2), (false, 1)] {
-            let directory = tempfile::tempdir().expect("a folder");
+            let directory = tempfile::tempdir().expect("a directory");
             let (port, _inputs, mut attempts) = port(directory.path());
             let (mut connection, _end) = client(&port, 1).await;
             let other = match is_alone {

@@ -200,7 +200,7 @@ fn from_now_on(both: &SideBySide, reader: &Reader) {
 fn resumes(both: &SideBySide, reader: &Reader) {
     let directory = both.scratch.directory("debezium");
     let places = [directory.join("source"), directory.join("node")];
-    fs::create_dir_all(&places[0]).expect("a folder");
+    fs::create_dir_all(&places[0]).expect("a directory");
     both.run(&["INSERT INTO shop.stops VALUES (10)"]);
     reader.read(both.source.port(), "gtid", &places[0], 10);
     copy_directory(&places[0], &places[1]).expect("a copy of what Debezium keeps");

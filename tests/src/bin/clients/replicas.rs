@@ -164,7 +164,7 @@ impl ThirdPartyReplica {
 
     fn mariadb(both: &SideBySide, servers: &Path) -> ThirdPartyReplica {
         let data = both.scratch.directory("mariadb").join("data");
-        std::fs::create_dir_all(&data).expect("a folder");
+        std::fs::create_dir_all(&data).expect("a directory");
         let home = servers.join("mariadb-11.8");
         let tables = home.join("root/usr/share/mariadb/mariadb_system_tables.sql");
         let tables = std::fs::read_to_string(tables).expect("a file of the package");

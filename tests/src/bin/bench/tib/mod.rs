@@ -133,7 +133,7 @@ fn status(node: &Node, figures: &mut Results) {
 
 /// Evicts the files from the page cache.
 fn drop_page_cache(directory: &Path) {
-    for entry in fs::read_dir(directory).expect("a folder of the node") {
+    for entry in fs::read_dir(directory).expect("a directory of the node") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             drop_page_cache(&path);

@@ -43,7 +43,7 @@ impl Model {
     pub fn of(bytes: u64, cluster: Uuid) -> Model {
         let name = format!("{VERSION}-{}mib", bytes >> 20);
         let directory = cache().join("models").join(name);
-        fs::create_dir_all(&directory).expect("a folder in the cache");
+        fs::create_dir_all(&directory).expect("a directory in the cache");
         let lock = File::create(directory.join("lock")).expect("a lock file in the cache");
         lock.lock().expect("the lock of the model");
         let done = directory.join("done");
@@ -119,7 +119,7 @@ fn build(data: &Path, bytes: u64, cluster: Uuid) -> u64 {
 
 /// Returns the sorted file names in a directory.
 fn names(directory: &Path) -> Vec<String> {
-    let entries = fs::read_dir(directory).expect("a folder of the model");
+    let entries = fs::read_dir(directory).expect("a directory of the model");
     let names = entries.map(|entry| entry.expect("an entry").file_name());
     let mut names: Vec<String> = names.filter_map(|name| name.into_string().ok()).collect();
     names.sort();
@@ -128,7 +128,7 @@ fn names(directory: &Path) -> Vec<String> {
 
 /// Copies a directory's files, hard-linking those that are `shared`.
 fn copy(from: &Path, to: &Path, shared: &dyn Fn(&str) -> bool) {
-    fs::create_dir_all(to).expect("a folder for the copy");
+    fs::create_dir_all(to).expect("a directory for the copy");
     for name in names(from) {
         let (from, to) = (from.join(&name), to.join(&name));
         let done = match shared(&name) {

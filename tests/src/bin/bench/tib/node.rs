@@ -53,7 +53,7 @@ impl LogWriter {
     /// Starts a node that replicates from a source with the GTIDs `executed`.
     pub fn begin(data: &Path, cluster: Uuid, executed: GtidSet) -> LogWriter {
         let log = log_directory(data);
-        fs::create_dir_all(&log).expect("a folder for the log");
+        fs::create_dir_all(&log).expect("a directory for the log");
         let config = Config {
             id: NodeId(1),
             members: Members::new(vec![Member::voter(NodeId(1), "")]),
@@ -72,7 +72,7 @@ impl LogWriter {
         let mut writing = LogWriter {
             node: Node::new(config, Recovered::default()),
             inputs: VecDeque::new(),
-            files: Files::open(&log).expect("a folder for the log"),
+            files: Files::open(&log).expect("a directory for the log"),
             file: None,
             segments: 0,
             index: Index::open(&index_directory(data)).expect("an index"),

@@ -1,0 +1,44 @@
+//! Creates a standalone node whose log is already applied.
+
+use kingbus_core::base::types::{DiskId, Index, NodeId, SegmentId, Term};
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::log::state::applied::Applied;
+use kingbus_core::log::{End, HardState, Recovered};
+use kingbus_core::node::io::{DiskEffect, DiskInput, Effect, Input};
+use kingbus_core::node::{Config, Node};
+
+use crate::support::member;
+
+/// Returns a node that has recovered this state, and finished the writes of its start.
+pub fn node(cluster: Uuid, applied: Applied) -> Node {
+    let config = Config {
+        id: NodeId(1),
+        cluster,
+        opening: 1,
+        checkpoint_bytes: 1 << 20,
+        ..member::config(Members::new(vec![Member::voter(NodeId(1), "")]))
+    };
+    let recovered = Recovered {
+        commit: applied.index,
+        applied,
+        terms: vec![(Index(1), Term(1))],
+        hard: HardState { term: 1, vote: 1 },
+        begins: Index(1),
+        first_segment: SegmentId(1),
+        disk: Some(DiskId::of_random(1)),
+        end: End {
+            segment: SegmentId(1),
+            sealed: true,
+            ..End::default()
+        },
+        ..Recovered::default()
+    };
+    let mut node = Node::new(config, recovered);
+    while let Some(effect) = node.poll() {
+        if let Effect::Disk(DiskEffect::Write { seq, .. }) = effect {
+            node.step(Input::Disk(DiskInput::Written { seq }));
+        }
+    }
+    node
+}
