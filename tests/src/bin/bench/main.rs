@@ -42,17 +42,17 @@ use self::results::Results;
 /// Measures kingbus on this machine.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// A small backlog and one run: to see that it works.
+    /// Uses a small backlog and one run, as a smoke test.
     #[arg(long)]
     quick: bool,
-    /// Writes one line of JSON a figure.
+    /// Writes one line of JSON per figure.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Adds a chapter with the figures to this file.
+    /// Appends the figures to this file, as Markdown tables.
     #[arg(long, value_name = "FILE")]
     lap: Option<PathBuf>,
-    /// The heading of that chapter.
-    #[arg(long, value_name = "TEXT", default_value = "A lap")]
+    /// The heading of those tables.
+    #[arg(long, value_name = "TEXT", default_value = "Results")]
     title: String,
     /// Only this part: limits, small, large, fanout (or of it fanout-small, fanout-large, fanout-position,
     /// fanout-mariadb), fanout-tls (or
@@ -68,23 +68,23 @@ struct Arguments {
     /// How long `hour` takes; with --quick one minute.
     #[arg(long, value_name = "N")]
     minutes: Option<u64>,
-    /// How often each program has its turn with --against, and the scrub at most; with --quick once.
+    /// The number of pairs with --against, and the most for the scrub; with --quick one.
     #[arg(long, value_name = "N", default_value_t = 12)]
     rounds: usize,
-    /// Of pairs only this line, whose error is too large: of readers, such as 64 or spread_16, or of latency,
-    /// such as 2000 or 200_backlog.
+    /// Compares only this figure: of readers, such as 64 or spread_16, or of latency, such as 2000 or
+    /// 200_backlog.
     #[arg(long)]
     line: Option<String>,
     /// The size of backlogs; with --quick 32.
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
     backlog: u64,
-    /// No lap: this program and the one that was built, in turn. Can be given several times.
+    /// Alternates between this binary and the one that was built. Can be repeated.
     #[arg(long, value_name = "PROGRAM")]
     against: Vec<PathBuf>,
-    /// Only keeps a processor awake, until it is killed.
+    /// Keeps a CPU from idling, until it is killed.
     #[arg(long, hide = true)]
     stay_awake: bool,
-    /// Only is a place of the plainest program, until it is killed.
+    /// Runs one process of the minimal relay, until it is killed.
     #[arg(long, hide = true, num_args = 2.., value_name = "ARGUMENT")]
     plain: Vec<String>,
 }
