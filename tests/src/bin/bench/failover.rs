@@ -12,12 +12,12 @@ use super::Arguments;
 use super::results::Results;
 
 /// Number of leader kills, and of leadership transfers, per benchmark run.
-const ROUNDS: u64 = 30;
+const ROUNDS: u64 = 10;
 
 /// Kills the leader repeatedly, then transfers leadership as many times, then stops the leader as
 /// many times.
 pub fn failover(arguments: &Arguments, figures: &mut Results) {
-    println!("kill -9 of the leader, and its handing over, with semi-sync on and under load");
+    println!("kill -9 of the leader, and leadership transfers, with semi-sync on and under load");
     let mut stage = Topology::new("bench-kill", 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     load::prepare(&stage.source);

@@ -259,7 +259,7 @@ impl Load {
 
 /// Returns the duration of a load.
 fn load_seconds(arguments: &Arguments) -> u64 {
-    if arguments.quick { 2 } else { 20 }
+    if arguments.quick { 2 } else { 8 }
 }
 
 /// Returns the loads of a run, each lasting `seconds` and with its own round number.

@@ -30,7 +30,9 @@ mod tib;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
+use std::time::Instant;
 
 use clap::Parser;
 use kingbus_tests::backlog::Size;
@@ -203,51 +205,16 @@ fn main() {
         eprintln!("{wrong}");
         std::process::exit(2);
     }
-    let mut figures = Results::default();
+    let (mut figures, mut failed) = (Results::default(), Vec::new());
     for part in PARTS.into_iter().filter(|part| arguments.wants(part)) {
-        match part {
-            "limits" => limits::limits(&arguments, &mut figures),
-            "small" => ingest::drains(&arguments, &mut figures, Size::Small),
-            "large" => ingest::drains(&arguments, &mut figures, Size::Large),
-            "fanout-small" => fanout::fanout(&arguments, &mut figures, Size::Small),
-            "fanout-large" => fanout::fanout(&arguments, &mut figures, Size::Large),
-            "fanout-mariadb" => fanout::mariadb(&arguments, &mut figures),
-            "fanout-position" => fanout::by_position(&arguments, &mut figures),
-            "fanout-tls-small" => fanout::encrypted(&arguments, &mut figures, Size::Small),
-            "fanout-tls-large" => fanout::encrypted(&arguments, &mut figures, Size::Large),
-            "compressed-small" => compressed::compressed(&arguments, &mut figures, Size::Small),
-            "compressed-large" => compressed::compressed(&arguments, &mut figures, Size::Large),
-            "latency" => latency::latency(&arguments, &mut figures),
-            "turn-latency-tls" => encryption::encryption(&arguments, &mut figures),
-            "watched" => monitoring::watched(&arguments, &mut figures),
-            "commits" => commits::commits(&arguments, &mut figures),
-            "huge" => memory::memory(&arguments, &mut figures),
-            "tib" => tib::tib(&arguments, &mut figures),
-            "changes" => changes::changes(&arguments, &mut figures),
-            "cdc-snapshot" => cdc::snapshot(&arguments, &mut figures),
-            "cdc-sink" => cdc::sink(&arguments, &mut figures),
-            "cdc-undo" => cdc::undo(&arguments, &mut figures),
-            "cdc-history" => cdc::history(&arguments, &mut figures),
-            "archive-transfer" => archive::transfer(&arguments, &mut figures),
-            "archive-cost" => archive::cost(&arguments, &mut figures),
-            "archive-restore" => archive::restore(&arguments, &mut figures),
-            "scrub-writes" => scrub::writes(&arguments, &mut figures),
-            "scrub-small" => scrub::reads(&arguments, &mut figures, Size::Small),
-            "scrub-large" => scrub::reads(&arguments, &mut figures, Size::Large),
-            "failover" => failover::failover(&arguments, &mut figures),
-            "succession" => source_changes::failover(&arguments, &mut figures),
-            "switchover" => source_changes::switchover(&arguments, &mut figures),
-            "streams" => streams::streams(&arguments, &mut figures),
-            "simulator" => simulator::simulator(&arguments, &mut figures),
-            "hour" => soak::hour(&arguments, &mut figures),
-            "turn-latency" => compare::latencies(&arguments, &mut figures),
-            "turn-drain-small" => compare::drains(&arguments, &mut figures, Size::Small),
-            "turn-drain-large" => compare::drains(&arguments, &mut figures, Size::Large),
-            "turn-fanout-small" => compare::fanouts(&arguments, &mut figures, Size::Small, PLAIN),
-            "turn-fanout-large" => compare::fanouts(&arguments, &mut figures, Size::Large, PLAIN),
-            "turn-fanout-tls-small" => compare::fanouts(&arguments, &mut figures, Size::Small, TLS),
-            "turn-fanout-tls-large" => compare::fanouts(&arguments, &mut figures, Size::Large, TLS),
-            other => unreachable!("{other} is not among the parts"),
+        let started = Instant::now();
+        // One failed part must not cost the results of the others.
+        if catch_unwind(AssertUnwindSafe(|| run(part, &arguments, &mut figures))).is_err() {
+            failed.push(part);
+        }
+        println!("{part} took {} s", started.elapsed().as_secs());
+        if let Some(file) = &arguments.json {
+            fs::write(file, figures.json()).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
         }
     }
     if let Some(line) = arguments
@@ -265,14 +232,62 @@ fn main() {
             &compare::label(other),
         );
     }
-    if let Some(file) = &arguments.json {
-        fs::write(file, figures.json()).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
-    }
     if let Some(file) = &arguments.lap {
         let mut chapters = OpenOptions::new();
         let opened = chapters.append(true).create(true).open(file);
         let written =
             opened.and_then(|mut f| f.write_all(figures.lap(&arguments.title).as_bytes()));
         written.unwrap_or_else(|e| panic!("{}: {e}", file.display()));
+    }
+    if !failed.is_empty() {
+        eprintln!("these parts failed: {}", failed.join(", "));
+        std::process::exit(1);
+    }
+}
+
+fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
+    match part {
+        "limits" => limits::limits(arguments, figures),
+        "small" => ingest::drains(arguments, figures, Size::Small),
+        "large" => ingest::drains(arguments, figures, Size::Large),
+        "fanout-small" => fanout::fanout(arguments, figures, Size::Small),
+        "fanout-large" => fanout::fanout(arguments, figures, Size::Large),
+        "fanout-mariadb" => fanout::mariadb(arguments, figures),
+        "fanout-position" => fanout::by_position(arguments, figures),
+        "fanout-tls-small" => fanout::encrypted(arguments, figures, Size::Small),
+        "fanout-tls-large" => fanout::encrypted(arguments, figures, Size::Large),
+        "compressed-small" => compressed::compressed(arguments, figures, Size::Small),
+        "compressed-large" => compressed::compressed(arguments, figures, Size::Large),
+        "latency" => latency::latency(arguments, figures),
+        "turn-latency-tls" => encryption::encryption(arguments, figures),
+        "watched" => monitoring::watched(arguments, figures),
+        "commits" => commits::commits(arguments, figures),
+        "huge" => memory::memory(arguments, figures),
+        "tib" => tib::tib(arguments, figures),
+        "changes" => changes::changes(arguments, figures),
+        "cdc-snapshot" => cdc::snapshot(arguments, figures),
+        "cdc-sink" => cdc::sink(arguments, figures),
+        "cdc-undo" => cdc::undo(arguments, figures),
+        "cdc-history" => cdc::history(arguments, figures),
+        "archive-transfer" => archive::transfer(arguments, figures),
+        "archive-cost" => archive::cost(arguments, figures),
+        "archive-restore" => archive::restore(arguments, figures),
+        "scrub-writes" => scrub::writes(arguments, figures),
+        "scrub-small" => scrub::reads(arguments, figures, Size::Small),
+        "scrub-large" => scrub::reads(arguments, figures, Size::Large),
+        "failover" => failover::failover(arguments, figures),
+        "succession" => source_changes::failover(arguments, figures),
+        "switchover" => source_changes::switchover(arguments, figures),
+        "streams" => streams::streams(arguments, figures),
+        "simulator" => simulator::simulator(arguments, figures),
+        "hour" => soak::hour(arguments, figures),
+        "turn-latency" => compare::latencies(arguments, figures),
+        "turn-drain-small" => compare::drains(arguments, figures, Size::Small),
+        "turn-drain-large" => compare::drains(arguments, figures, Size::Large),
+        "turn-fanout-small" => compare::fanouts(arguments, figures, Size::Small, PLAIN),
+        "turn-fanout-large" => compare::fanouts(arguments, figures, Size::Large, PLAIN),
+        "turn-fanout-tls-small" => compare::fanouts(arguments, figures, Size::Small, TLS),
+        "turn-fanout-tls-large" => compare::fanouts(arguments, figures, Size::Large, TLS),
+        other => unreachable!("{other} is not among the parts"),
     }
 }
