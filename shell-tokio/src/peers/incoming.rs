@@ -19,6 +19,7 @@ use tracing::{info, warn};
 
 use super::advertised_addresses::AdvertisedAddresses;
 use super::handshake::{self, Credentials};
+use super::outgoing::why;
 use super::pending_handshakes::PendingHandshakes;
 use super::streams::{BULK, CONTROL, REPORT, Switchboard};
 use super::{CONNECT_TIMEOUT, frame};
@@ -100,7 +101,7 @@ impl ListenerState {
         let _place = place.map_err(|_| "too many peer connections".to_owned())?;
         self.unknown.leave(number);
         let received = self.receive(stream, peer, address).await;
-        received.map_err(|error| format!("node {peer}: {error}"))
+        received.map_err(|error| format!("node {peer}: {}", why(&error)))
     }
 
     /// Authenticates the caller.

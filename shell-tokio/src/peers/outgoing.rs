@@ -42,7 +42,7 @@ pub(super) struct Link {
 }
 
 /// Describes why a connection ended. A killed node closes none of its connections cleanly.
-fn why(error: &io::Error) -> String {
+pub(super) fn why(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
         _ => error.to_string(),
