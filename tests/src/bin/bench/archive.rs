@@ -59,7 +59,7 @@ pub fn transfer(arguments: &Arguments, figures: &mut Results) {
         wait::until("it begins", || node.text("/consumers/0/name"));
         let began = Instant::now();
         wait::until("all is archived", || {
-            node.log().find(&format!("{last} is archived"))
+            node.log().find(&format!("Archived {last} "))
         });
         figures.add("archive_upload_mbs", "MB/s", rate(bytes, began.elapsed()));
         cluster.purge(&kingbus_core::source::raised(&last, 1));

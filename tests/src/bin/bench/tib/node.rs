@@ -93,6 +93,9 @@ impl LogWriter {
             compression: Default::default(),
             encryption: Default::default(),
         }));
+        // A leader connects in the tick after its leadership is confirmed.
+        writing.inputs.push_back(Input::Tick);
+        writing.settle(true);
         writing
     }
 
