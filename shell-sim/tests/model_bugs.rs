@@ -13,19 +13,22 @@ const KILLED_THEN_POWER: &str = include_str!("../../scenarios/killed-process-the
 fn caught_by(plant: ModelBug) -> &'static [&'static str] {
     match plant {
         ModelBug::WrittenBeforeDurable => &[
-            "committed_is_durable_on_a_majority",
+            "committed_is_durable_on_a_quorum",
             "no_acknowledged_transaction_is_lost",
         ],
         ModelBug::AlteredBytes => &[
             "log_matching",
             "state_machine_safety",
             "frames_read_back",
-            "a_crash_is_not_damage",
+            "a_crash_is_not_corruption",
         ],
         ModelBug::SkippedTransaction => &["no_gap_no_repeat"],
         ModelBug::EarlyAcknowledgement => &["no_acknowledged_transaction_is_lost"],
         ModelBug::ForgottenDisk => &["recovery_keeps_what_was_durable"],
-        ModelBug::OpenedUnsynced => &["recovery_keeps_what_was_durable", "a_crash_is_not_damage"],
+        ModelBug::OpenedUnsynced => &[
+            "recovery_keeps_what_was_durable",
+            "a_crash_is_not_corruption",
+        ],
     }
 }
 

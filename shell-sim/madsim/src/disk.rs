@@ -9,7 +9,7 @@ use kingbus_core::log::Done;
 use kingbus_core::log::chunk::Part;
 use kingbus_core::log::state::index::{Content, IndexOp, Row};
 use kingbus_core::node::io::{DiskEffect, DiskInput, Input};
-use kingbus_sim::oracles::{Violation, writes_are_numbered_upwards};
+use kingbus_sim::oracles::{Violation, write_sequence_numbers_increase};
 use kingbus_sim::schedule::Moment;
 use kingbus_sim::trace::Note;
 use madsim::task::spawn;
@@ -171,7 +171,7 @@ impl Driver {
     ) -> Result<(), Violation> {
         let node = self.number();
         let host = &mut world.hosts[self.node];
-        writes_are_numbered_upwards(self.node, seq, host.last_seq)?;
+        write_sequence_numbers_increase(self.node, seq, host.last_seq)?;
         host.last_seq = seq;
         host.disk.write(seq, segment, offset, &parts, sync);
         let len = parts.iter().map(|part| part.len() as u64).sum();

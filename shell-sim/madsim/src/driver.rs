@@ -10,9 +10,7 @@ use kingbus_core::node::Node;
 use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskInput, Effect, Input, Serving, SourceEffect, SourceInput,
 };
-use kingbus_sim::oracles::{
-    Violation, memory_is_bounded, only_what_a_connection_brought_is_acknowledged,
-};
+use kingbus_sim::oracles::{Violation, acks_use_the_delivering_connection, memory_is_bounded};
 use kingbus_sim::trace::Note;
 use madsim::net::{Endpoint, TcpListener};
 use madsim::task::spawn;
@@ -269,7 +267,7 @@ impl Driver {
             SourceEffect::Task { .. } | SourceEffect::Permit { .. } => Ok(()),
             SourceEffect::Committed { epoch, seq } => {
                 let is_there = self.ask(epoch, Request::Committed(seq));
-                only_what_a_connection_brought_is_acknowledged(self.node, epoch, is_there)
+                acks_use_the_delivering_connection(self.node, epoch, is_there)
             }
             SourceEffect::Disconnect { epoch } => {
                 self.link.take_if(|(current, _)| *current == epoch);

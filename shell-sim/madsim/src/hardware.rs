@@ -8,7 +8,8 @@ use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::io::{DiskInput, Input};
 use kingbus_sim::oracles::{
-    Violation, a_damaged_node_is_silent, a_damaged_node_says_so, check_intact_disk_accepted,
+    Violation, a_corrupt_disk_is_reported, a_corrupt_node_does_not_participate,
+    check_intact_disk_accepted,
 };
 use kingbus_sim::rng::Rng;
 use kingbus_sim::schedule::Hardware;
@@ -192,7 +193,7 @@ impl World {
 
     /// Checks that a node that performs an action is not corrupt.
     pub fn check_corrupt_node_is_idle(&self, node: usize, does: &str) -> Result<(), Violation> {
-        a_damaged_node_is_silent(node, self.hosts[node].corrupt, does)
+        a_corrupt_node_does_not_participate(node, self.hosts[node].corrupt, does)
     }
 
     /// Checks the disk state in a node's status.
@@ -204,7 +205,7 @@ impl World {
         let host = &mut self.hosts[node];
         host.given_up = host.wiped && status.disk.state == DiskState::Corrupt;
         match host.corrupt || host.given_up {
-            true => a_damaged_node_says_so(status),
+            true => a_corrupt_disk_is_reported(status),
             false => check_intact_disk_accepted(status),
         }
     }

@@ -6,7 +6,9 @@ use kingbus_core::node::{Config, Node};
 use kingbus_sim::disk::Disk;
 use kingbus_sim::disk::open::Opened;
 use kingbus_sim::model_bugs::ModelBug;
-use kingbus_sim::oracles::{Violation, a_crash_is_not_damage, cannot_read, damage_is_noticed};
+use kingbus_sim::oracles::{
+    Violation, a_crash_is_not_corruption, cannot_read, corruption_is_detected_at_startup,
+};
 use kingbus_sim::schedule::{BadReads, CLUSTER, Moment};
 use kingbus_sim::trace::Note;
 use tokio::sync::mpsc;
@@ -57,11 +59,11 @@ impl World {
                 self.corruption(node, &corruption.to_string());
                 return Ok(None);
             }
-            Err(corruption) => return a_crash_is_not_damage(node, &corruption.to_string()),
+            Err(corruption) => return a_crash_is_not_corruption(node, &corruption.to_string()),
         };
         let corrupt_range = corrupt_range
             .filter(|_| opened.recovered.passed.is_none() && !host.disk.segments.is_patched());
-        damage_is_noticed(
+        corruption_is_detected_at_startup(
             node,
             corrupt_range.map(|corrupt_range| format!("{corrupt_range:?}")),
         )?;

@@ -33,8 +33,8 @@ fn model_bugs_are_found_by_their_oracle() {
             "written-before-durable",
             // A crash before the first commit loses the disk ID that the other nodes have seen.
             &[
-                "committed_is_durable_on_a_majority",
-                "a_crash_is_not_damage",
+                "committed_is_durable_on_a_quorum",
+                "a_crash_is_not_corruption",
             ][..],
         ),
         (
@@ -42,7 +42,7 @@ fn model_bugs_are_found_by_their_oracle() {
             &[
                 "log_matching",
                 "state_machine_safety",
-                "a_crash_is_not_damage",
+                "a_crash_is_not_corruption",
             ],
         ),
         ("skipped-transaction", &["no_gap_no_repeat"]),

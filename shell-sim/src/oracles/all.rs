@@ -11,10 +11,10 @@ use kingbus_core::log::state::catalog::Command;
 use kingbus_core::log::state::index::{Content, IndexOp, Row};
 use kingbus_core::log::{RecordHeader, Recovered};
 
-use super::a_leader_has_a_majority::a_leader_has_a_majority;
+use super::a_leader_has_a_quorum::a_leader_has_a_quorum;
 use super::a_leader_is_a_voter::a_leader_is_a_voter;
 use super::answers_are_durable::answers_are_durable;
-use super::committed_is_durable_on_a_majority::Committed;
+use super::committed_is_durable_on_a_quorum::Committed;
 use super::configurations::id;
 use super::executed_is_a_function_of_the_log::Executed;
 use super::honest_purge::{check_errant_refusal, honest_purge};
@@ -30,7 +30,7 @@ use super::snapshots_are_committed::snapshots_are_committed;
 use super::term_and_commit_never_go_back::{TermAndCommit, term_and_vote_stay};
 use super::{
     Commands, Configurations, ElectionSafety, Logs, OneClock, OneHistory, OneVoteATerm, Purges,
-    StateMachineSafety, Violation, one_dump_a_replica,
+    StateMachineSafety, Violation, one_dump_per_replica,
 };
 use crate::disk::Disk;
 use crate::schedule::CLUSTER;
@@ -208,7 +208,7 @@ impl Oracles {
             return Ok(false);
         }
         a_leader_is_a_voter(node, term, &self.members)?;
-        a_leader_has_a_majority(node, term, &self.members, &self.votes)?;
+        a_leader_has_a_quorum(node, term, &self.members, &self.votes)?;
         if let Some(last) = self.state.last() {
             leader_completeness(node, term, last, &self.logs)?;
         }
@@ -348,6 +348,6 @@ impl Oracles {
         members_are_a_function_of_the_log(node, status, &self.members)?;
         self.purges.status(node, status, &self.history)?;
         self.commands.status(status)?;
-        one_dump_a_replica(status)
+        one_dump_per_replica(status)
     }
 }

@@ -8,7 +8,7 @@ use kingbus_core::log::state::catalog::Command;
 use kingbus_core::node::config::REQUEST_MS_MAX;
 use kingbus_core::node::io::AdminInput;
 
-use super::the_shell_is_told::is_possible;
+use super::shell_state_matches_the_log::is_possible;
 use super::{Oracles, Violation, number};
 
 /// A timeout fires in the tick after it expires.

@@ -12,8 +12,9 @@ use super::{CLUSTER, Event, World};
 use crate::disk::open::Opened;
 use crate::model_bugs::ModelBug;
 use crate::oracles::{
-    Violation, a_crash_is_not_damage, a_damaged_node_is_silent, a_damaged_node_says_so,
-    cannot_read, check_intact_disk_accepted, check_stuck_leader_transfers, damage_is_noticed,
+    Violation, a_corrupt_disk_is_reported, a_corrupt_node_does_not_participate,
+    a_crash_is_not_corruption, cannot_read, check_intact_disk_accepted,
+    check_stuck_leader_transfers, corruption_is_detected_at_startup,
 };
 use crate::schedule::BadReads;
 use crate::trace::Note;
@@ -146,7 +147,7 @@ impl World {
                 let corrupt_range = corrupt_range
                     .filter(|_| !is_known && !disk.segments.is_patched())
                     .map(|corrupt_range| format!("{corrupt_range:?}"));
-                damage_is_noticed(node, corrupt_range).map(|()| Some(opened))
+                corruption_is_detected_at_startup(node, corrupt_range).map(|()| Some(opened))
             }
             Err(corruption) if corruption.later => {
                 cannot_read(node, &format!("cannot start: {corruption}"))
@@ -160,7 +161,7 @@ impl World {
                 self.after(RESTART_US, Event::Restart { node, life });
                 Ok(None)
             }
-            Err(corruption) => a_crash_is_not_damage(node, &corruption.to_string()),
+            Err(corruption) => a_crash_is_not_corruption(node, &corruption.to_string()),
         }
     }
 
@@ -234,7 +235,7 @@ impl World {
     }
 
     pub(super) fn corrupt_is_silent(&self, node: usize, does: &str) -> Result<(), Violation> {
-        a_damaged_node_is_silent(node, self.hosts[node].corrupt, does)
+        a_corrupt_node_does_not_participate(node, self.hosts[node].corrupt, does)
     }
 
     /// Checks the disk state in a node's status.
@@ -245,7 +246,7 @@ impl World {
         }
         let host = &self.hosts[node];
         match host.corrupt || (host.wiped && says) {
-            true => a_damaged_node_says_so(status),
+            true => a_corrupt_disk_is_reported(status),
             false => check_intact_disk_accepted(status),
         }
     }

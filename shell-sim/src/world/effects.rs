@@ -14,7 +14,7 @@ use super::{Event, World};
 use crate::operator::{ADMIN_TOKENS, ARCHIVER_TOKENS, DBA_TOKENS, FIND_TOKENS};
 use crate::oracles::{
     Violation, a_dump_ends_once, applied_is_durable, check_sent_entry, checkpoints_read_back,
-    writes_are_numbered_upwards,
+    write_sequence_numbers_increase,
 };
 use crate::trace::Note;
 
@@ -343,7 +343,7 @@ impl World {
         (seq, segment, offset, parts, sync): (u64, SegmentId, u64, Vec<Bytes>, bool),
     ) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
-        writes_are_numbered_upwards(node, seq, host.last_seq)?;
+        write_sequence_numbers_increase(node, seq, host.last_seq)?;
         host.last_seq = seq;
         host.disk.write(seq, segment, offset, &parts, sync);
         let is_padding = |part: &Bytes| {

@@ -10,8 +10,9 @@ use kingbus_core::node::io::{DiskInput, Input};
 use super::{Event, World};
 use crate::disk::CORRUPT_ITEM;
 use crate::oracles::{
-    Violation, a_crash_is_not_damage, a_voter_has_checked_its_log, corruption_is_remembered,
-    damage_is_found_in_time, heartbeats_go_on, only_what_nobody_has_is_lost, repairs_are_paced,
+    Violation, a_crash_is_not_corruption, a_voter_has_checked_its_log,
+    corruption_is_detected_in_time, corruption_is_remembered, heartbeats_continue,
+    lost_data_has_no_copy, repairs_are_paced,
 };
 
 /// The operator restores data that no node has this long after the fault phase.
@@ -79,10 +80,10 @@ impl World {
         host.process.is_reindexed = matches!(done, Done::Reindexed(None));
         match &done {
             Done::Checked(checked) if !checked.flaws.is_empty() && !is_unsound => {
-                return a_crash_is_not_damage(node, &format!("{:?}", checked.flaws));
+                return a_crash_is_not_corruption(node, &format!("{:?}", checked.flaws));
             }
             Done::IndexFailed(why) if why != CORRUPT_ITEM => {
-                return a_crash_is_not_damage(node, why);
+                return a_crash_is_not_corruption(node, why);
             }
             Done::Stuck(..) if is_unsound => host.maintenance.may_give_up = Some(life),
             Done::Reindexed(None) => self.probes.hit("index_made_anew_while_running"),
@@ -170,7 +171,7 @@ impl World {
                 .then(|| CORRUPT_ITEM.to_owned())
                 .or_else(|| host.disk.find_corruption(settings))
         };
-        damage_is_found_in_time(node, for_us, settings.scrub_s, corrupt_range)?;
+        corruption_is_detected_in_time(node, for_us, settings.scrub_s, corrupt_range)?;
         if healed_us + BACKUP_US < self.now_us && self.hosts[node].maintenance.is_unrepairable {
             self.probes.hit("excused_last_copy_put_back");
             self.hosts[node].disk.segments.repair();
@@ -265,7 +266,7 @@ impl World {
             Some(witness) => Some(format!("node {}", witness + 1)),
             None => (corruption.lost && is_archived()).then(|| "the archive".to_owned()),
         };
-        only_what_nobody_has_is_lost(node, corruption, owner)
+        lost_data_has_no_copy(node, corruption, owner)
     }
 
     fn watch_leader(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
@@ -296,7 +297,7 @@ impl World {
                 // When this queue is full, Raft does not tick.
                 self.hosts[node].maintenance.heartbeat = None;
             } else {
-                heartbeats_go_on(node, ticks)?;
+                heartbeats_continue(node, ticks)?;
             }
         }
         promoted.map_or(Ok(()), |id| {

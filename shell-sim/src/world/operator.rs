@@ -12,8 +12,8 @@ use super::{Event, Progress, WATCH_US, World};
 use crate::convergence::{NodeReport, lacks};
 use crate::operator::{RequestKind, STATUS_TOKEN};
 use crate::oracles::{
-    Observed, Violation, a_silent_node_is_found, check_serves_while_fresh, check_wrong_positions,
-    has_settled, the_status_is_true,
+    Observed, Violation, an_unreachable_node_is_reported, check_serves_while_fresh,
+    check_wrong_positions, has_settled, the_status_is_accurate,
 };
 use crate::trace::Note;
 
@@ -256,7 +256,7 @@ impl World {
             link: host.link.as_ref(),
             last_commit: last_commit.map(|(us, tick)| (us, ticks - tick)),
         };
-        the_status_is_true(status, &seen, &self.oracles)
+        the_status_is_accurate(status, &seen, &self.oracles)
     }
 
     /// Checks that a node reports unreachable members, and records its alerts. Some alerts are
@@ -298,7 +298,7 @@ impl World {
             let since_us = self.hosts[*id as usize - 1].silent_us?;
             Some((*id, since_us.max(*known_us).max(healthy_us)))
         });
-        a_silent_node_is_found(status, self.now_us, silent)
+        an_unreachable_node_is_reported(status, self.now_us, silent)
     }
 
     /// Records which nodes are running.

@@ -10,7 +10,7 @@ use kingbus_core::node::io::Input;
 
 use super::World;
 use crate::operator;
-use crate::oracles::{Violation, is_beyond_limits, young_binlog_stays};
+use crate::oracles::{Violation, is_beyond_limits, recent_binlog_is_retained};
 use crate::trace::Note;
 
 impl World {
@@ -94,7 +94,7 @@ impl World {
             return Ok(());
         }
         self.probes.hit("purged_by_age");
-        young_binlog_stays(
+        recent_binlog_is_retained(
             base.first(),
             self.latest_unix_s() - settings.retain_s,
             &self.oracles.history,

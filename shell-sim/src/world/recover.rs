@@ -7,7 +7,7 @@ use kingbus_core::node::force_new_cluster;
 use kingbus_core::node::io::DiskEffect;
 
 use super::World;
-use crate::oracles::{Violation, a_survivor_begins_anew};
+use crate::oracles::{Violation, a_survivor_forms_a_new_cluster};
 use crate::schedule::{Change, IndexLoss, Target};
 
 /// The share of recovery writes during which the machine crashes. The operator then reruns the
@@ -73,7 +73,7 @@ impl World {
             self.oracles.logs.synced(node, u64::MAX);
         }
         let after = self.read_log(node)?.expect("its disk is sound");
-        a_survivor_begins_anew(node, &before, &after)?;
+        a_survivor_forms_a_new_cluster(node, &before, &after)?;
         self.oracles.leads(node, after.hard.term)?;
         Ok(true)
     }

@@ -11,8 +11,8 @@ use kingbus_core::server;
 use super::{Event, World};
 use crate::model_bugs::ModelBug;
 use crate::oracles::{
-    ReplicaStream, Violation, acknowledgements_are_said, check_cause_of_refusal,
-    clients_are_understood, credit_is_kept, what_is_lacking_is_said,
+    ReplicaStream, Violation, acknowledgements_are_reported, check_cause_of_refusal,
+    clients_are_understood, credit_is_kept, missing_gtids_are_reported,
 };
 use crate::replica::Conn;
 use crate::trace::Note;
@@ -243,12 +243,12 @@ impl World {
             let conn = replica.conn.as_ref();
             let conn = conn.filter(|conn| conn.node == node && conn.life == life);
             if let Some(told) = conn.and_then(|conn| conn.told.as_ref()) {
-                acknowledgements_are_said(status, &replica.client(), told)?;
+                acknowledgements_are_reported(status, &replica.client(), told)?;
             }
             if let Some(conn) = conn.filter(|conn| conn.has.is_some()) {
                 let (has, arrived) = (&replica.have.executed, conn.arrives_us < self.now_us);
                 let all = arrived && conn.outstanding == 0;
-                what_is_lacking_is_said(status, &replica.client(), has, all)?;
+                missing_gtids_are_reported(status, &replica.client(), has, all)?;
             }
         }
         Ok(())

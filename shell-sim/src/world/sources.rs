@@ -14,8 +14,8 @@ use super::upstream::source_number;
 use super::{Event, World};
 use crate::model_bugs::ModelBug;
 use crate::oracles::{
-    PURGED, Violation, check_dump_request, check_loss, check_missing_link, check_refusal_persists,
-    no_silent_merge, only_what_a_connection_brought_is_acknowledged, only_who_leads_follows,
+    PURGED, Violation, acks_use_the_delivering_connection, check_dump_request, check_loss,
+    check_missing_link, check_refusal_persists, no_silent_merge, only_the_leader_replicates,
     the_source_is_understood,
 };
 use crate::schedule::Misbehavior;
@@ -51,7 +51,7 @@ impl World {
                 // A sole voter becomes leader without sending any message.
                 if !self.oracles.members.is_alone(node) {
                     let leader = self.oracles.elections.leader();
-                    only_who_leads_follows(node, leader, leads_us)?;
+                    only_the_leader_replicates(node, leader, leads_us)?;
                 }
                 self.claim_source(node, epoch, source_number(&definition), claim);
                 self.connect_source(node, life, epoch, &definition);
@@ -78,7 +78,7 @@ impl World {
             SourceEffect::Task { .. } | SourceEffect::Permit { .. } => {}
             SourceEffect::Committed { epoch, seq } => {
                 let link = current(&mut self.hosts[node].link, epoch);
-                only_what_a_connection_brought_is_acknowledged(node, epoch, link.is_some())?;
+                acks_use_the_delivering_connection(node, epoch, link.is_some())?;
                 if let Some(link) = link {
                     let before = link.committed(seq);
                     self.step_session(node, source::Input::Committed { seq })?;

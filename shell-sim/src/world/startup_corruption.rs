@@ -6,7 +6,7 @@ use kingbus_core::base::version::Version;
 use super::{CLUSTER, World};
 use crate::disk::Disk;
 use crate::disk::open::Begin;
-use crate::oracles::{Violation, damage_is_noticed};
+use crate::oracles::{Violation, corruption_is_detected_at_startup};
 use crate::rng::Rng;
 use crate::schedule::CorruptionKind;
 
@@ -71,7 +71,7 @@ impl World {
             let (segment, from) = (corrupt_range.segment, corrupt_range.from);
             format!("a bad record in segment {segment} at {from}: {harm} {count}")
         });
-        damage_is_noticed(node, missed)
+        corruption_is_detected_at_startup(node, missed)
     }
 
     /// Checks the loss of the log's last records, which only the index distinguishes from a torn
@@ -88,6 +88,6 @@ impl World {
         let missed = found
             .ok()
             .map(|_| format!("the loss of entry {first} and all behind it"));
-        damage_is_noticed(node, missed)
+        corruption_is_detected_at_startup(node, missed)
     }
 }

@@ -6,7 +6,7 @@ use kingbus_core::base::types::Epoch;
 use super::{Violation, number};
 
 /// Fails if a node sends an acknowledgement on a connection that no longer exists.
-pub fn only_what_a_connection_brought_is_acknowledged(
+pub fn acks_use_the_delivering_connection(
     node: usize,
     epoch: Epoch,
     is_there: bool,
@@ -16,6 +16,6 @@ pub fn only_what_a_connection_brought_is_acknowledged(
     }
     let node = number(node);
     let text = format!("node {node} acknowledges to {epoch:?}, which is over");
-    let oracle = "only_what_a_connection_brought_is_acknowledged";
+    let oracle = "acks_use_the_delivering_connection";
     Err(Violation::new(oracle, text))
 }

@@ -8,7 +8,7 @@ use kingbus_core::binlog::event::Header;
 use kingbus_core::log::state::base::Base;
 use kingbus_core::node::io::AdminInput;
 
-use super::{OperatorSettings, Oracles, ServedFile, Violation, young_binlog_stays};
+use super::{OperatorSettings, Oracles, ServedFile, Violation, recent_binlog_is_retained};
 
 /// The purges that operators have requested so far.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ impl PurgeRequests {
         )?;
         match is_named {
             true => Ok(()),
-            false => young_binlog_stays(base.first(), self.unix_s, &all.history),
+            false => recent_binlog_is_retained(base.first(), self.unix_s, &all.history),
         }
     }
 }
@@ -85,5 +85,5 @@ fn judge(is_due: bool, base: &Base) -> Result<(), Violation> {
         return Ok(());
     }
     let text = format!("all before entry {} is purged", base.first());
-    Err(Violation::new("only_what_is_due_is_purged", text))
+    Err(Violation::new("only_eligible_binlog_is_purged", text))
 }

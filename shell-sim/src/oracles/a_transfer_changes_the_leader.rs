@@ -17,5 +17,5 @@ pub fn check_leadership_transferred(
         "node {} has handed over, and nobody leads since",
         number(node)
     );
-    Err(Violation::new("a_leader_hands_over_to_another", text))
+    Err(Violation::new("a_transfer_changes_the_leader", text))
 }

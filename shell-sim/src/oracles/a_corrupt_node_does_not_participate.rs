@@ -3,10 +3,14 @@
 use super::{Violation, number};
 
 /// Fails if a node acts although its disk is corrupt.
-pub fn a_damaged_node_is_silent(node: usize, corrupt: bool, does: &str) -> Result<(), Violation> {
+pub fn a_corrupt_node_does_not_participate(
+    node: usize,
+    corrupt: bool,
+    does: &str,
+) -> Result<(), Violation> {
     if !corrupt {
         return Ok(());
     }
     let text = format!("node {} has a damaged disk and {does}", number(node));
-    Err(Violation::new("a_damaged_node_is_silent", text))
+    Err(Violation::new("a_corrupt_node_does_not_participate", text))
 }

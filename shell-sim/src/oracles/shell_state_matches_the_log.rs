@@ -51,7 +51,7 @@ impl ShellState {
             "node {} is at entry {}, and told {self:?}",
             status.node, status.applied
         );
-        Err(Violation::new("the_shell_is_told", text))
+        Err(Violation::new("shell_state_matches_the_log", text))
     }
 }
 

@@ -6,12 +6,12 @@ use kingbus_core::api::status::Status;
 use super::Violation;
 
 /// Checks the replicas in a node's status.
-pub fn one_dump_a_replica(status: &Status) -> Result<(), Violation> {
+pub fn one_dump_per_replica(status: &Status) -> Result<(), Violation> {
     let mut uuids: Vec<_> = status.replicas.iter().flat_map(|r| &r.uuid).collect();
     uuids.sort();
     let Some(pair) = uuids.windows(2).find(|pair| pair[0] == pair[1]) else {
         return Ok(());
     };
     let text = format!("node {} has two dumps of {:?}", status.node, pair[0]);
-    Err(Violation::new("one_dump_a_replica", text))
+    Err(Violation::new("one_dump_per_replica", text))
 }

@@ -22,7 +22,7 @@ impl OneVoteATerm {
                 let node = number(node);
                 let text =
                     format!("node {node} votes for {before} and for {candidate} in term {term}");
-                Err(Violation::new("one_vote_a_term", text))
+                Err(Violation::new("one_vote_per_term", text))
             }
             Some(_) | None => Ok(()),
         }

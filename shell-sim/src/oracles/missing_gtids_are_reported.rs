@@ -8,7 +8,7 @@ use super::Violation;
 
 /// Checks the missing GTIDs reported for a replica that `has` these. `all` means that nothing is in
 /// flight to it.
-pub fn what_is_lacking_is_said(
+pub fn missing_gtids_are_reported(
     status: &Status,
     client: &str,
     has: &GtidSet,
@@ -31,5 +31,5 @@ pub fn what_is_lacking_is_said(
     let text = format!(
         "node {node} says that {client} lacks '{lacks}', which has '{has}', and nothing of '{missed}'"
     );
-    Err(Violation::new("what_is_lacking_is_said", text))
+    Err(Violation::new("missing_gtids_are_reported", text))
 }

@@ -21,7 +21,7 @@ pub struct Observed<'a> {
 }
 
 /// Checks a node's status.
-pub fn the_status_is_true(
+pub fn the_status_is_accurate(
     status: &Status,
     seen: &Observed<'_>,
     all: &Oracles,
@@ -35,7 +35,7 @@ pub fn the_status_is_true(
     match parts.iter().find(|(_, is_true)| !is_true) {
         Some((part, _)) => {
             let text = format!("node {} is wrong about {part}: {status:?}", status.node);
-            Err(Violation::new("the_status_is_true", text))
+            Err(Violation::new("the_status_is_accurate", text))
         }
         None => Ok(()),
     }

@@ -9,11 +9,11 @@ use super::{Violation, number};
 const SILENT_TICKS_MAX: u64 = 4 * HEARTBEAT_TICKS as u64;
 
 /// Checks a leader that has sent no heartbeat for `ticks` of its own ticks.
-pub fn heartbeats_go_on(node: usize, ticks: u64) -> Result<(), Violation> {
+pub fn heartbeats_continue(node: usize, ticks: u64) -> Result<(), Violation> {
     match ticks <= SILENT_TICKS_MAX {
         true => Ok(()),
         false => Err(Violation::new(
-            "heartbeats_go_on",
+            "heartbeats_continue",
             format!(
                 "node {} leads, and is silent for {ticks} ticks",
                 number(node)

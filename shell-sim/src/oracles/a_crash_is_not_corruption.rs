@@ -7,15 +7,15 @@ use kingbus_core::api::status::Status;
 use super::{Violation, number};
 
 /// Reports that a node rejected an intact disk.
-pub fn a_crash_is_not_damage<T>(node: usize, corruption: &str) -> Result<T, Violation> {
+pub fn a_crash_is_not_corruption<T>(node: usize, corruption: &str) -> Result<T, Violation> {
     let text = format!("node {} refuses its disk: {corruption}", number(node));
-    Err(Violation::new("a_crash_is_not_damage", text))
+    Err(Violation::new("a_crash_is_not_corruption", text))
 }
 
 /// Checks that a node with an intact disk does not report it as corrupt.
 pub fn check_intact_disk_accepted(status: &Status) -> Result<(), Violation> {
     match status.disk.state {
-        DiskState::Corrupt => a_crash_is_not_damage(
+        DiskState::Corrupt => a_crash_is_not_corruption(
             status.node as usize - 1,
             status.disk.error.as_deref().unwrap_or_default(),
         ),

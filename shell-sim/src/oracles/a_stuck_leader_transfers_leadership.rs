@@ -47,7 +47,7 @@ pub fn check_stuck_leader_transfers(
     }
     let ms = stuck_us / 1_000;
     let text = format!("node {} leads after {ms} ms with a stuck disk", node + 1);
-    Err(Violation::new("a_stuck_leader_hands_over", text))
+    Err(Violation::new("a_stuck_leader_transfers_leadership", text))
 }
 
 #[cfg(test)]

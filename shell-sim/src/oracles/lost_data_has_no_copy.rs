@@ -7,7 +7,7 @@ use super::{Violation, number};
 
 /// Checks a node's report of corruption. `witness` names a member, or the archive, that had a copy
 /// throughout.
-pub fn only_what_nobody_has_is_lost(
+pub fn lost_data_has_no_copy(
     node: usize,
     corruption: &CorruptionStatus,
     witness: Option<String>,
@@ -19,5 +19,5 @@ pub fn only_what_nobody_has_is_lost(
         "node {} calls lost what {witness} has: {corruption}",
         number(node)
     );
-    Err(Violation::new("only_what_nobody_has_is_lost", text))
+    Err(Violation::new("lost_data_has_no_copy", text))
 }

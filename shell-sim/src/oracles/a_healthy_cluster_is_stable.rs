@@ -75,7 +75,7 @@ impl Steady {
     pub fn watch(&mut self, now_us: u64, alerts: &[String]) -> Result<(), Violation> {
         let found = alerts.first().filter(|_| self.is_due && now_us >= BEGUN_US);
         match self.wrong.as_ref().or(found) {
-            Some(text) => Err(Violation::new("a_sound_cluster_is_steady", text)),
+            Some(text) => Err(Violation::new("a_healthy_cluster_is_stable", text)),
             None => Ok(()),
         }
     }

@@ -7,7 +7,7 @@ use super::Violation;
 use super::configurations::{id, text};
 
 /// Compares a node's log before and after `kingbus recover`.
-pub fn a_survivor_begins_anew(
+pub fn a_survivor_forms_a_new_cluster(
     node: usize,
     before: &Recovered,
     after: &Recovered,
@@ -25,5 +25,5 @@ pub fn a_survivor_begins_anew(
         return Ok(());
     };
     let text = format!("node {} {what}", id(node));
-    Err(Violation::new("a_survivor_begins_anew", text))
+    Err(Violation::new("a_survivor_forms_a_new_cluster", text))
 }

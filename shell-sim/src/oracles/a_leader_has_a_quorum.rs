@@ -5,7 +5,7 @@ use super::configurations::{Configurations, id, text};
 use super::{OneVoteATerm, Violation};
 
 /// Checks a node's first message as leader of a term.
-pub(super) fn a_leader_has_a_majority(
+pub(super) fn a_leader_has_a_quorum(
     node: usize,
     term: u64,
     members: &Configurations,
@@ -18,5 +18,5 @@ pub(super) fn a_leader_has_a_majority(
     }
     let (own, of) = (id(node), text(members.of(node)));
     let text = format!("node {own} leads term {term}, elected by {voted:?} of {of}");
-    Err(Violation::new("a_leader_has_a_majority", text))
+    Err(Violation::new("a_leader_has_a_quorum", text))
 }

@@ -69,5 +69,5 @@ pub fn has_settled(status: &Status, committed: Option<Index>) -> Result<(), Viol
 }
 
 fn wrong(text: String) -> Result<(), Violation> {
-    Err(Violation::new("an_idle_node_rests", text))
+    Err(Violation::new("an_idle_node_does_no_work", text))
 }

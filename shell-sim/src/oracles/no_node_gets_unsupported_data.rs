@@ -36,5 +36,5 @@ pub fn may_run(
 /// Reports that a node encountered data from a later version.
 pub fn cannot_read<T>(node: usize, what: &str) -> Result<T, Violation> {
     let text = format!("node {} {what}", number(node));
-    Err(Violation::new("nobody_meets_what_it_cannot_read", text))
+    Err(Violation::new("no_node_gets_unsupported_data", text))
 }

@@ -41,5 +41,5 @@ pub fn check_missing_link(
 }
 
 fn wrong(text: String) -> Result<(), Violation> {
-    Err(Violation::new("a_sound_source_is_not_refused", text))
+    Err(Violation::new("a_valid_source_is_not_refused", text))
 }

@@ -75,7 +75,7 @@ impl HealthChecks {
             };
             if !is_true {
                 let text = format!("{kind:?} is {sign:?}, {counts:?} times, in {status:?}");
-                return Err(Violation::new("findings_follow_the_status", text));
+                return Err(Violation::new("alerts_match_the_status", text));
             }
         }
         Ok(())

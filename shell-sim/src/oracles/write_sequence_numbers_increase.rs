@@ -5,10 +5,10 @@
 use super::{Violation, number};
 
 /// Checks that a write's `seq` is greater than `last`.
-pub fn writes_are_numbered_upwards(node: usize, seq: u64, last: u64) -> Result<(), Violation> {
+pub fn write_sequence_numbers_increase(node: usize, seq: u64, last: u64) -> Result<(), Violation> {
     if seq > last {
         return Ok(());
     }
     let text = format!("node {} numbers a write {seq} after {last}", number(node));
-    Err(Violation::new("writes_are_numbered_upwards", text))
+    Err(Violation::new("write_sequence_numbers_increase", text))
 }

@@ -33,7 +33,7 @@ impl QuorumAvailability {
                 led_us: now_us,
             };
         }
-        let wrong = |text| Err(Violation::new("a_majority_is_available", text));
+        let wrong = |text| Err(Violation::new("a_quorum_is_available", text));
         if self.nodes.iter().any(|(node, _)| leads(*node)) {
             self.led_us = now_us;
         } else if self.led_us + OUTAGE_US_MAX < now_us {

@@ -124,5 +124,5 @@ pub fn place_is_refused(text: &str) -> Result<(), Violation> {
 }
 
 fn wrong<T>(text: String) -> Result<T, Violation> {
-    Err(Violation::new("places_are_true", text))
+    Err(Violation::new("positions_match_the_source", text))
 }

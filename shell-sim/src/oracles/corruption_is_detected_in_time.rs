@@ -10,7 +10,7 @@ use super::{Violation, number};
 const SLACK_US: u64 = 4_000_000;
 
 /// Checks a node that has been healthy for `for_us` without reporting corruption.
-pub fn damage_is_found_in_time(
+pub fn corruption_is_detected_in_time(
     node: usize,
     for_us: u64,
     scrub_s: u64,
@@ -40,7 +40,7 @@ pub fn corruption_is_remembered(node: usize, noted: usize, known: usize) -> Resu
 }
 
 fn wrong(text: String) -> Result<(), Violation> {
-    Err(Violation::new("damage_is_found_in_time", text))
+    Err(Violation::new("corruption_is_detected_in_time", text))
 }
 
 /// Tracks what a node has yet to persist in its notes for its next startup.
@@ -78,6 +78,6 @@ impl UnsavedNotes {
             return Ok(());
         }
         let text = format!("node {} has not noted {now:?}", status.node);
-        Err(Violation::new("damage_is_found_in_time", text))
+        Err(Violation::new("corruption_is_detected_in_time", text))
     }
 }

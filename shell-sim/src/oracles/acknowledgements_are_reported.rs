@@ -7,7 +7,7 @@ use kingbus_core::base::types::Coordinate;
 use super::Violation;
 
 /// Checks a node's status against the position `told` that `client` acknowledged.
-pub fn acknowledgements_are_said(
+pub fn acknowledgements_are_reported(
     status: &Status,
     client: &str,
     told: &Coordinate,
@@ -22,5 +22,5 @@ pub fn acknowledgements_are_said(
     }
     let node = status.node;
     let text = format!("node {node} was told {told:?} by {client}, and says {said:?}");
-    Err(Violation::new("acknowledgements_are_said", text))
+    Err(Violation::new("acknowledgements_are_reported", text))
 }

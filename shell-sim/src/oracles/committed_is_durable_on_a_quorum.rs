@@ -80,7 +80,7 @@ impl Committed {
                 "entry {index} of term {term} is committed, durable on {copies:?} of {}",
                 text(members.after(node, until))
             );
-            return Err(Violation::new("committed_is_durable_on_a_majority", text));
+            return Err(Violation::new("committed_is_durable_on_a_quorum", text));
         }
         self.last = index.0;
         Ok(())

@@ -11,7 +11,7 @@ const MISSED_US_MAX: u64 = 6_600_000;
 
 /// Checks a node's alerts. `silent` lists the unreachable members, each with the time from which
 /// the node could have noticed.
-pub fn a_silent_node_is_found(
+pub fn an_unreachable_node_is_reported(
     status: &Status,
     now_us: u64,
     silent: impl Iterator<Item = (u64, u64)>,
@@ -25,7 +25,7 @@ pub fn a_silent_node_is_found(
                 "node {} does not miss node {id}, silent for {ms} ms",
                 status.node
             );
-            return Err(Violation::new("a_silent_node_is_found", text));
+            return Err(Violation::new("an_unreachable_node_is_reported", text));
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use super::{Violation, number};
 const KNOWN_US_MIN: u64 = 1_500_000;
 
 /// Checks a node that connects to the source while `leader` has been leader for `leads_us`.
-pub fn only_who_leads_follows(
+pub fn only_the_leader_replicates(
     node: usize,
     leader: Option<usize>,
     leads_us: u64,
@@ -22,5 +22,5 @@ pub fn only_who_leads_follows(
         number(leader),
         leads_us / 1_000
     );
-    Err(Violation::new("only_who_leads_follows", text))
+    Err(Violation::new("only_the_leader_replicates", text))
 }

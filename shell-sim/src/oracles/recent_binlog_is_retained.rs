@@ -6,7 +6,7 @@ use kingbus_core::base::types::Index;
 use super::{OneHistory, Violation};
 
 /// Checks a purge of everything before entry `first`. `cutoff_s` is in seconds since the Unix epoch.
-pub fn young_binlog_stays(
+pub fn recent_binlog_is_retained(
     first: Index,
     cutoff_s: u64,
     history: &OneHistory,
@@ -22,7 +22,7 @@ pub fn young_binlog_stays(
         0 => Ok(()),
         early_s => {
             let text = format!("{} is purged {early_s} s early", young.recipe.gtid);
-            Err(Violation::new("young_binlog_stays", text))
+            Err(Violation::new("recent_binlog_is_retained", text))
         }
     }
 }

@@ -6,11 +6,11 @@ use kingbus_core::api::status::Status;
 use super::Violation;
 
 /// Checks the status of a node with a corrupt disk.
-pub fn a_damaged_node_says_so(status: &Status) -> Result<(), Violation> {
+pub fn a_corrupt_disk_is_reported(status: &Status) -> Result<(), Violation> {
     if status.disk.state == DiskState::Corrupt && !status.serving {
         return Ok(());
     }
     let node = status.node;
     let text = format!("node {node} says nothing of its damaged disk");
-    Err(Violation::new("a_damaged_node_says_so", text))
+    Err(Violation::new("a_corrupt_disk_is_reported", text))
 }
