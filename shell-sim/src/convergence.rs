@@ -36,7 +36,7 @@ pub fn lacks<'a>(
     replicas: impl Iterator<Item = &'a mut Replica>,
 ) -> Option<String> {
     if !oracles.has_applied_the_acknowledged() {
-        return Some("no node has a transaction that was acknowledged".to_owned());
+        return Some("an acknowledged transaction is missing from every node".to_owned());
     }
     let source = sources.primary();
     let history = &oracles.history;
@@ -53,7 +53,10 @@ pub fn lacks<'a>(
     let members = oracles.members.last();
     if !member_changes.is_empty() || members.is_joint() || members.future_voters().next().is_some()
     {
-        return Some(format!("members are changing: {}", members_text(members)));
+        return Some(format!(
+            "a membership change is in progress: {}",
+            members_text(members)
+        ));
     }
     let (version, checksum) = source.version_and_checksum();
     let greeting = Some((version, checksum.to_owned()));
@@ -70,13 +73,16 @@ pub fn lacks<'a>(
         }
         if *said.greeting != greeting {
             let said = said.greeting;
-            return Some(format!("node {id} says {said:?}, not {greeting:?}"));
+            return Some(format!("node {id} reports {said:?}, expected {greeting:?}"));
         }
         if all_are_there && said.cluster_version != Version::LAST.0 {
-            return Some(format!("node {id} speaks version {}", said.cluster_version));
+            return Some(format!(
+                "node {id} is at cluster version {}",
+                said.cluster_version
+            ));
         }
         if all_are_there && !said.alerts.is_empty() {
-            return Some(format!("node {id} says: {}", said.alerts.join("; ")));
+            return Some(format!("node {id} has alerts: {}", said.alerts.join("; ")));
         }
         applied.push(said.applied);
     }
@@ -84,10 +90,10 @@ pub fn lacks<'a>(
     for replica in replicas {
         let (number, next) = (replica.number, replica.have.next(history));
         if next < all {
-            let text = format!("replica {number} lacks transaction {next} of {all}");
+            let text = format!("replica {number} is missing transaction {next} of {all}");
             return Some(text);
         }
     }
     let differ = applied.windows(2).any(|pair| pair[0] != pair[1]);
-    differ.then(|| format!("applied are {applied:?}"))
+    differ.then(|| format!("applied indexes are {applied:?}"))
 }

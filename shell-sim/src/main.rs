@@ -43,7 +43,7 @@ enum Command {
     Run {
         #[command(flatten)]
         which: ScheduleArgs,
-        /// Only the hash.
+        /// Prints only the hash.
         #[arg(long)]
         quiet: bool,
     },
@@ -51,23 +51,23 @@ enum Command {
     Explain {
         #[command(flatten)]
         which: ScheduleArgs,
-        /// Every event.
+        /// Prints every event.
         #[arg(long)]
         full: bool,
     },
     /// Runs a schedule file, like `run --file`, or replays a recording of a production node.
     Replay {
-        /// The file with the schedule.
+        /// The schedule file.
         #[arg(required_unless_present = "recorded", conflicts_with = "recorded")]
         file: Option<PathBuf>,
-        /// A recording made by `kingbus serve --record`. Prints the state the node comes to; exit code 10 if
-        /// it panics, 12 if it does anything else than what was recorded.
+        /// A recording made by `kingbus serve --record`. Prints the node's final state. Exits
+        /// with 10 if the node panics, or 12 if it deviates from the recording.
         #[arg(long)]
         recorded: Option<PathBuf>,
         /// Injects this bug into the models.
         #[arg(long)]
         plant: Option<ModelBug>,
-        /// Only the hash.
+        /// Prints only the hash.
         #[arg(long)]
         quiet: bool,
     },
@@ -80,19 +80,19 @@ enum Command {
     Shrink {
         #[command(flatten)]
         which: ScheduleArgs,
-        /// Writes it to this file instead.
+        /// Writes the result to this file instead.
         #[arg(long)]
         out: Option<PathBuf>,
     },
     /// Runs many seeds.
     Soak {
-        /// Which, as FIRST..END.
+        /// The seeds, as FIRST..END.
         #[arg(long, value_parser = seeds)]
         seeds: Range<u64>,
         /// Number of nodes, all initially voters; otherwise each seed chooses.
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..=7))]
         nodes: Option<u64>,
-        /// Threads.
+        /// Number of threads.
         #[arg(long, default_value_t = 1)]
         jobs: u64,
         /// Injects this bug into the models.
@@ -110,7 +110,7 @@ enum Command {
         /// The seeds, as FIRST..END.
         #[arg(long, value_parser = seeds)]
         seeds: Range<u64>,
-        /// Threads.
+        /// Number of threads.
         #[arg(long, default_value_t = 1)]
         jobs: usize,
     },
@@ -119,7 +119,7 @@ enum Command {
         /// The seeds, as FIRST..END.
         #[arg(long, value_parser = seeds)]
         seeds: Range<u64>,
-        /// Threads.
+        /// Number of threads.
         #[arg(long, default_value_t = 1)]
         jobs: usize,
     },
@@ -131,10 +131,10 @@ enum Command {
         /// Runs this seed, and prints its plan and its events.
         #[arg(long, conflicts_with = "seeds")]
         seed: Option<u64>,
-        /// The same for the plan in this file.
+        /// Runs the plan in this file, and prints it and its events.
         #[arg(long, conflicts_with_all = ["seeds", "seed"], value_parser = plan_in)]
         file: Option<Plan>,
-        /// Threads.
+        /// Number of threads.
         #[arg(long, default_value_t = 1)]
         jobs: u64,
     },
@@ -196,7 +196,7 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
     let number = |text: &str| text.parse::<u64>().map_err(|e| format!("{text}: {e}"));
     let range = number(first)?..number(end)?;
     if range.is_empty() {
-        Err("no seed in it".to_owned())
+        Err("the range is empty".to_owned())
     } else {
         Ok(range)
     }
@@ -440,7 +440,7 @@ fn story(failure: &Failure) {
 
 fn shrink_command(which: &ScheduleArgs, out: Option<PathBuf>) -> Result<u8, String> {
     let Some(shrunk) = shrink(&which.schedule()?, which.plant) else {
-        return Err("it does not fail".to_owned());
+        return Err("the schedule does not fail".to_owned());
     };
     let failure = &shrunk.failure;
     let text = format!(

@@ -57,20 +57,17 @@ impl std::fmt::Display for Report {
             End::Whole => {}
             End::Cut => writeln!(
                 f,
-                "the recording has no end: it was stopped, or the node killed"
+                "the recording is incomplete: it was stopped, or the node was killed"
             )?,
             End::Torn(offset) => {
-                writeln!(
-                    f,
-                    "the recording ends inside of the frame at offset {offset}"
-                )?;
+                writeln!(f, "the recording ends inside the frame at offset {offset}")?;
             }
         }
         writeln!(f, "{} inputs, {} ticks", self.inputs, self.ticks)?;
         if let Some(text) = &self.panic {
             writeln!(
                 f,
-                "FAILED, the node panicked over input {}: {text}",
+                "FAILED, the node panicked on input {}: {text}",
                 self.inputs
             )?;
         }
@@ -107,7 +104,7 @@ pub fn replay(
     let mut reading = RecordingReader::default();
     let mut next = || reading.next(read).map_err(|error| error.to_string());
     let Some(Part::Begin(begin)) = next()? else {
-        return Err("the recording ends before the node began".to_owned());
+        return Err("the recording ends before the node started".to_owned());
     };
     let program = begin.program.clone();
     let mut report = Report {

@@ -82,11 +82,11 @@ impl Conn {
             return Ok(());
         };
         if !client.log_in(REPLICA)? {
-            return Err("a replica is not let in".to_owned());
+            return Err("a replica's login is rejected".to_owned());
         }
         match client.dump(request, semi_sync)? {
             asked if asked == *request => Ok(()),
-            asked => Err(format!("{request:?} is taken for {asked:?}")),
+            asked => Err(format!("{request:?} is parsed as {asked:?}")),
         }
     }
 

@@ -166,7 +166,7 @@ fn play(world: &mut World) -> Option<(FailureKind, String)> {
             Ok(Progress::TooLate) => {
                 let text = world
                     .lacks()
-                    .unwrap_or_else(|| "everything came too late".to_owned());
+                    .unwrap_or_else(|| "the cluster converged too late".to_owned());
                 return Some((FailureKind::Liveness, text));
             }
             Err(violation) => return Some((FailureKind::Correctness, violation.to_string())),

@@ -171,7 +171,7 @@ fn soak_with(
 fn timed_out(after: Duration) -> Outcome {
     let failure = Failure {
         kind: FailureKind::Liveness,
-        text: format!("it loops for ever: no end after {} s", after.as_secs()),
+        text: format!("infinite loop: still running after {} s", after.as_secs()),
         story: Vec::new(),
     };
     Outcome {

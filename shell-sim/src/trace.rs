@@ -222,7 +222,9 @@ impl fmt::Display for Note {
             Note::Disconnect { node, epoch } => {
                 write!(f, "node {node} source connection {epoch} ends")
             }
-            Note::SourceRefused { node, why } => write!(f, "node {node} of its source: {why}"),
+            Note::SourceRefused { node, why } => {
+                write!(f, "node {node} reports a source error: {why}")
+            }
             Note::Operator { node, done } => {
                 write!(
                     f,
@@ -237,10 +239,10 @@ impl fmt::Display for Note {
             }
             Note::TransferLeadership { node, done } => {
                 let answer = if *done { "done" } else { "refused" };
-                write!(f, "hand-over at node {node}: {answer}")
+                write!(f, "leadership transfer at node {node}: {answer}")
             }
             Note::Restored { node, index } => {
-                write!(f, "node {node} begins its log anew behind entry {index}")
+                write!(f, "node {node} restarts its log after entry {index}")
             }
             Note::Deleted { node, before } => {
                 write!(f, "node {node} deletes the segments before {before}")
@@ -272,7 +274,7 @@ impl fmt::Display for Note {
                 yes(*leader, "leads, ")
             ),
             Note::Healed => f.write_str("all faults are over"),
-            Note::Complete => f.write_str("everything is everywhere"),
+            Note::Complete => f.write_str("the cluster has converged"),
         }
     }
 }

@@ -22,7 +22,7 @@ fn a_summary_is_short_and_ends_with_the_hash_of_the_run() {
         "seed: 7",
         "leads in term",
         "all faults are over",
-        "everything is everywhere",
+        "the cluster has converged",
     ] {
         assert!(story.contains(fact), "{fact} is not in:\n{story}");
     }

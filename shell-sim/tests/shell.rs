@@ -95,7 +95,7 @@ fn archive_and_nodes_have_everything_whatever_the_storage_does() {
         ("storage: deletes", 2),
         ("refuses to delete", 1),
         ("has purged to", 10),
-        ("begins anew", 10),
+        ("starts over", 10),
     ];
     soak(
         (0..16).map(|seed| Plan::new(seed).with_archive()),

@@ -85,7 +85,7 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
     let number = |text: &str| text.parse::<u64>().map_err(|e| format!("{text}: {e}"));
     let range = number(first)?..number(end)?;
     if range.is_empty() {
-        return Err("no seed in it".to_owned());
+        return Err("the range is empty".to_owned());
     }
     Ok(range)
 }

@@ -80,7 +80,11 @@ async fn connect(shared: &Shared, replica: usize, node: usize) -> io::Result<End
         _ = take(&mut to, taken) => "the node is gone",
     };
     let untold = why == "cut" && shared.lock().clients[replica].untold;
-    let why = if untold { "nobody told the node" } else { why };
+    let why = if untold {
+        "without notifying the node"
+    } else {
+        why
+    };
     reader.note(|replica, node| Note::ReplicaLost { replica, node, why });
     if !untold {
         return Ok(Ended::Notified);
@@ -127,7 +131,7 @@ impl Reader {
         loop {
             let piece = timeout(silence, wire::get(from)).await;
             match piece {
-                Err(_) if self.expects_traffic() => return "heard nothing",
+                Err(_) if self.expects_traffic() => return "read timeout",
                 Err(_) => {}
                 Ok(Err(_)) => return "the node is gone",
                 Ok(Ok((Kind::Data, bytes))) => {
@@ -183,7 +187,7 @@ impl Reader {
         let strikes = client.armed && self.stream.inside();
         strikes.then(|| {
             client.armed = false;
-            "cut inside of a transaction"
+            "disconnected inside a transaction"
         })
     }
 

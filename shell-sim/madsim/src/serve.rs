@@ -196,7 +196,7 @@ impl Driver {
             return Ok(Out::End);
         };
         if reason == DumpError::Superseded {
-            let (replica, node, why) = (conn.replica, self.number(), "came again");
+            let (replica, node, why) = (conn.replica, self.number(), "reconnected");
             world.note(Note::ReplicaLost { replica, node, why });
             return Ok(Out::End);
         }

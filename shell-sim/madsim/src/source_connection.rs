@@ -239,7 +239,7 @@ impl Endpoints {
             }
             self.chunks(dump, to).await.map_err(lost)?;
             if self.shared.lock().cuts_source_now(self.node, dump) {
-                return Err("cut inside of a transaction".into());
+                return Err("disconnected inside a transaction".into());
             }
         }
         Ok(())

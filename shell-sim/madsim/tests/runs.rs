@@ -103,14 +103,14 @@ fn core_scenarios_reach_their_expected_states() {
         ("purged-while-a-follower-was-away", "purge at node "),
         (
             "purged-while-a-follower-was-away",
-            "node 3 begins its log anew behind entry ",
+            "node 3 restarts its log after entry ",
         ),
         (
             "replica-needs-what-is-purged",
             "replica 1 leaves node 2: refused",
         ),
         ("slow-replica-and-retention", ": refused"),
-        ("same-uuid-connects-twice", ": came again"),
+        ("same-uuid-connects-twice", ": reconnected"),
         ("connection-dies-inside-a-large-append", " lost, "),
     ] {
         let file = format!(

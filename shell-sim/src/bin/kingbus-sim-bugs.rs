@@ -13,13 +13,13 @@ use kingbus_sim::output::say;
 #[derive(Debug, Parser)]
 #[command(name = "kingbus-sim-bugs", version)]
 struct Arguments {
-    /// Only these bugs.
+    /// Tests only these bugs.
     #[arg(value_parser = bug)]
     bugs: Vec<Bug>,
     /// Maximum number of seeds per range.
     #[arg(long, default_value_t = 2_000)]
     seeds_max: u64,
-    /// Threads.
+    /// Number of threads.
     #[arg(long, default_value_t = 1)]
     jobs: u64,
     /// Also writes one line of JSON per bug to this file.
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
         .filter(|detection| detection.seeds.is_none());
     let missed = missed.count();
     say(format_args!(
-        "{} of {} defects caught",
+        "{} of {} injected bugs caught",
         detections.len() - missed,
         detections.len()
     ));

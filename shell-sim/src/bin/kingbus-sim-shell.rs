@@ -15,28 +15,28 @@ use kingbus_sim::shell::{Outcome, run};
 struct Arguments {
     #[command(subcommand)]
     command: Command,
-    /// With an archive, in an object store that fails
+    /// Enables the archive, on an object store with injected faults
     #[arg(long, global = true)]
     archive: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// One seed, with its trace; the last line is a hash of it
+    /// Runs one seed and prints its trace and, as the last line, its hash
     Run {
         /// The seed
         #[arg(long)]
         seed: u64,
-        /// Leave its faults out
+        /// Runs without faults
         #[arg(long)]
         calm: bool,
-        /// Write the log of the nodes to standard error
+        /// Writes the server logs to standard error
         #[arg(long)]
         log: bool,
     },
-    /// Many seeds, a line each
+    /// Runs many seeds and prints one line for each
     Soak {
-        /// FIRST..LAST, the last one left out
+        /// The seeds, as FIRST..END (END is excluded)
         #[arg(long, value_parser = range)]
         seeds: (u64, u64),
     },

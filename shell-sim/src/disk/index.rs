@@ -165,7 +165,7 @@ fn assert_append_only<T: PartialEq + std::fmt::Debug>(
     let last = table.values().next_back();
     assert!(
         before.or(last) == Some(now),
-        "{now:?} comes behind {last:?}, and in the place of {before:?}"
+        "{now:?} is written after {last:?} and replaces {before:?}"
     );
 }
 

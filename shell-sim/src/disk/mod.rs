@@ -147,7 +147,7 @@ impl Disk {
         check_body(span, &head, &body).map_err(|what| {
             let offset = span.offset - RECORD_HEADER_LEN;
             format!(
-                "segment {} is damaged at offset {offset}: {what}",
+                "segment {} is corrupt at offset {offset}: {what}",
                 span.segment
             )
         })?;

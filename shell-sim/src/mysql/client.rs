@@ -176,7 +176,7 @@ impl Client {
         if self.capabilities & DEPRECATE_EOF == 0
             && !matches!(self.payload()?[..], [0xfe, _, _, _, _])
         {
-            return Err("no EOF behind the columns".to_owned());
+            return Err("no EOF after the columns".to_owned());
         }
         let mut rows = Vec::new();
         loop {
@@ -225,7 +225,7 @@ impl Client {
                 client: request.client.clone(),
                 ..asked
             }),
-            other => Err(format!("{other:?} in the place of a dump")),
+            other => Err(format!("{other:?} instead of a dump")),
         }
     }
 
@@ -280,7 +280,9 @@ impl Client {
     /// Sends a semi-sync acknowledgement for an event that requested one.
     pub fn acknowledge(&mut self, at: &Coordinate) -> Result<(), String> {
         if self.packets.has_unpacked() {
-            return Err("a compressed packet goes on behind an event that asks".to_owned());
+            return Err(
+                "a compressed packet continues after an event that requests an ACK".to_owned(),
+            );
         }
         self.command(
             [
@@ -299,7 +301,7 @@ impl Client {
             // The node has ended the dump.
             None if !self.wanted.is_empty() => Ok(()),
             other => Err(format!(
-                "{at:?} is acknowledged, and the node hears {other:?}"
+                "{at:?} is acknowledged, but the node receives {other:?}"
             )),
         }
     }
@@ -317,7 +319,7 @@ impl Client {
     fn expect(&mut self, due: &Reply) -> Result<(), String> {
         match self.reply()? {
             reply if reply == *due => Ok(()),
-            reply => Err(format!("{reply:?} where {due:?} is due")),
+            reply => Err(format!("got {reply:?}, expected {due:?}")),
         }
     }
 

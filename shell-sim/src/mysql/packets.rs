@@ -86,7 +86,7 @@ impl Packets {
     fn count(&mut self, seq: u8) -> Result<(), String> {
         match std::mem::replace(&mut self.seq, seq.wrapping_add(1)) {
             due if due == seq => Ok(()),
-            due => Err(format!("packet {seq} where {due} is due")),
+            due => Err(format!("got packet {seq}, expected {due}")),
         }
     }
 }

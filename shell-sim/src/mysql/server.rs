@@ -147,7 +147,7 @@ impl Server {
         };
         answer.ok_or_else(|| {
             format!(
-                "a source does not take `{}` ({:?})",
+                "the source does not accept `{}` ({:?})",
                 payload.escape_ascii(),
                 self.phase
             )

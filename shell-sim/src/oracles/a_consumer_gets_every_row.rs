@@ -61,11 +61,11 @@ impl ConsumerProgress {
         let is_heartbeat = line.op == "heartbeat";
         let passed = had + 1..number + u64::from(is_heartbeat);
         if passed.start > passed.end {
-            return Err(format!("{} of transaction {number} behind {had}", line.op));
+            return Err(format!("{} of transaction {number} after {had}", line.op));
         }
         for passed in passed {
             if stored(history, passed)?.recipe.rows() > 0 {
-                return Err(format!("the rows of transaction {passed} are left out"));
+                return Err(format!("the rows of transaction {passed} are missing"));
             }
         }
         self.rows = line
@@ -75,7 +75,7 @@ impl ConsumerProgress {
             let due = stored(history, number)?.recipe;
             if (line.gtid, self.rows) != (Some(&*due.gtid.to_string()), due.rows()) {
                 return Err(format!(
-                    "{number} is {:?} with {} rows, and not {due:?}",
+                    "{number} is {:?} with {} rows, expected {due:?}",
                     line.gtid, self.rows
                 ));
             }
@@ -94,7 +94,7 @@ impl ConsumerProgress {
             return Ok(());
         }
         Err(wrong(format!(
-            "transaction {} is {}, and is found as {is:?}",
+            "transaction {} is {}, but a lookup returns {is:?}",
             self.scn, due.recipe.gtid
         )))
     }

@@ -11,6 +11,6 @@ pub fn a_corrupt_disk_is_reported(status: &Status) -> Result<(), Violation> {
         return Ok(());
     }
     let node = status.node;
-    let text = format!("node {node} says nothing of its damaged disk");
+    let text = format!("node {node} does not report its corrupt disk");
     Err(Violation::new("a_corrupt_disk_is_reported", text))
 }

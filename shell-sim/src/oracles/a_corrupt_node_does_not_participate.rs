@@ -11,6 +11,6 @@ pub fn a_corrupt_node_does_not_participate(
     if !corrupt {
         return Ok(());
     }
-    let text = format!("node {} has a damaged disk and {does}", number(node));
+    let text = format!("node {} has a corrupt disk but {does}", number(node));
     Err(Violation::new("a_corrupt_node_does_not_participate", text))
 }

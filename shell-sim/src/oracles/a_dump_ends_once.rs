@@ -7,10 +7,7 @@ use super::{Violation, number};
 pub fn a_dump_ends_once(node: usize, has_ended: bool) -> Result<(), Violation> {
     match has_ended {
         true => {
-            let text = format!(
-                "node {} goes on with a dump that it has ended",
-                number(node)
-            );
+            let text = format!("node {} continues a dump that it has ended", number(node));
             Err(Violation::new("a_dump_ends_once", text))
         }
         false => Ok(()),

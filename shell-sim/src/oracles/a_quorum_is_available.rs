@@ -44,7 +44,7 @@ impl QuorumAvailability {
                 *served_us = now_us;
             } else if *served_us + OUTAGE_US_MAX < now_us {
                 return wrong(format!(
-                    "node {} does not serve since {} ms",
+                    "node {} has not been serving since {} ms",
                     number(*node),
                     *served_us / 1_000
                 ));

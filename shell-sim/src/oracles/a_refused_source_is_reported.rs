@@ -81,7 +81,7 @@ pub fn a_refused_source_is_reported(
         return Ok(());
     }
     let node = status.node;
-    let text = format!("node {node}: one of {due:?} is due, it says '{error}'");
+    let text = format!("node {node}: expected one of {due:?}, got '{error}'");
     Err(Violation::new("a_refused_source_is_reported", text))
 }
 
@@ -91,7 +91,7 @@ pub fn check_refusal_persists(node: usize, refused: bool) -> Result<(), Violatio
         return Ok(());
     }
     let text = format!(
-        "node {} tries a source again that lost transactions, and no operator has named one",
+        "node {} retries a source that lost transactions, although no operator has reconfigured it",
         number(node)
     );
     Err(Violation::new("a_refusal_stays", text))

@@ -46,7 +46,10 @@ pub fn check_stuck_leader_transfers(
         return Ok(());
     }
     let ms = stuck_us / 1_000;
-    let text = format!("node {} leads after {ms} ms with a stuck disk", node + 1);
+    let text = format!(
+        "node {} is still leader after {ms} ms with a stuck disk",
+        node + 1
+    );
     Err(Violation::new("a_stuck_leader_transfers_leadership", text))
 }
 

@@ -16,11 +16,11 @@ pub fn a_survivor_forms_a_new_cluster(
     let kept = after.terms.last().map_or(0, |(first, _)| first.0 - 1);
     let members = &after.applied.members;
     let what = if kept != had || !after.metas.is_empty() {
-        format!("counts {kept} of the {had} entries that it had")
+        format!("keeps {kept} of the {had} entries that it had")
     } else if !members.iter().map(|member| member.id).eq([id(node)]) {
-        format!("goes on with {}", text(members))
+        format!("continues with the members {}", text(members))
     } else if members.founder() == before.applied.members.founder() {
-        "goes on with the founder of before".to_owned()
+        "continues with the old cluster ID".to_owned()
     } else {
         return Ok(());
     };

@@ -14,7 +14,7 @@ pub fn check_leadership_transferred(
         return Ok(());
     }
     let text = format!(
-        "node {} has handed over, and nobody leads since",
+        "node {} reports a leadership transfer, but no other node has become leader",
         number(node)
     );
     Err(Violation::new("a_transfer_changes_the_leader", text))

@@ -9,7 +9,7 @@ pub fn a_voter_has_checked_its_log(id: u64, has_checked: bool) -> Result<(), Vio
         true => Ok(()),
         false => Err(Violation::new(
             "a_voter_has_checked_its_log",
-            format!("node {id} votes, and has read nothing back"),
+            format!("node {id} is a voter but has not verified its log"),
         )),
     }
 }

@@ -21,6 +21,6 @@ pub fn acknowledgements_are_reported(
         return Ok(());
     }
     let node = status.node;
-    let text = format!("node {node} was told {told:?} by {client}, and says {said:?}");
+    let text = format!("node {node} received ACK {told:?} from {client}, but reports {said:?}");
     Err(Violation::new("acknowledgements_are_reported", text))
 }

@@ -15,7 +15,7 @@ pub fn acks_use_the_delivering_connection(
         return Ok(());
     }
     let node = number(node);
-    let text = format!("node {node} acknowledges to {epoch:?}, which is over");
+    let text = format!("node {node} sends an ACK on {epoch:?}, which is closed");
     let oracle = "acks_use_the_delivering_connection";
     Err(Violation::new(oracle, text))
 }

@@ -15,12 +15,12 @@ const KEPT: [&str; 9] = [
     "applied entries in memory",
     "terms",
     "reports of members",
-    "members whose distance is known",
+    "members whose lag is known",
     "watched MySQL servers",
     "known replicas",
     "dumps",
     "header bytes of a dump",
-    "bytes on their way to a replica",
+    "bytes in flight to a replica",
 ];
 
 /// Checks a disk request from an idle node. Only the scrub and retention limits justify one.
@@ -30,7 +30,7 @@ pub fn uses_no_disk(node: usize, effect: &DiskEffect, has_limits: bool) -> Resul
     match has_limits || scrubs {
         true => Ok(()),
         false => wrong(format!(
-            "node {} wants {:.200}",
+            "node {} requests {:.200}",
             number(node),
             format!("{effect:?}")
         )),

@@ -22,7 +22,7 @@ pub fn an_unreachable_node_is_reported(
         if !alerts.any(|alert| alert.name == name && alert.node == Some(id)) {
             let ms = (now_us - since_us) / 1_000;
             let text = format!(
-                "node {} does not miss node {id}, silent for {ms} ms",
+                "node {} has no alert for node {id}, unreachable for {ms} ms",
                 status.node
             );
             return Err(Violation::new("an_unreachable_node_is_reported", text));

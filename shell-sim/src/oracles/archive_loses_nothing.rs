@@ -23,7 +23,10 @@ pub fn purged_is_archived(
     let purged = history.executed_before(first).minus(&history.never_had());
     match purged.minus(&bucket.restorable()).minus(&bucket.expired) {
         lost if lost.is_empty() => Ok(()),
-        lost => wrong(node, format!("has purged {lost}, which the archive lacks")),
+        lost => wrong(
+            node,
+            format!("has purged {lost}, which is missing from the archive"),
+        ),
     }
 }
 

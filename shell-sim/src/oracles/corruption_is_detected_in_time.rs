@@ -21,7 +21,7 @@ pub fn corruption_is_detected_in_time(
         .flatten()
     {
         Some(corrupt_range) => wrong(format!(
-            "node {} does not find that {corrupt_range}",
+            "node {} does not detect that {corrupt_range}",
             number(node)
         )),
         None => Ok(()),
@@ -33,7 +33,7 @@ pub fn corruption_is_remembered(node: usize, noted: usize, known: usize) -> Resu
     match noted == known {
         true => Ok(()),
         false => wrong(format!(
-            "node {} knew of {noted} flaws, and starts with {known}",
+            "node {} had recorded {noted} corrupt ranges, but starts with {known}",
             number(node)
         )),
     }
@@ -77,7 +77,7 @@ impl UnsavedNotes {
         if self.due.is_none_or(|due| tick <= due) {
             return Ok(());
         }
-        let text = format!("node {} has not noted {now:?}", status.node);
+        let text = format!("node {} has not persisted {now:?}", status.node);
         Err(Violation::new("corruption_is_detected_in_time", text))
     }
 }

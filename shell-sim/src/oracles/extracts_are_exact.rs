@@ -41,7 +41,9 @@ fn check_excerpt(name: &str, bytes: &[u8], stored: &[Stored], rng: &mut Rng) -> 
         });
     let (all, mut out) = (gtids(stored), Vec::new());
     if !after.divides(name, &all).1 || !until.divides(name, &all).0 {
-        return Err(format!("it is left out between {after:?} and {until:?}"));
+        return Err(format!(
+            "the file is skipped between {after:?} and {until:?}"
+        ));
     }
     let mut excerpt = Excerpt::new(name, &all, Some(after), Some(until));
     excerpt.take(bytes, &mut out)?;

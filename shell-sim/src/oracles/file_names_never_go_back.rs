@@ -119,19 +119,19 @@ impl ServedFiles {
         };
         let Some(file) = self.all.last_mut().filter(of_it) else {
             return Err(format!(
-                "a chunk of {}, file {}, of source {}, which is not the file at the end",
+                "a chunk of {}, file {}, of source {}, which is not the last file",
                 chunk.file, chunk.file_ordinal, source.number
             ));
         };
         if !file.matches_source(source) {
             return Err(format!(
-                "{} goes on with a file that has another head",
+                "{} continues with a file that has a different header",
                 file.name
             ));
         }
         if chunk.start_position < file.end {
             return Err(format!(
-                "{} goes back from {} to {}: it is another file",
+                "{} goes back from {} to {}: it is a different file",
                 file.name, file.end, chunk.start_position
             ));
         }
@@ -166,7 +166,7 @@ impl ServedFiles {
     fn begins(&mut self, first: Index, chunk: &Chunk, source: &Source) -> Result<(), String> {
         if chunk.file_ordinal != self.all.len() as u64 + 1 {
             return Err(format!(
-                "file {} behind {}",
+                "file {} follows file {}",
                 chunk.file_ordinal,
                 self.all.len()
             ));
@@ -190,7 +190,7 @@ impl ServedFiles {
         };
         if chunk.raise != raise || raised(&own, raise) != chunk.file {
             return Err(format!(
-                "{own} is {} behind {behind}, raised by {}, due was {raise}",
+                "{own} is named {} after {behind}, with offset {}, expected {raise}",
                 chunk.file, chunk.raise
             ));
         }

@@ -15,7 +15,7 @@ pub fn heartbeats_continue(node: usize, ticks: u64) -> Result<(), Violation> {
         false => Err(Violation::new(
             "heartbeats_continue",
             format!(
-                "node {} leads, and is silent for {ticks} ticks",
+                "node {} is leader but has sent nothing for {ticks} ticks",
                 number(node)
             ),
         )),

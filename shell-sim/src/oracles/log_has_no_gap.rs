@@ -12,6 +12,6 @@ pub(super) fn log_has_no_gap(node: usize, entry: Entry, logs: &Logs) -> Result<(
         return Ok(());
     }
     let (node, index) = (number(node), entry.index);
-    let text = format!("node {node} writes entry {index} behind a gap after {behind}");
+    let text = format!("node {node} writes entry {index}, leaving a gap after {behind}");
     Err(Violation::new("log_has_no_gap", text))
 }

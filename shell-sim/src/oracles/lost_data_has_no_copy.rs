@@ -16,7 +16,7 @@ pub fn lost_data_has_no_copy(
         return Ok(());
     };
     let text = format!(
-        "node {} calls lost what {witness} has: {corruption}",
+        "node {} reports data as lost although {witness} has a copy: {corruption}",
         number(node)
     );
     Err(Violation::new("lost_data_has_no_copy", text))

@@ -26,7 +26,7 @@ pub(super) fn members_of(
     let founder = members.founder();
     let is_chosen = founder.is_some_and(|founder| new_founders.contains(&founder));
     if founder.is_none() || !is_chosen && before.is_some_and(|before| before.founder() != founder) {
-        return wrong(format!("entry {index} gives the log another founder"));
+        return wrong(format!("entry {index} changes the cluster ID"));
     }
     Ok(members)
 }
@@ -58,7 +58,7 @@ pub(super) fn members_are_a_function_of_the_log(
         return Ok(());
     }
     wrong(format!(
-        "node {} says {said:?} after entry {}, due is {due:?}",
+        "node {} reports {said:?} after entry {}, expected {due:?}",
         status.node, status.applied
     ))
 }

@@ -24,7 +24,7 @@ pub fn credit_is_kept(node: usize, outstanding: u64) -> Result<(), Violation> {
     }
     let node = number(node);
     wrong(format!(
-        "{outstanding} bytes are on their way from node {node} to a replica"
+        "{outstanding} bytes are in flight from node {node} to a replica"
     ))
 }
 

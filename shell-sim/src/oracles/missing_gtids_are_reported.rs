@@ -29,7 +29,7 @@ pub fn missing_gtids_are_reported(
     }
     let node = status.node;
     let text = format!(
-        "node {node} says that {client} lacks '{lacks}', which has '{has}', and nothing of '{missed}'"
+        "node {node} reports that {client} is missing '{lacks}', but it has '{has}'; unreported: '{missed}'"
     );
     Err(Violation::new("missing_gtids_are_reported", text))
 }

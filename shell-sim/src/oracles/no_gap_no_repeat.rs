@@ -122,7 +122,7 @@ impl ReplicaStream {
             }
         }
         if (1..HEADER_LEN).contains(&self.buffer.remaining()) {
-            return wrong("a piece ends inside of an event's header".to_owned());
+            return wrong("a piece ends inside an event header".to_owned());
         }
         Ok(())
     }
@@ -140,7 +140,7 @@ impl ReplicaStream {
         let told = self.next.as_ref().or(self.file.as_ref());
         if told != Some(&beat.file) {
             return wrong(format!(
-                "a heartbeat from {}, where {told:?} was told",
+                "a heartbeat from {}, but {told:?} was announced",
                 beat.file
             ));
         }
@@ -224,7 +224,7 @@ impl ReplicaStream {
             _ => {}
         }
         if self.open.is_some() && beat {
-            return wrong("a heartbeat inside of a transaction".to_owned());
+            return wrong("a heartbeat inside a transaction".to_owned());
         }
         let step = match artificial || beat {
             true => Step::Control,
@@ -309,13 +309,13 @@ impl ReplicaStream {
         let at = have.next(history);
         let due = match history.transactions().get(at) {
             Some(due) if due.recipe.gtid == gtid => due,
-            Some(due) => return wrong(format!("{gtid} where {} was due", due.recipe.gtid)),
-            None => return wrong(format!("{gtid} where nothing was due")),
+            Some(due) => return wrong(format!("got {gtid}, expected {}", due.recipe.gtid)),
+            None => return wrong(format!("got {gtid}, expected nothing")),
         };
         let file = history.files.by_ordinal(due.file).map(|file| &file.name);
         if self.file.as_ref() != file {
             return wrong(format!(
-                "{gtid} is said to be in {:?}, and is in {file:?}",
+                "{gtid} is reported in {:?}, but is in {file:?}",
                 self.file
             ));
         }
@@ -326,7 +326,7 @@ impl ReplicaStream {
             before.is_some_and(|before| (before.file, before.end()) == (due.file, due.start));
         if adjoins && self.position as u32 != due.start as u32 {
             return wrong(format!(
-                "{gtid} begins at {}, and the replica is at {}",
+                "{gtid} starts at {}, but the replica is at {}",
                 due.start, self.position
             ));
         }
@@ -337,7 +337,7 @@ impl ReplicaStream {
     /// Compares the event with the stored one. Returns whether the transaction is complete.
     fn match_event(&mut self, event: &[u8], history: &OneHistory) -> Result<bool, Violation> {
         let Some((at, from)) = self.open else {
-            return wrong("an event of a transaction that has not begun".to_owned());
+            return wrong("an event of a transaction that has not started".to_owned());
         };
         let due = &history.transactions()[at];
         let to = from + event.len();
@@ -354,7 +354,7 @@ impl ReplicaStream {
     fn end(&mut self, event: &[u8], history: &OneHistory) -> Result<usize, Violation> {
         let complete = self.match_event(event, history)?;
         let Some((at, _)) = self.open.take() else {
-            return wrong("the end of a transaction that has not begun".to_owned());
+            return wrong("the end of a transaction that has not started".to_owned());
         };
         if !complete {
             let gtid = history.transactions()[at].recipe.gtid;

@@ -25,8 +25,9 @@ pub fn no_silent_merge(
     if lacking.is_empty() && needed.is_empty() {
         return Ok(());
     }
-    let text =
-        format!("source {source} is followed, which lacks '{lacking}' and purged '{needed}'");
+    let text = format!(
+        "replicating from source {source}, which is missing '{lacking}' and has purged '{needed}'"
+    );
     Err(Violation::new("no_silent_merge", text))
 }
 
@@ -69,7 +70,7 @@ pub(super) fn check_divergence(
         return Ok(Excuse::Undetectable);
     }
     let text = format!(
-        "source {} is followed, although it has lost or replaced {diverged}",
+        "replicating from source {}, although it has lost or replaced {diverged}",
         source.number
     );
     Err(Violation::new("no_silent_merge", text))

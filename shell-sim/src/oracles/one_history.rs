@@ -159,7 +159,7 @@ impl OneHistory {
         };
         let is = Chunk::parse(body).map_err(|error| wrong(row, &error.to_string()))?;
         let Some(history) = self.given.get(&crc32c(body)).copied() else {
-            return Err(wrong(row, "a chunk that nobody brought"));
+            return Err(wrong(row, "a chunk that no source connection delivered"));
         };
         if self.last != Some(history) {
             self.check_continuity(sources.history(history))?;
@@ -347,7 +347,9 @@ impl OneHistory {
             let from = match self.open {
                 _ if begins => 0,
                 Some((gtid, from)) if gtid == piece.gtid => from,
-                Some(_) | None => return Err("a part without its beginning".to_owned()),
+                Some(_) | None => {
+                    return Err("a part of a transaction whose first part is missing".to_owned());
+                }
             };
             let bytes = &events[piece.offset as usize..(piece.offset + piece.len) as usize];
             let to = from + bytes.len();
@@ -360,7 +362,7 @@ impl OneHistory {
             let position = chunk.start_position + u64::from(piece.offset);
             if position != due.start + from as u64 {
                 return Err(format!(
-                    "byte {from} of {} is said to be at {position}",
+                    "byte {from} of {} is reported at position {position}",
                     piece.gtid
                 ));
             }

@@ -84,6 +84,6 @@ fn judge(is_due: bool, base: &Base) -> Result<(), Violation> {
     if is_due {
         return Ok(());
     }
-    let text = format!("all before entry {} is purged", base.first());
+    let text = format!("everything before entry {} is purged", base.first());
     Err(Violation::new("only_eligible_binlog_is_purged", text))
 }

@@ -17,7 +17,7 @@ pub fn only_the_leader_replicates(
         return Ok(());
     };
     let text = format!(
-        "node {} connects to the source, and node {} leads for {} ms",
+        "node {} connects to the source, but node {} has been leader for {} ms",
         number(node),
         number(leader),
         leads_us / 1_000

@@ -106,7 +106,7 @@ pub fn dump_is_true(mut events: &[u8], due: Option<&[u8]>) -> Result<bool, Viola
             Some(head) if head.kind == first => events = &events[head.len as usize..],
             _ => {
                 return wrong(format!(
-                    "a dump from a place begins without an event of kind {first}"
+                    "a dump by position starts without an event of kind {first}"
                 ));
             }
         }
@@ -114,13 +114,13 @@ pub fn dump_is_true(mut events: &[u8], due: Option<&[u8]>) -> Result<bool, Viola
     match due {
         Some(due) if events.starts_with(due) => Ok(true),
         Some(due) if due.starts_with(events) => Ok(false),
-        Some(_) | None => wrong("a dump from a place brings what is not there".to_owned()),
+        Some(_) | None => wrong("a dump by position returns unexpected bytes".to_owned()),
     }
 }
 
 /// Reports that a node refused a valid position.
 pub fn place_is_refused(text: &str) -> Result<(), Violation> {
-    wrong(format!("a place is refused: {text}"))
+    wrong(format!("a valid position is refused: {text}"))
 }
 
 fn wrong<T>(text: String) -> Result<T, Violation> {

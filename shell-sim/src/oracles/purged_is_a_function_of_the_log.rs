@@ -96,7 +96,7 @@ impl Purges {
         due.union(&history.skipped_before(Index(status.applied + 1)));
         if status.first > 1 && status.purged != due {
             return wrong(format!(
-                "node {} says that {} is purged, before entry {} is {due}",
+                "node {} reports {} as purged, but the set before entry {} is {due}",
                 node + 1,
                 status.purged,
                 status.first
@@ -114,7 +114,7 @@ impl Purges {
             return Ok(());
         }
         wrong(format!(
-            "the log of node {} begins with entry {first} at entry {applied}, and should with {due}",
+            "the log of node {} starts at entry {first} with entry {applied} applied, expected {due}",
             node + 1
         ))
     }
@@ -126,7 +126,7 @@ impl Purges {
             return Ok(());
         }
         wrong(format!(
-            "node {} forgets the entries before {before}, its log begins with {first}",
+            "node {} drops the entries before {before}, but its log starts at {first}",
             node + 1
         ))
     }
@@ -143,7 +143,7 @@ impl Purges {
         let first = self.nodes[node].first;
         if named < before {
             return wrong(format!(
-                "node {} deletes the segments before {before}, its log on disk begins with {named}",
+                "node {} deletes the segments before {before}, but its log on disk starts at {named}",
                 node + 1
             ));
         }
@@ -151,7 +151,7 @@ impl Purges {
         match rows.iter().find(lost) {
             None => Ok(()),
             Some(row) => wrong(format!(
-                "node {} deletes segment {} with entry {}, its log begins with {first}",
+                "node {} deletes segment {} with entry {}, but its log starts at {first}",
                 node + 1,
                 row.span.segment,
                 row.index

@@ -33,7 +33,7 @@ pub(super) fn recovery_keeps_what_was_durable(
     let vote_kept = found.vote == old.vote || old.vote == 0;
     if found.term < old.term || (found.term == old.term && !vote_kept) {
         return wrong(format!(
-            "term {} and vote {} were durable, recovered were {} and {}",
+            "term {} and vote {} were durable, but {} and {} were recovered",
             old.term, old.vote, found.term, found.vote
         ));
     }

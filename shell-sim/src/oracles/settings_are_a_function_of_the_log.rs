@@ -131,7 +131,7 @@ impl Commands {
         }
         let said = (&source.host, &source.state, status.retention, policy);
         wrong(format!(
-            "{set:?} is set, and node {} says {said:?}, {:?}",
+            "{set:?} is set, but node {} reports {said:?}, {:?}",
             status.node, status.consumers
         ))
     }

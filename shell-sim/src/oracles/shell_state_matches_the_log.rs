@@ -48,7 +48,7 @@ impl ShellState {
             return Ok(());
         }
         let text = format!(
-            "node {} is at entry {}, and told {self:?}",
+            "node {} is at entry {}, but passed {self:?} to its shell",
             status.node, status.applied
         );
         Err(Violation::new("shell_state_matches_the_log", text))

@@ -14,7 +14,7 @@ pub(super) fn snapshots_are_committed(
         return Ok(());
     }
     let text = format!(
-        "node {} begins its log behind entry {index} of term {term}, committed there is {due:?}",
+        "node {} starts its log after entry {index} of term {term}, but the committed term is {due:?}",
         number(node)
     );
     Err(Violation::new("snapshots_are_committed", text))

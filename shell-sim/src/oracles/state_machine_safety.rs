@@ -61,7 +61,7 @@ impl StateMachineSafety {
         if row.index.0 != self.next[node] {
             let node = number(node);
             return wrong(format!(
-                "node {node} applies entry {} out of turn",
+                "node {node} applies entry {} out of order",
                 row.index
             ));
         }

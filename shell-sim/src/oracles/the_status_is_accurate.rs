@@ -27,7 +27,7 @@ pub fn the_status_is_accurate(
     all: &Oracles,
 ) -> Result<(), Violation> {
     let parts = [
-        ("its place in the log", log_is_true(status, all)),
+        ("its position in the log", log_is_true(status, all)),
         ("its source", source_is_true(status, seen)),
         ("the nodes", reports_are_true(status, all)),
         ("its disk and its service", node_is_true(status, seen)),

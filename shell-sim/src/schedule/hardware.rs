@@ -190,7 +190,7 @@ impl Hardware {
 }
 
 fn rot(words: &mut Words<'_>) -> Result<Hardware, String> {
-    let (target, word) = (words.target()?, words.word("what goes bad")?);
+    let (target, word) = (words.target()?, words.word("the corruption target")?);
     let found = Structure::ALL.into_iter().find(|(_, name)| *name == word);
     let names = || Structure::ALL.map(|(_, name)| name).join(", ");
     let (structure, _) = found.ok_or_else(|| format!("'{word}' is none of {}", names()))?;
@@ -202,7 +202,7 @@ fn rot(words: &mut Words<'_>) -> Result<Hardware, String> {
 }
 
 fn harm(words: &mut Words<'_>) -> Result<CorruptionKind, String> {
-    let word = words.word("what becomes of it")?;
+    let word = words.word("the kind of corruption")?;
     let harm = CorruptionKind::ALL
         .into_iter()
         .find(|harm| harm.to_string() == word);
@@ -211,7 +211,7 @@ fn harm(words: &mut Words<'_>) -> Result<CorruptionKind, String> {
 
 fn corrupt(words: &mut Words<'_>) -> Result<Hardware, String> {
     let (target, harm) = (words.target()?, harm(words)?);
-    let count = words.number("how much of it")?;
+    let count = words.number("the extent of the corruption")?;
     Ok(Hardware::Corrupt {
         target,
         harm,
@@ -221,7 +221,7 @@ fn corrupt(words: &mut Words<'_>) -> Result<Hardware, String> {
 
 fn bad_reads(words: &mut Words<'_>) -> Result<Hardware, String> {
     let target = words.target()?;
-    let word = words.word("what becomes of reads")?;
+    let word = words.word("the kind of read fault")?;
     let how = BadReads::ALL
         .into_iter()
         .find(|how| how.to_string() == word);

@@ -205,7 +205,7 @@ impl Schedule {
             let most = schedule.corrupt_max();
             return Err(TextError {
                 line: text.lines().count(),
-                what: format!("{corrupt} nodes may be damaged; at most {most} of {nodes} may"),
+                what: format!("{corrupt} nodes could be corrupted; the limit is {most} of {nodes}"),
             });
         }
         Ok(schedule)
@@ -289,14 +289,14 @@ impl<'a> Words<'a> {
     pub(super) fn this(&mut self, word: &str) -> Result<(), String> {
         match self.word(word)? {
             found if found == word => Ok(()),
-            found => Err(format!("'{found}' where '{word}' was due")),
+            found => Err(format!("found '{found}', expected '{word}'")),
         }
     }
 
     fn end(&mut self) -> Result<(), String> {
         match self.0.next() {
             None => Ok(()),
-            Some(word) => Err(format!("'{word}' is too much")),
+            Some(word) => Err(format!("unexpected '{word}' at the end of the line")),
         }
     }
 
@@ -318,7 +318,7 @@ impl<'a> Words<'a> {
     }
 
     fn what(&mut self) -> Result<What, String> {
-        let name = self.word("what happens")?;
+        let name = self.word("the fault")?;
         if let Some(upstream) = Upstream::parse(name, &mut self.0) {
             return upstream.map(What::Upstream);
         }
@@ -387,7 +387,7 @@ impl<'a> Words<'a> {
             "purge" => What::Purge {
                 keep: {
                     self.this("keep")?;
-                    self.number("the files that stay")?
+                    self.number("the number of files to keep")?
                 },
             },
             "replica-cut" => What::ReplicaCut {
@@ -407,14 +407,14 @@ impl<'a> Words<'a> {
                 replica: self.number("the replica")?,
                 by_ms: self.by()?,
             },
-            other => return Err(format!("'{other}' is no fault")),
+            other => return Err(format!("'{other}' is not a fault")),
         })
     }
 
     fn changes(&mut self) -> Result<Vec<(Change, Target)>, String> {
         let mut changes = Vec::new();
         loop {
-            let change = match self.word("what to do with a node")? {
+            let change = match self.word("the membership action")? {
                 "add" => Change::Add,
                 "add-voter" => Change::AddVoter,
                 "promote" => Change::Promote,
@@ -438,7 +438,7 @@ impl<'a> Words<'a> {
         match self.word("the node")? {
             "leader" => Ok(Target::Leader),
             "follower" => Ok(Target::Follower),
-            "node" => Ok(Target::Node(self.number("the node's number")?)),
+            "node" => Ok(Target::Node(self.number("the node ID")?)),
             other => Err(format!("'{other}' is not leader, follower or node N")),
         }
     }
@@ -458,7 +458,7 @@ impl<'a> Words<'a> {
 
     fn index(&mut self) -> Result<IndexLoss, String> {
         self.this("index")?;
-        match self.word("what becomes of the index")? {
+        match self.word("the state of the index")? {
             "all-kept" => Ok(IndexLoss::AllKept),
             "kept" => Ok(IndexLoss::Kept),
             "suffix" => Ok(IndexLoss::Suffix),

@@ -34,7 +34,7 @@ pub(super) async fn run(world: World) -> turmoil::Result {
     loop {
         for number in 1..=NODES {
             if !named && let Ok((200, _)) = ask(number, "PUT /source", &body.to_string()).await {
-                world.note(format!("operator: node {number} takes the source"));
+                world.note(format!("operator: node {number} accepts the source"));
                 named = true;
             }
             if let Ok((200, status)) = ask(number, "GET /status", "").await {

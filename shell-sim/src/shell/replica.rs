@@ -65,7 +65,7 @@ async fn follow(world: &World, number: usize, node: usize, rng: &mut Rng) -> io:
         let got = world.state().feed(number, node, &mut stream, &payload[1..]);
         let is_due = number == REPLICAS && world.state().last_reading_is_due();
         if is_due || got && rng.chance(world.state().plan.leave_ppm) {
-            return Ok("it has had enough".to_owned());
+            return Ok("it disconnects voluntarily".to_owned());
         }
     }
 }
@@ -159,7 +159,7 @@ impl State {
         let is_due = self.last_reading_is_due();
         self.reads_once_more &= !is_due;
         if is_due || self.commits_left.is_none() && rng.chance(300_000) {
-            self.note(format!("replica {number}: begins anew"));
+            self.note(format!("replica {number}: starts over"));
             self.replicas[number - 1].have = ReplicaProgress::default();
         }
     }

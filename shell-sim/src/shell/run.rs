@@ -169,7 +169,7 @@ impl<'a> Simulation<'a> {
         if self.healed && state.violation.is_none() {
             match state.missing() {
                 None => {
-                    state.note("everything is everywhere".to_owned());
+                    state.note("the cluster has converged".to_owned());
                     return true;
                 }
                 Some(missing) if now_ms > self.heal_ms + SETTLE_MS_MAX => {
@@ -298,7 +298,10 @@ impl<'a> Simulation<'a> {
         if let Some(told_ms) = told {
             let state = &mut *self.world.state();
             if state.now_ms >= told_ms + STOPPED_MS_MAX {
-                let text = format!("node {node} was told so {} ms ago", state.now_ms - told_ms);
+                let text = format!(
+                    "node {node} was told to stop {} ms ago",
+                    state.now_ms - told_ms
+                );
                 state.fail("a_node_stops_when_told", text);
             }
         }

@@ -29,7 +29,7 @@ pub(super) async fn run(world: World, life: u64) -> turmoil::Result {
             let why = ended
                 .err()
                 .map_or("it ends".to_owned(), |error| error.kind().to_string());
-            world.note(format!("source: connection of {node} is over: {why}"));
+            world.note(format!("source: connection from {node} is closed: {why}"));
         });
     }
 }
@@ -42,7 +42,7 @@ async fn commit(world: World, life: u64) {
         sleep(Duration::from_micros(us)).await;
         let state = &mut *world.state();
         if state.source.gives_up_waiting(state.now_ms * 1_000) {
-            state.note("source: waits no longer".to_owned());
+            state.note("source: stops waiting".to_owned());
         }
         if state.commits_left == Some(0) || !state.source.may_commit() {
             continue;

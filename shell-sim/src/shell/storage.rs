@@ -142,9 +142,7 @@ impl Objects {
                     self.archived.union(&file.gtids);
                     Ok(format!("has {}", file.name))
                 }
-                false => Err(format!(
-                    "{path} is written a second time, or without sound bytes"
-                )),
+                false => Err(format!("{path} is written twice, or with invalid contents")),
             });
         } else if !is_there
             && !self.plan.locks
@@ -198,7 +196,7 @@ impl Objects {
         self.news.push(if is_right {
             Ok(format!("deletes {path}"))
         } else {
-            Err(format!("{path} goes too early"))
+            Err(format!("{path} is deleted too early"))
         });
         Ok(())
     }

@@ -274,7 +274,10 @@ impl State {
             );
         }
         if status.disk.state != DiskState::Ok {
-            let text = format!("node {node} has a sound disk, and says: {:?}", status.disk);
+            let text = format!(
+                "node {node} has a healthy disk, but reports: {:?}",
+                status.disk
+            );
             return self.fail("no_damage_is_seen_where_there_is_none", text);
         }
         if status.term < self.terms[node - 1] {
@@ -317,7 +320,7 @@ impl State {
             if next < all {
                 let number = replica.number;
                 return Some(format!(
-                    "replica {number} lacks transaction {next} of {all}"
+                    "replica {number} is missing transaction {next} of {all}"
                 ));
             }
         }
@@ -339,6 +342,6 @@ impl State {
         }
         let mut known = self.nodes.iter().flatten();
         let named = known.any(|status| status.impostor.is_some());
-        (!named).then(|| "no node says that there is an impostor".to_owned())
+        (!named).then(|| "no node reports an identity mismatch".to_owned())
     }
 }

@@ -85,7 +85,7 @@ impl Wire {
         match wire.outputs.pop_front() {
             Some(Output::Established(facts)) if facts == due && is_as_wanted => Ok((wire, facts)),
             other => Err(format!(
-                "a login with {method:?} ends with {other:?}, and the source is {due:?}"
+                "a login with {method:?} ends with {other:?}, but the source is {due:?}"
             )),
         }
     }

@@ -212,7 +212,7 @@ impl Machine {
     fn open(&mut self, world: &mut World, id: CopyId, founders: Addresses) {
         let is_alone = self.running.values().all(|other| other.id.name != id.name);
         world.check(is_alone, || {
-            format!("{id} is opened beside another copy with its name")
+            format!("{id} is opened alongside another copy with the same name")
         });
         let disk = self
             .closed

@@ -54,7 +54,7 @@ impl World {
             self.note(format!("{copy} has the members {roles:?}"));
         }
         self.check(is_same_log, || {
-            format!("{copy} has founded the stream a second time")
+            format!("{copy} has bootstrapped the stream a second time")
         });
     }
 
@@ -192,7 +192,7 @@ impl World {
             );
             require(
                 nodes == stream.nodes() && truth.members.1.voters().eq(copies.clone()),
-                "has other voters than copies",
+                "has voters that do not match its copies",
             )?;
             require(
                 nodes.is_disjoint(&registry.drained) || nodes.len() == machines.len(),

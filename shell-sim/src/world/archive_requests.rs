@@ -168,7 +168,7 @@ impl World {
         let missing = retained
             .minus(&bucket.restorable())
             .minus(&bucket.silently_corrupt());
-        (!missing.is_empty()).then(|| format!("the archive lacks {missing}"))
+        (!missing.is_empty()).then(|| format!("the archive is missing {missing}"))
     }
 
     /// Returns the node whose log starts latest, and its first entry.

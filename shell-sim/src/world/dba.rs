@@ -114,7 +114,7 @@ impl DbaSession {
             Reply::Rows(rows) if rows.len() == due.len() && rows.iter().zip(&due).all(has) => {
                 Ok(())
             }
-            reply => Err(format!("{reply:?} where {due:?} is due")),
+            reply => Err(format!("got {reply:?}, expected {due:?}")),
         }
     }
 }
@@ -217,7 +217,7 @@ impl World {
             }
             other => {
                 return Err(format!(
-                    "`{text}` is taken for {other:?}: {:?}",
+                    "`{text}` is parsed as {other:?}: {:?}",
                     visit.client.reply()
                 ));
             }

@@ -210,7 +210,7 @@ impl World {
                 self.probes.hit("replica_sent_away");
                 let purged = self.hosts[node].serves;
                 self.probes.hit_if(purged, "replica_sent_away_by_a_purge");
-                self.end_replica(node, replica, "sent away")
+                self.end_replica(node, replica, "disconnected by the node")
             }
         }
     }

@@ -385,7 +385,7 @@ impl World {
 
     fn pending_near_leader(&self) -> Option<String> {
         let near = self.schedule.settings.near.checked_sub(1)? as usize;
-        (!self.is_leader(near)).then(|| "the node near the source does not lead".to_owned())
+        (!self.is_leader(near)).then(|| "the node nearest the source is not the leader".to_owned())
     }
 
     /// Whether the run may stop.

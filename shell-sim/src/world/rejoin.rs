@@ -46,9 +46,9 @@ impl World {
         let (members, founders) = (self.oracles.members.last(), self.schedule.members());
         let mut ids = members.iter().map(|member| member.id);
         if let Some(id) = ids.find(|id| self.hosts[id.0 as usize - 1].given_up) {
-            return Some(format!("node {id} has not come back"));
+            return Some(format!("node {id} has not rejoined"));
         }
         let (are, were) = (members.voters().count(), founders.voters().count());
-        (are != were).then(|| format!("{are} nodes vote, of {were}"))
+        (are != were).then(|| format!("{are} nodes are voters, expected {were}"))
     }
 }

@@ -304,7 +304,7 @@ impl World {
         if reason == DumpError::Superseded {
             check_cause_of_refusal(node, reason, self.conn_of(node, id).is_none())?;
             self.probes.hit("replica_came_again");
-            return self.end_replica(node, id, "came again");
+            return self.end_replica(node, id, "reconnected");
         }
         let Some((replica, _)) = self.conn_of(node, id) else {
             return Ok(());
@@ -427,7 +427,7 @@ impl World {
         self.note(Note::ReplicaLost {
             replica: number,
             node: node as u64 + 1,
-            why: "nobody told the node",
+            why: "without notifying the node",
         });
         self.after(FORGOTTEN_US, Event::ReplicaGone { node, life, id });
         self.after(RETRY_US, Event::ReplicaConnect { replica });
@@ -456,7 +456,7 @@ impl World {
                 .conn
                 .as_ref()
                 .map_or(0, |conn| conn.number);
-            return self.replica_end(replica, conn, "cut inside of a transaction");
+            return self.replica_end(replica, conn, "disconnected inside a transaction");
         }
         Ok(())
     }
@@ -474,7 +474,7 @@ impl World {
             let number = conn.number;
             if silent && (heartbeats || dead || !self.timeline.is_healed()) {
                 self.probes.hit("replica_heard_nothing");
-                self.replica_end(replica, number, "heard nothing")?;
+                self.replica_end(replica, number, "read timeout")?;
             }
         }
         Ok(())

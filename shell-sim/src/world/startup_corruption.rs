@@ -87,7 +87,7 @@ impl World {
         self.probes.hit("log_lost_its_end");
         let missed = found
             .ok()
-            .map(|_| format!("the loss of entry {first} and all behind it"));
+            .map(|_| format!("the loss of entry {first} and all later entries"));
         corruption_is_detected_at_startup(node, missed)
     }
 }

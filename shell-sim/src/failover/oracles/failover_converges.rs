@@ -71,14 +71,14 @@ impl World {
             (!is_followed, "is not the source"),
             (
                 failover.operation.is_some(),
-                "has an operation that does not end",
+                "has an operation that never finishes",
             ),
             (
                 status
                     .writer
                     .as_ref()
                     .is_none_or(|writer| self.server_at(writer) != primary),
-                "is not named as the writer",
+                "is not advertised as the writer",
             ),
             (
                 self.now_ms - self.oracles.writes.latest_ms > CONVERGED_MS,
@@ -86,11 +86,11 @@ impl World {
             ),
             (
                 semi_sync_ms != self.plan.semi_sync_ms,
-                "has other semi-sync settings",
+                "has different semi-sync settings",
             ),
             (
                 semi_sync_ms.is_some() && is_after_commit != self.plan.is_after_commit,
-                "has another wait point",
+                "has a different wait point",
             ),
             (
                 others().any(|server| !self.is_fenced(server)),
@@ -104,7 +104,7 @@ impl World {
             ),
             (
                 !self.has_role_after_restart(),
-                "would have another role after a restart",
+                "would have a different role after a restart",
             ),
             (
                 !self.after_hook_has_run(),

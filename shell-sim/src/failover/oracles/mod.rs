@@ -90,7 +90,7 @@ impl World {
                 }
                 Change::Misdated(what) => self.fail(
                     "no_side_effects",
-                    format!("{what} on {} has a false date", name(server)),
+                    format!("{what} on {} has a wrong timestamp", name(server)),
                 ),
                 _ => {}
             }

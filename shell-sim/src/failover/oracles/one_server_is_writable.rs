@@ -95,7 +95,11 @@ impl World {
             if exposure.writable_ms > FENCE_MS {
                 self.fail(
                     ORACLE,
-                    format!("{} stays writable beside {}", name(server), name(primary)),
+                    format!(
+                        "{} stays writable alongside {}",
+                        name(server),
+                        name(primary)
+                    ),
                 );
             }
         }
@@ -141,7 +145,7 @@ impl World {
                 false => "it was never unreachable",
                 true if self.plan.hooks.fences => "the fence hook has not run",
                 true if has_semi_sync_fence => continue,
-                true if exposure.answering_ms > NOTICE_MS => "it answers again",
+                true if exposure.answering_ms > NOTICE_MS => "it is reachable again",
                 true => {
                     self.oracles.servers[server].has_no_fence = true;
                     continue;

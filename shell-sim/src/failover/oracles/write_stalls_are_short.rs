@@ -43,7 +43,7 @@ impl World {
             self.fail(
                 ORACLE,
                 format!(
-                    "writes queue on {} behind a statement that makes it read-only",
+                    "writes queue on {} waiting for a statement that makes it read-only",
                     name(primary)
                 ),
             );
@@ -51,7 +51,7 @@ impl World {
             self.fail(
                 ORACLE,
                 format!(
-                    "{} has taken no writes for {STALL_MS_MAX} ms",
+                    "{} has accepted no writes for {STALL_MS_MAX} ms",
                     name(primary)
                 ),
             );
