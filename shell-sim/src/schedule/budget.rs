@@ -99,7 +99,7 @@ mod tests {
         match Schedule::parse(&text) {
             Ok(schedule) => (schedule.corrupt(), true),
             Err(error) => {
-                assert!(error.what.contains("at most 2 of 5"), "{error}");
+                assert!(error.what.contains("the limit is 2 of 5"), "{error}");
                 (3, false)
             }
         }
