@@ -31,9 +31,11 @@ pub mod recording;
 mod retention;
 mod state;
 mod status;
+mod ticker;
 pub mod timeline;
 
 pub use self::config::Config;
 pub use self::consensus::{envelope, force_new_cluster};
 pub use self::node::{Node, bounds};
 pub use self::peers::control_message::corrupt_node_reports;
+pub use self::ticker::{Ticker, Ticks};

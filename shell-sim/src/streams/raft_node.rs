@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 
 use kingbus_core::api::states::NodeRole;
+use kingbus_core::base::types::StreamId;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::host::CopyId;
 use kingbus_core::log::state::streams::{Addresses, Registry};
-use kingbus_core::node::Node;
 use kingbus_core::node::io::{AdminEffect, DiskEffect, DiskInput, Effect, Event, Input};
+use kingbus_core::node::{Node, Ticker};
 
 use super::World;
 use super::source::Connection;
@@ -26,6 +27,7 @@ pub(super) struct RaftNode {
     pub(super) registry: Option<Registry>,
     /// The step of a change that it has just taken.
     pub(super) step: Option<&'static str>,
+    ticker: Ticker,
     unsynced: Option<u64>,
     settings: Settings,
 }
@@ -49,6 +51,7 @@ impl RaftNode {
             &mut disk,
         );
         RaftNode {
+            ticker: Ticker::new(world.now_ms, id.stream != StreamId::DEFAULT),
             id,
             node,
             disk,
@@ -73,10 +76,25 @@ impl RaftNode {
         for input in std::mem::take(&mut self.inputs) {
             self.input(world, input);
         }
-        self.input(world, Input::Tick);
+        if self.ticker.plan() <= world.now_ms {
+            self.deliver_ticks(world);
+        }
     }
 
     pub(super) fn input(&mut self, world: &mut World, input: Input) {
+        self.deliver_ticks(world);
+        self.ticker.observe(&input);
+        self.execute(world, input);
+        self.ticker.plan();
+    }
+
+    fn deliver_ticks(&mut self, world: &mut World) {
+        for _ in 0..self.ticker.take(world.now_ms).count {
+            self.execute(world, Input::Tick);
+        }
+    }
+
+    fn execute(&mut self, world: &mut World, input: Input) {
         self.node.step(input);
         while let Some(effect) = self.node.poll() {
             match effect {

@@ -3,15 +3,15 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kingbus_core::base::types::TICK_MS;
-use kingbus_core::node::Node;
 use kingbus_core::node::io::{Effect, Event, Input, PeerInput};
+use kingbus_core::node::{Node, Ticker};
 use kingbus_core::server::StoredAccounts;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use super::ticker::Ticker;
 use crate::disk::Disk;
 use crate::node::event_log;
 use crate::node::handle::NodeHandle;
@@ -65,6 +65,8 @@ pub struct Driver {
     /// Ticks since startup.
     ticks: u64,
     ticker: Ticker,
+    /// The time from which the ticker counts.
+    epoch: Instant,
 }
 
 /// Why the driver stopped unexpectedly.
@@ -93,8 +95,7 @@ impl Driver {
     ) -> Driver {
         Driver {
             ticker: Ticker::new(
-                epoch,
-                Instant::now(),
+                ms_since(epoch),
                 matches!(outlets.network, Network::Shared(_)),
             ),
             node,
@@ -103,6 +104,7 @@ impl Driver {
             own: VecDeque::new(),
             recording,
             ticks: 0,
+            epoch,
         }
     }
 
@@ -119,7 +121,7 @@ impl Driver {
 
     async fn drive(&mut self, mut stop: oneshot::Receiver<()>) -> Result<(), DriverError> {
         self.effects()?;
-        let timer = sleep_until(self.ticker.plan());
+        let timer = sleep_until(self.next_wakeup());
         tokio::pin!(timer);
         let (mut from_disk, mut inputs) = (Vec::new(), Vec::new());
         loop {
@@ -137,15 +139,19 @@ impl Driver {
                 self.ticker.observe(&input);
                 self.step(input)?;
             }
-            let wake = self.ticker.plan();
+            let wake = self.next_wakeup();
             if has_expired || wake != timer.deadline() {
                 timer.as_mut().reset(wake);
             }
         }
     }
 
+    fn next_wakeup(&mut self) -> Instant {
+        self.epoch + Duration::from_millis(self.ticker.plan())
+    }
+
     fn deliver_ticks(&mut self) -> Result<(), DriverError> {
-        let due = self.ticker.take(Instant::now());
+        let due = self.ticker.take(ms_since(self.epoch));
         if due.follows_stall {
             self.step(Input::Resumed)?;
             self.step(Input::Clock(os::unix_time()))?;
@@ -245,4 +251,8 @@ impl Driver {
         }
         Ok(())
     }
+}
+
+fn ms_since(epoch: Instant) -> u64 {
+    epoch.elapsed().as_millis() as u64
 }

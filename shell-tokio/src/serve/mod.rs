@@ -10,7 +10,6 @@ mod ports;
 pub(crate) mod reload;
 mod stream;
 pub mod systemd;
-mod ticker;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
