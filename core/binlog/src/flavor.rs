@@ -31,6 +31,17 @@ impl Flavor {
     pub fn is_mariadb(self) -> bool {
         self == Flavor::MariaDb
     }
+
+    /// Fails unless a server of this flavor can continue the binlog, whose flavor is `stored`.
+    pub fn check_stored(self, stored: Option<Flavor>) -> Result<(), String> {
+        match stored {
+            Some(stored) if stored != self => Err(format!(
+                "the server is {self}, but the stored binlog is from {stored}. Use a {stored} server, or \
+                 run `kingbus stream create` for this one"
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
 }
 
 impl fmt::Display for Flavor {

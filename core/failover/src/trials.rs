@@ -36,20 +36,13 @@ impl Trials {
         Output::Run(number, Task::Test(server))
     }
 
-    /// `stored` is the flavor of the stored binlog, if there is any.
     pub(crate) fn finish(
         &mut self,
         number: u64,
         result: Result<Flavor, Failure>,
         stored: Option<Flavor>,
     ) -> Option<Output> {
-        let refusal = match (result, stored) {
-            (Err(failure), _) => Some(test_refusal(failure)),
-            (Ok(found), Some(stored)) if found != stored => Some(Refusal::rejected(format!(
-                "the server is {found}, but the stored binlog is from {stored}"
-            ))),
-            (Ok(_), _) => None,
-        };
+        let refusal = judge_test(result, stored).err();
         Some(Output::Answer(self.0.remove(&number)?, refusal))
     }
 
@@ -60,10 +53,13 @@ impl Trials {
     }
 }
 
-/// Returns `rejected` if the server has answered a test, and `unavailable` if it may only be down.
-pub fn test_refusal(failure: Failure) -> Refusal {
-    match failure.answered {
-        true => Refusal::rejected(failure.text),
-        false => Refusal::unavailable(failure.text),
+/// Judges the result of a connection test. `stored` is the flavor of the stored binlog, if there is any.
+///
+/// Fails with `rejected` if the server has answered, and with `unavailable` if it may only be down.
+pub fn judge_test(result: Result<Flavor, Failure>, stored: Option<Flavor>) -> Result<(), Refusal> {
+    match result {
+        Ok(flavor) => flavor.check_stored(stored).map_err(Refusal::rejected),
+        Err(failure) if failure.answered => Err(Refusal::rejected(failure.text)),
+        Err(failure) => Err(Refusal::unavailable(failure.text)),
     }
 }

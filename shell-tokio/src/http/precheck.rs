@@ -5,7 +5,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::failover::{Request, test_refusal};
+use kingbus_core::failover::{Request, judge_test};
 use kingbus_core::log::state::catalog::SourceDefinition;
 use serde::Deserialize;
 use tracing::warn;
@@ -43,10 +43,8 @@ impl Port {
         let node = self.node().await.map_err(node_refusal)?;
         let tested = match node.failover(Request::Test(Box::new(new.clone()))).await {
             Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
-                test_settings(new, &self.keys)
-                    .await
-                    .map(drop)
-                    .map_err(test_refusal)
+                let stored = self.status().await?.executed.flavor();
+                judge_test(test_settings(new, &self.keys).await, stored)
             }
             tested => tested,
         };

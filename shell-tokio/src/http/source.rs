@@ -4,6 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_core::api::refusal::Refusal;
+use kingbus_core::failover::judge_test;
 
 use kingbus_core::api::status::{SourceStatus, Status};
 use kingbus_core::log::state::catalog::Catalog;
@@ -183,11 +184,7 @@ pub(super) async fn test_source(
         let Ok(status) = this.status().await else {
             return Ok(text);
         };
-        if let Some(stored) = status.executed.flavor().filter(|stored| *stored != facts.flavor()) {
-            let found = facts.flavor();
-            let text = format!("The server is {found}, but the stored binlog is from {stored}.");
-            return Err(Refusal::rejected(text));
-        }
+        judge_test(Ok(facts.flavor()), status.executed.flavor())?;
         facts.resolve(&status.executed);
         let mut lacks = status.executed.minus(&facts.executed);
         lacks.subtract(&facts.owned);

@@ -52,13 +52,7 @@ impl IngestHandler<'_> {
 
     fn check_flavor(&self, flavor: Flavor) -> Result<(), String> {
         let applied = &self.node.applied;
-        let stored = applied.catalog.flavor();
-        if applied.file.is_some() && flavor != stored {
-            return Err(format!(
-                "the source is {flavor}, but the stored binlog is from {stored}. Use a {stored} server, or \
-                 run `kingbus stream create` for this one"
-            ));
-        }
+        flavor.check_stored(applied.file.is_some().then(|| applied.catalog.flavor()))?;
         if flavor.is_mariadb() && applied.cluster_version < Version::FOURTH {
             return Err("MariaDB requires cluster version 4. Upgrade all nodes first".to_owned());
         }
