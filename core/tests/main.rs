@@ -28,6 +28,7 @@ mod purge_preview;
 mod recording;
 mod recovery;
 mod reindexing;
+mod released_format_4;
 mod released_formats;
 mod repair;
 mod replica;

@@ -38,7 +38,7 @@ const FIRST: &str = include_str!("released/db0419e.txt");
 const THIRD: &str = include_str!("released/03723650.txt");
 
 /// Returns the bytes of each stored format, by name.
-fn released(text: &str) -> BTreeMap<&str, Vec<u8>> {
+pub(crate) fn released(text: &str) -> BTreeMap<&str, Vec<u8>> {
     let bytes = |hex: &str| {
         let pairs = (0..hex.len()).step_by(2).map(|at| &hex[at..at + 2]);
         pairs
@@ -84,7 +84,7 @@ fn encrypted() -> Encryption {
     Encryption::of_settings(Some("verify_ca"), text("CA"), text("client"), key).expect("settings")
 }
 
-fn definition() -> SourceDefinition {
+pub(crate) fn definition() -> SourceDefinition {
     SourceDefinition {
         host: "db1".into(),
         port: 3306,
@@ -182,7 +182,7 @@ fn base() -> Base {
     Base { applied, term }
 }
 
-fn checkpoint(applied: Applied) -> Checkpoint {
+pub(crate) fn checkpoint(applied: Applied) -> Checkpoint {
     Checkpoint {
         applied,
         segment: SegmentId(2),
@@ -324,7 +324,7 @@ fn intents(id: u64) -> Intents {
 }
 
 /// Returns a state of version 3. It and its base have the intents of these operations, if any.
-fn of_third(own: Option<u64>, in_base: Option<u64>) -> Applied {
+pub(crate) fn of_third(own: Option<u64>, in_base: Option<u64>) -> Applied {
     let raise = |applied: &mut Applied, id: Option<u64>| {
         applied.cluster_version = Version::THIRD;
         applied.catalog.failover_state.policy.attaches = id.is_some();
@@ -513,26 +513,6 @@ fn version_3_is_written_to_the_byte() {
         ("set-intents", intents.encode().to_vec()),
     ];
     assert_eq!(BTreeMap::from(written), released(THIRD));
-}
-
-#[test]
-fn version_4_state_round_trips_and_a_version_3_binary_reports_the_version() {
-    let mut base = of_third(None, Some(7)).base.expect("it has one");
-    base.applied.cluster_version = Version::FOURTH;
-    base.applied.catalog.cdc.indexed_tables = Some("shop.*".to_owned());
-    let checkpoint = checkpoint(base.state());
-    assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
-    assert_eq!(
-        Base::decode(&base.encode(), Version::FOURTH),
-        Ok(*base.clone())
-    );
-    let (by, number) = (1, 9);
-    let purge = Command::Purge { by, number, base };
-    for command in [purge, Command::SetClusterVersion(Version::FOURTH)] {
-        let bytes = command.encode();
-        assert!(Command::decode(&bytes, Version::THIRD).is_err_and(|e| e.is_later()));
-        assert_eq!(Command::decode(&bytes, Version::FOURTH), Ok(command));
-    }
 }
 
 #[test]
