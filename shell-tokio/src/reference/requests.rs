@@ -91,12 +91,13 @@ fn bodies(all: &[Route]) -> String {
 
 /// Renders the status page.
 pub fn status_page() -> String {
-    let rows = status("", &Type::of::<NodeStatus>());
+    let rows = status("", &Type::of::<NodeStatus>(), &mut Vec::new());
     STATUS.to_owned() + &table(["field", "value", "meaning"], rows)
 }
 
-/// Returns the table rows for a type's fields, recursively.
-fn status(path: &str, kind: &Type) -> Vec<[String; 3]> {
+/// Returns the table rows for a type's fields, recursively. A struct that is in `listed` is referred to by
+/// its path there.
+fn status(path: &str, kind: &Type, listed: &mut Vec<(Type, String)>) -> Vec<[String; 3]> {
     let mut rows = Vec::new();
     for field in kind.fields() {
         let (name, each) = match field.kind.element() {
@@ -107,12 +108,17 @@ fn status(path: &str, kind: &Type) -> Vec<[String; 3]> {
             true => format!("{} or `null`", each.label()),
             false => each.label().to_owned(),
         };
-        rows.push([
-            format!("`{name}`"),
-            label.trim().to_owned(),
-            field.meaning(),
-        ]);
-        rows.extend(status(&format!("{name}."), &each));
+        let row = |meaning| [format!("`{name}`"), label.trim().to_owned(), meaning];
+        if let Some((_, first)) = listed.iter().find(|(other, _)| other.is_same_struct(&each)) {
+            rows.push(row(format!(
+                "{}. Same fields as `{first}`",
+                field.meaning()
+            )));
+            continue;
+        }
+        rows.push(row(field.meaning()));
+        rows.extend(status(&format!("{name}."), &each, listed));
+        listed.push((each, name));
     }
     rows
 }

@@ -68,6 +68,12 @@ impl Type {
         }
     }
 
+    /// Whether both are structs with the same fields.
+    pub fn is_same_struct(&self, other: &Type) -> bool {
+        let fields = &self.schema["properties"];
+        fields.is_object() && *fields == other.schema["properties"]
+    }
+
     /// Returns the name of the type for users. Structs have none.
     pub fn label(&self) -> &'static str {
         match self.schema["format"].as_str() {
