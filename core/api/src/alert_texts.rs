@@ -11,7 +11,8 @@ impl Kind {
                 "no-leader",
                 Critical,
                 "Without a quorum, ingest has stopped and replicas are disconnected.",
-                "Start the voters that are down, or repair the network between them. If a quorum is \
+                "Start the voters that are down. If they are running, the server log says why they cannot \
+                 connect, such as a network fault or a wrong cluster.secret. Only if a quorum is \
                  permanently lost, run `kingbus recover` on a surviving node.",
             ),
             Kind::NodeUnreachable => (

@@ -156,10 +156,15 @@ impl Encryption {
     fn reason(&self, error: &io::Error) -> String {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         match (inner, &self.names) {
-            (Some(rustls::Error::InvalidCertificate(_)), Names::Numbers(_))
-            | (Some(rustls::Error::AlertReceived(_)), Names::Numbers(_)) => {
-                HandshakeError::Secret.to_string()
-            }
+            // `General` means that this node has no certificate for the name that the caller asked for.
+            (
+                Some(
+                    rustls::Error::InvalidCertificate(_)
+                    | rustls::Error::AlertReceived(_)
+                    | rustls::Error::General(_),
+                ),
+                Names::Numbers(_),
+            ) => HandshakeError::Secret.to_string(),
             (
                 Some(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
                     presented,

@@ -165,6 +165,26 @@ async fn nothing_of_a_node_with_another_secret_is_taken() {
 }
 
 #[tokio::test]
+async fn both_nodes_name_the_secret_if_it_differs() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let stream = tokio::net::TcpStream::connect(address)
+        .await
+        .expect("connected");
+    let (accepted, _) = listener.accept().await.expect("accepted");
+    let caller = Encryption::from_secret(&keys(NEW, None), NodeId(1));
+    let answerer = Encryption::from_secret(&keys(OLD, None), NodeId(2));
+    let (called, answered) = tokio::join!(
+        caller.call(stream, 0, NodeId(2), ""),
+        answerer.answer(accepted)
+    );
+    for error in [called.err(), answered.err()] {
+        let error = error.expect("the handshake fails");
+        assert!(error.contains("cluster.secret"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn nodes_stay_connected_during_secret_rotation() {
     for [caller, answerer] in [
         [keys(NEW, Some(OLD)), keys(OLD, None)],

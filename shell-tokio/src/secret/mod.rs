@@ -60,9 +60,9 @@ pub struct WrongSecret;
 impl std::fmt::Display for WrongSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(
-            "the stored password was encrypted with a different cluster secret. Set that secret as \
-             cluster.previous_secret, or enter the password again with `kingbus source set` or `kingbus \
-             candidates add`",
+            "the stored password was encrypted with a different cluster secret. Check cluster.secret. If \
+             it was changed on purpose, set the old one as cluster.previous_secret, or enter the password \
+             again (`kingbus source set`, `kingbus candidates add`)",
         )
     }
 }

@@ -32,7 +32,8 @@ pub(super) struct SemiSyncWatch {
     probed_at: Tick,
 }
 
-const REGAIN_QUORUM: &str = "Bring back the other nodes, or run `kingbus recover`";
+/// A node cannot tell whether the others are down or only it is cut off, so it must not suggest a recovery.
+const REGAIN_QUORUM: &str = "Check the other nodes, which may still have a quorum";
 
 impl SemiSyncWatch {
     pub(super) fn connected(&mut self, facts: &SourceFacts) {
