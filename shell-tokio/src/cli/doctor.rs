@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::client::note;
 use super::node_args::NodeArgs;
-use super::output::{is_json, pretty, show};
+use super::output::{in_own_stream, is_json, pretty, show};
 
 /// The same exit codes as `kingbus status --check`.
 const FAILED: u8 = 1;
@@ -31,7 +31,7 @@ pub(super) fn run(node: &NodeArgs) -> Result<u8, String> {
     };
     show(&match is_json() {
         true => pretty(&json!(all)),
-        false => text(&all),
+        false => in_own_stream(&text(&all)),
     })?;
     let has_failed = all.iter().any(|one| one.verdict == Verdict::Failed);
     Ok(if has_failed { FAILED } else { 0 })

@@ -1,12 +1,13 @@
 //! Gathers the evidence for the production checks, and serves their results.
 
-use axum::Json;
 use axum::response::Response;
+use axum::{Extension, Json};
 use futures_util::future::join_all;
 use kingbus_core::api::doctor::Diagnosis;
 use kingbus_core::log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_core::node::doctor::{Evidence, NodeSettings, SourceEvidence, diagnose};
 
+use super::dispatch::Named;
 use super::source::leaders_source;
 use super::{Port, cross_site};
 use crate::config::Config;
@@ -15,7 +16,10 @@ use crate::os;
 use crate::source::{Identity, check, inspect};
 use crate::tls::Validity;
 
-pub(super) async fn doctor(port: Port) -> Result<Json<Vec<Diagnosis>>, Response> {
+pub(super) async fn doctor(
+    port: Port,
+    named: Option<Extension<Named>>,
+) -> Result<Json<Vec<Diagnosis>>, Response> {
     let (catalog, config) = (port.catalog().await?, port.config.borrow().clone());
     let identity = Identity {
         server_id: port.own.server_id,
@@ -52,6 +56,7 @@ pub(super) async fn doctor(port: Port) -> Result<Json<Vec<Diagnosis>>, Response>
         settings: node_settings(&config, &catalog, archive_error),
         source,
         candidates,
+        skips_streams: port.is_about_all(&named),
     })))
 }
 

@@ -110,7 +110,7 @@ pub(super) async fn metrics(port: Port, named: Option<Extension<Named>>) -> Resu
 
 impl Port {
     /// Whether a request is about all of several streams, because it names none.
-    fn is_about_all(&self, named: &Option<Extension<Named>>) -> bool {
+    pub(super) fn is_about_all(&self, named: &Option<Extension<Named>>) -> bool {
         named.is_none() && self.host.lock().view().has_streams()
     }
 }

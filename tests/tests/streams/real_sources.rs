@@ -9,7 +9,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::json;
 
-use super::run;
+use super::{attempt, run};
 
 #[test]
 fn three_versions_beside_a_hundred_scripted_sources() {
@@ -51,6 +51,10 @@ fn three_versions_beside_a_hundred_scripted_sources() {
             (source, replica)
         })
         .collect();
+    let doctor = |line| attempt(&cluster.nodes[0], line).0;
+    assert!(doctor("doctor").contains("Only the stream 'default' is checked"));
+    let named = doctor("doctor --stream db0");
+    assert!(named.contains("--stream db0`"), "{named}");
     let others: Vec<_> = (0..100)
         .map(|n| cluster.nodes[0].add_scripted(&format!("s{n}"), json!({})))
         .collect();

@@ -21,6 +21,8 @@ pub struct Evidence<'a> {
     pub source: Option<SourceEvidence>,
     /// The candidates other than the source, or why they could not be observed.
     pub candidates: Vec<(Server, Result<Observation, String>)>,
+    /// Whether the cluster has other streams, although the operator has named none.
+    pub skips_streams: bool,
 }
 
 /// The relevant parts of one node's configuration.
@@ -53,6 +55,11 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
     let mut report = Report::default();
     report.subject("cluster");
     cluster::check_cluster(&mut report, evidence.status, &evidence.settings);
+    if evidence.skips_streams {
+        let text = "Only the stream 'default' is checked. Run `kingbus doctor --stream NAME` for each of \
+                    the others.";
+        report.skip("streams", text);
+    }
     report.subject(format!("node {}", evidence.status.node));
     cluster::check_node(&mut report, &evidence.settings);
     let Some(source) = &evidence.source else {
