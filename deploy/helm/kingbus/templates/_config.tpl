@@ -14,6 +14,7 @@
   {{- $_ := set $own "source" (dict "password_file" "/etc/kingbus/source.password") -}}
 {{- end -}}
 {{- include "kingbus.refuseOwnKeys" (list .Values.config $own) -}}
+{{- include "kingbus.refuseUnsafeValues" (list "config" .Values.config) -}}
 {{- $config := mergeOverwrite (deepCopy .Values.config) $own -}}
 data = "/var/lib/kingbus"
 {{- range $key, $value := $config }}
@@ -38,6 +39,9 @@ data = "/var/lib/kingbus"
 {{- if hasKey $given "data" -}}
   {{- fail "config.data is set by the chart. Remove it." -}}
 {{- end -}}
+{{- if hasKey (get $given "cluster" | default dict) "id" -}}
+  {{- fail "config.cluster.id is set by the chart, for each pod. Remove it." -}}
+{{- end -}}
 {{- range $section, $keys := last . -}}
   {{- $givenKeys := get $given $section | default dict -}}
   {{- range $key, $_ := $keys -}}
@@ -47,6 +51,21 @@ data = "/var/lib/kingbus"
       {{- fail (printf "config.%s.%s would be stored in a ConfigMap. Use sourcePassword or existingSecret."
         $section (trimSuffix "_file" $key)) -}}
     {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Fails on an inline secret at any depth, and on a null, which TOML does not have. Takes a path and its value. */}}
+{{- define "kingbus.refuseUnsafeValues" -}}
+{{- $path := first . -}}
+{{- $value := last . -}}
+{{- if kindIs "invalid" $value -}}
+  {{- fail (printf "%s has no value. Set one, or remove it." $path) -}}
+{{- else if regexMatch "[._](password|token|secret|secret_before)$" $path -}}
+  {{- fail (printf "%s would be stored in a ConfigMap. Use %s_file with extraSecrets." $path $path) -}}
+{{- else if or (kindIs "map" $value) (kindIs "slice" $value) -}}
+  {{- range $key, $inner := $value -}}
+    {{- include "kingbus.refuseUnsafeValues" (list (printf "%s.%v" $path $key) $inner) -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}
