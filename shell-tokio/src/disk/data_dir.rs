@@ -41,7 +41,8 @@ impl Directory {
     pub fn open(path: &Path) -> Result<Directory, String> {
         let failed = |what: &str, error: &io::Error| {
             format!(
-                "data = {}: {what}: {error}. Choose a directory that this user can write to",
+                "data = {}: {what}: {error}. This user must be able to write to the directory and its \
+                 files. If a node has run there as root, correct their owner with `chown -R`",
                 path.display()
             )
         };

@@ -163,6 +163,14 @@ impl Outcome {
                 Some(_) => writeln!(out, "Wrote {}: node {id}", file.display()),
             };
         }
+        if nodes.len().is_multiple_of(2) {
+            let _ = writeln!(
+                out,
+                "\nwarning: {} nodes tolerate no more failures than {}. Use an odd number.",
+                nodes.len(),
+                nodes.len() - 1
+            );
+        }
         let others: Vec<&Node> = nodes.iter().filter(|node| !node.is_here).collect();
         if !others.is_empty() {
             out += "\nCopy the other files to their hosts:\n\n";
