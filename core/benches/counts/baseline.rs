@@ -118,14 +118,14 @@ fn explain(differ: usize, baseline: &str) -> bool {
     );
     if now != base {
         println!(
-            "WARNING, nothing is compared: the baseline was made with other tools, which count otherwise.\n\
+            "WARNING: nothing is compared, because the baseline was made with different tools.\n\
              the baseline: {base}\nhere:         {now}\n\
-             `ci/counts --update` on an unchanged tree moves it to these; commit that alone."
+             `ci/counts --update` on an unchanged tree records a new one. Commit that separately."
         );
         return true;
     }
     println!(
-        "Fix a regression, or explain it in the  commit. Keep an improvement.\n\
+        "Fix a regression, or explain it in the commit. Keep an improvement.\n\
          `ci/counts --update` makes these counts the baseline."
     );
     false

@@ -23,9 +23,9 @@ use crate::view::Stream;
 /// A candidate that failed, and an operation that a hook vetoed, are tried again after this time.
 const RETRY_MS: u64 = 30_000;
 
-/// For this long, a candidate that failed ranks behind those that did not, or did so earlier. Otherwise
+/// For this long, a candidate that failed ranks below those that did not, or failed earlier. Otherwise
 /// two that fail slowly would take turns forever.
-const DEMOTION_MS: u64 = 600_000;
+const PENALTY_MS: u64 = 600_000;
 
 /// What this leader has tried without success.
 #[derive(Debug, Default, Serialize)]
@@ -236,7 +236,7 @@ impl Chooser<'_> {
                 topology.missing(seen).count()
             };
             let failed_at = self.setbacks.failed.get(&server).filter(|at| {
-                topology.view.ms_since(**at) < DEMOTION_MS && !injected(Bug::BrokenCandidateRetried)
+                topology.view.ms_since(**at) < PENALTY_MS && !injected(Bug::BrokenCandidateRetried)
             });
             let rank = (
                 !was_promoted,

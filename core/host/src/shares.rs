@@ -8,8 +8,10 @@ use kingbus_base::types::StreamId;
 /// The busy streams share this much cache, and as much again for binlog that is not committed yet.
 const POOL_BYTES: usize = 64 << 20;
 
-/// The busy streams share this much uncommitted binlog while commits are queueing, and each keeps the second.
+/// While commits are queueing, the busy streams share this much uncommitted binlog.
 const CONGESTED_POOL_BYTES: usize = 256 << 10;
+
+/// The smallest share of that pool.
 const CONGESTED_BYTES_MIN: usize = 32 << 10;
 
 /// More does not make one stream faster.
