@@ -23,7 +23,7 @@ use kingbus_core::log::state::streams::{
 
 use crate::released_formats::{checkpoint, definition, of_third, released};
 
-const FOURTH: &str = include_str!("released/4f161c02.txt");
+const FOURTH: &str = include_str!("released/254a4b1d.txt");
 
 #[test]
 fn commands_are_read_and_written_to_the_byte() {

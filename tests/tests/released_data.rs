@@ -10,7 +10,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait;
 use kingbus_tests::{binlog, tree};
 use mysql::{Conn, OptsBuilder};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 /// The request whose responses are in the corpus.
 const CHANGES: &str = "/v1/changes?tables=g.t&after=earliest&until=latest";
@@ -82,6 +82,34 @@ fn archive_of_03723650_restores_the_open_file_and_the_schema_history() {
             fs::read_to_string(release.join("changes.jsonl")).expect("a file of the corpus");
         assert_eq!(rows(&node.call("GET", CHANGES, "").body), rows(&expected));
     });
+}
+
+#[test]
+fn data_of_254a4b1d_opens_with_its_mariadb_stream_sink_and_row_index() {
+    let identity = ("21a5098c-707e-8c1c-874d-61225ca6d119", 1_214_857_827);
+    open_archived(
+        "254a4b1d",
+        identity,
+        "secret of the released cluster",
+        |node| {
+            node.wait_streams();
+            node.wait_stream_executed("maria", "0-7-1..3,2-7-1");
+            let changes = node.call(
+                "GET",
+                "/v1/streams/maria/changes?after=earliest&until=latest",
+                "",
+            );
+            let expected = [json!({"id": 1, "v": "one"}), json!({"id": 1, "v": "two"})];
+            assert_eq!(rows(&changes.body), expected);
+
+            let status = node.status().expect("a status");
+            assert_eq!(status["query_server"]["user"], "repl", "{status}");
+            assert_eq!(status["sinks"][0]["name"], "search", "{status}");
+            assert_eq!(status["sinks"][0]["state"], "paused", "{status}");
+            node.wait_output(&["consumers"], "pending");
+            node.wait_output(&["row-index", "--json"], r#""transactions": 3"#);
+        },
+    );
 }
 
 /// Opens a release's cluster of three nodes with its archive, and checks each node.

@@ -50,6 +50,11 @@ fn from_03723650() {
     upgrade_under_load("03723650", 3);
 }
 
+#[test]
+fn from_254a4b1d() {
+    upgrade_under_load("254a4b1d", 4);
+}
+
 /// Upgrades a cluster from the release of this commit, whose highest cluster version is `version`.
 fn upgrade_under_load(commit: &str, version: u64) {
     let old = binaries::released(commit);
