@@ -15,12 +15,12 @@ const KEPT: [&str; 9] = [
     "applied entries in memory",
     "terms",
     "reports of members",
-    "members whose lag is known",
+    "members whose distance is known",
     "watched MySQL servers",
     "known replicas",
     "dumps",
     "header bytes of a dump",
-    "bytes in flight to a replica",
+    "bytes on their way to a replica",
 ];
 
 /// Checks a disk request from an idle node. Only the scrub and retention limits justify one.
