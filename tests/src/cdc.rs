@@ -32,13 +32,13 @@ const TABLES: [(&str, &str, &str, &str); 3] = [
     (
         "textual",
         "a VARCHAR(40) CHARSET latin1 COLLATE latin1_german2_ci PRIMARY KEY",
-        "a = CONCAT(ELT(1 + FLOOR(RAND() * 5), 'ä', 'AE', 'b', 'Z', ''''), MD5(RAND()))",
+        "a = CONCAT(ELT(1 + FLOOR(RAND() * 5), 'ä', 'AE', 'b', 'Z', ''''), LEFT(SHA2(RAND(), 256), 32))",
         "'a', a",
     ),
     (
         "bytes",
         "a BINARY(6) PRIMARY KEY",
-        "a = UNHEX(LEFT(MD5(RAND()), 10))",
+        "a = UNHEX(LEFT(SHA2(RAND(), 256), 10))",
         "'a', TO_BASE64(a)",
     ),
 ];

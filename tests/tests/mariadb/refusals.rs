@@ -105,10 +105,16 @@ pub fn flavors_stay_apart(version: Version) {
     );
     with_source(node, "source set --force", &mariadb);
     node.wait_output(&["status"], "the stored binlog is from MySQL");
+    // The overview lags, so it must show each change before the next one means anything.
+    let wait_source = |server: &Server| {
+        let address = format!("127.0.0.1:{}", server.port());
+        node.wait_overview(&address, |all| {
+            all.streams[0].source.as_ref() == Some(&address)
+        });
+    };
+    wait_source(&mariadb);
     stage.cluster.follow(mysql.port(), "earliest");
-    node.wait_overview("it is back", |all| {
-        format!("{:?}", all.streams).contains(&format!("127.0.0.1:{}", mysql.port()))
-    });
+    wait_source(mysql);
     let (text, is_done) = with_source(
         node,
         &format!("stream create m --listen-port {port}"),

@@ -2,6 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version;
 use kingbus_tests::wait;
@@ -28,7 +29,13 @@ fn time_is_found_among_late_stamps_and_a_target_past_the_end_needs_a_current_sto
     // Only before MySQL 8.0 does SET TIMESTAMP change the commit time.
     let stage = Stage::start("restore-bounds", Versions::all(Version::V5_7));
     let (source, node, server) = (&stage.source, stage.node(), stage.restored());
-    let gtid = |gno: u64| format!("{}:{gno}", source.uuid());
+    // Counted from here, because the mysqldump of 8.0.33 logs a transaction of its own.
+    let before = source
+        .executed()
+        .parse::<GtidSet>()
+        .expect("a GTID set")
+        .count();
+    let gtid = |nth: u64| format!("{}:{}", source.uuid(), before + nth);
     let moment = next_second();
     source.run(&["TRUNCATE shop.t"]);
     for _ in 0..3 {
@@ -45,15 +52,15 @@ fn time_is_found_among_late_stamps_and_a_target_past_the_end_needs_a_current_sto
     source.run(&["UPDATE shop.t SET n = 1"]);
     stage.catch_up();
     let found = run(node, &["find", &moment]).expect("found");
-    assert!(found.starts_with(&format!("{}\n", gtid(6))), "{found}");
+    assert!(found.starts_with(&format!("{}\n", gtid(1))), "{found}");
     if source.version() == Version::V5_7 {
         assert!(
-            found.contains("ambiguous") && found.contains(&gtid(36)),
+            found.contains("ambiguous") && found.contains(&gtid(31)),
             "{found}"
         );
         let readings = [
-            format!("--before {}", gtid(6)),
-            format!("--through {}", gtid(36)),
+            format!("--before {}", gtid(1)),
+            format!("--through {}", gtid(31)),
         ];
         assert_fails(
             restore(node, &server, &["--before", &moment]),
@@ -80,15 +87,18 @@ fn time_is_found_among_late_stamps_and_a_target_past_the_end_needs_a_current_sto
         )
     };
     assert_fails(dump(&now), &["paused"]);
-    assert_fails(dump(&source.executed()), &["paused", ":38-39"]);
+    assert_fails(
+        dump(&source.executed()),
+        &["paused", &format!(":{}-{}", before + 33, before + 34)],
+    );
     assert_fails(run(node, &["restore-point", "--time", &now]), &["paused"]);
     assert_fails(
         run(node, &["changes", "--after", "earliest", "--until", &now]),
         &["paused"],
     );
     assert_fails(
-        restore(node, &server, &["--through", &gtid(39)]),
-        &[&gtid(39)],
+        restore(node, &server, &["--through", &gtid(34)]),
+        &[&gtid(34)],
     );
     dump(&quiet).expect("the source confirmed this time before the pause");
 }

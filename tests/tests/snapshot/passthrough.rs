@@ -132,7 +132,7 @@ fn session_reads_from_a_replica_with_the_coordinates_of_the_node() {
         "-preader",
         &format!("-P{}", node.port()),
     ]);
-    client.arg("--execute=LOCK TABLES shop.orders READ; DO BENCHMARK(1e12, MD5(1))");
+    client.arg("--execute=LOCK TABLES shop.orders READ; DO BENCHMARK(1e12, SHA2(1, 256))");
     let mut client = Process::start("mysql", client, &stage.scratch.path().join("mysql"));
     wait::until("it runs", || {
         replica.row::<u64>("SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'DO %'")

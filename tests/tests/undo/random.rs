@@ -65,7 +65,7 @@ fn checksums_are_restored(version: Version) {
     }
     // CHECKSUM TABLE of MySQL 5.7 hashes the address of a JSON value.
     let all: String = (0..types.len())
-        .map(|nth| format!("IFNULL(MD5(CAST(c{nth} AS BINARY)), '-'), "))
+        .map(|nth| format!("IFNULL(SHA2(CAST(c{nth} AS BINARY), 256), '-'), "))
         .collect();
     let state = || {
         TABLES.map(|(name, _)| {
