@@ -217,7 +217,7 @@ fn source_problems_are_reported_and_nothing_is_written() {
 fn even_number_of_nodes_gets_a_warning() {
     let scratch = Scratch::new("init-2");
     let place = NodeLayout::new(&scratch);
-    let arguments = ["init", "--nodes", "127.0.0.1,127.0.0.1"];
+    let arguments = ["init", "--no-source", "--nodes", "127.0.0.1,127.0.0.1"];
     let ended = run(&[&arguments, &place.arguments()[..]].concat(), REPL);
     assert!(
         ended.ok && ended.err.contains("Use an odd number"),
