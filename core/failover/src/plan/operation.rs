@@ -47,6 +47,7 @@ type Outcome = Result<(), Setback>;
 
 impl Planner<'_> {
     pub(super) fn advance_operation(&mut self, operation: &Operation) {
+        self.note_superseded_promotion();
         let outcome = self
             .check_target(operation)
             .and_then(|()| self.check_source(operation));
@@ -75,6 +76,17 @@ impl Planner<'_> {
         let text =
             format!("The {kind} to {to} was abandoned, and {source} remains the source. {reason}");
         self.intents().abandon(&text);
+    }
+
+    /// An operator may replace a new source before its promotion times out. That counts as a failure too, or
+    /// repeated switchovers would alternate between two broken candidates.
+    fn note_superseded_promotion(&mut self) {
+        let (source, promotion) = (self.source(), self.view.intents.promotion.as_ref());
+        let is_unproven =
+            promotion.is_some_and(|one| one.origin.is_some() && one.stage == Stage::Connecting);
+        if is_unproven && !self.chooser().has_failed(&source) {
+            self.state.setbacks.failed.insert(source, self.view.now);
+        }
     }
 
     fn check_target(&self, operation: &Operation) -> Outcome {
