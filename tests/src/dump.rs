@@ -88,6 +88,15 @@ impl Dump {
         dump
     }
 
+    /// Like [`start`](Self::start), as a semi-sync replica that never acknowledges.
+    pub fn start_mute(port: u16, server_id: u32, executed: &str) -> Dump {
+        let mut dump = Dump::idle(port);
+        dump.introduce(server_id);
+        dump.execute("SET @rpl_semi_sync_replica = 1");
+        dump.request(server_id, executed);
+        dump
+    }
+
     /// Logs in without requesting a dump.
     pub fn idle(port: u16) -> Dump {
         let mut dump = Dump::of(connect(port));

@@ -1,9 +1,10 @@
 //! Tests failover on servers with settings, sessions and locks that are not MySQL's defaults.
 
 use std::fs;
-use std::thread::sleep;
+use std::thread::{self, sleep};
 
 use kingbus_tests::check::{follow, wait_same_executed};
+use kingbus_tests::dump::Dump;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::{V8_0, V8_4};
 use kingbus_tests::mysqld::{REPL, Server};
@@ -69,6 +70,33 @@ fn switchover_refuses_beforehand_and_proves_its_outcome() {
     let now: u32 = second.row("SELECT UNIX_TIMESTAMP()").expect("the time");
     assert!(created.abs_diff(now) < 3_600, "{created}");
     assert!(!is_misdated(first) && !is_misdated(second));
+}
+
+#[test]
+fn test_commit_is_released_when_a_semi_sync_replica_has_gone() {
+    let set = ReplicaSet::start("ordinary-acknowledgements", LAYOUT);
+    let second = &set.servers[1];
+    set.wait_ready(1);
+    persist(second, "rpl_semi_sync_source_wait_for_replica_count = 2");
+    // It stands for the dump thread of a leader that has died.
+    let _mute = Dump::start_mute(second.port(), 77, &second.executed());
+    let session = |condition: &str| -> u64 {
+        let query = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE {condition}");
+        wait::until(condition, || second.row(&query))
+    };
+    let dump_thread = session("COMMAND LIKE 'Binlog Dump%'");
+    thread::scope(|scope| {
+        // The command may time out before the switchover ends.
+        scope.spawn(|| set.cluster.nodes[0].command(&["switchover"], None));
+        session("STATE LIKE 'Waiting for semi-sync ACK%'");
+        second.run(&[&format!("KILL {dump_thread}")]);
+    });
+    wait::until("one acknowledgement is enough", || {
+        second
+            .row::<u64>("SELECT @@rpl_semi_sync_source_wait_for_replica_count")
+            .filter(|count| *count == 1)
+    });
+    write(second);
 }
 
 #[test]

@@ -44,7 +44,7 @@ pub struct Change {
     pub boot: i64,
     pub dialect: Dialect,
     pub actions: Vec<Action>,
-    /// False only for killing the holder of the lock.
+    /// False only for getting rid of the holder of the lock.
     pub needs_lock: bool,
 }
 

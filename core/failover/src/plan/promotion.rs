@@ -27,7 +27,13 @@ impl Planner<'_> {
         if self.end_overdue_stage(promotion, &source) {
             return;
         }
-        let result = match self.settled(&source) {
+        let is_releasing = promotion.origin.is_some() && self.release_test_commit(&source);
+        let settled = if is_releasing {
+            None
+        } else {
+            self.settled(&source)
+        };
+        let result = match settled {
             Some(seen) if promotion.stage == Stage::Finishing => {
                 self.finish(promotion, &source, &seen)
             }
@@ -208,6 +214,24 @@ impl Planner<'_> {
             actions.extend(unblock_applier(seen));
         }
         actions
+    }
+
+    /// Lowers the count of acknowledgements without the lock, if an abandoned session holds that. Its test
+    /// commit may be waiting for a replica that has gone, such as the previous leader, and survives a kill.
+    /// Returns whether that is needed.
+    fn release_test_commit(&mut self, source: &Server) -> bool {
+        let watch = self.watch(source).filter(|watch| !watch.is_changing());
+        let Some(seen) = watch.and_then(|watch| watch.current().cloned()) else {
+            return false;
+        };
+        let surplus = self
+            .surplus_acknowledgements(source, &seen)
+            .filter(|_| seen.is_writable());
+        let Some((session, lower)) = seen.lock_holder.zip(surplus) else {
+            return false;
+        };
+        self.start_change(source, &seen, vec![Action::Kill(session), lower], false);
+        true
     }
 
     /// Returns the change without which commits would wait for more replicas than are connected.
