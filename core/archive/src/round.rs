@@ -181,8 +181,10 @@ impl Round {
     }
 
     /// Whether the remaining steps are still valid. If not, the next round starts over.
+    ///
+    /// Manifests count from the purged set. It also changes without a purge, when replication first starts.
     pub fn is_current(&self, now: &LogState) -> bool {
-        now.is_leader && now.first == self.log.first
+        now.is_leader && now.first == self.log.first && now.start.purged == self.log.start.purged
     }
 }
 
@@ -392,8 +394,11 @@ mod tests {
     }
 
     #[test]
-    fn purge_or_lost_leadership_ends_a_round() {
+    fn new_start_of_the_binlog_or_lost_leadership_ends_a_round() {
         let round = round(leader_from(1));
+        let mut started = leader_from(1);
+        started.start.purged = gtids(1, 5);
+        assert!(!round.is_current(&started));
         assert!(round.is_current(&leader_from(1)));
         assert!(!round.is_current(&leader_from(2)));
         assert!(!round.is_current(&LogState {
