@@ -80,16 +80,25 @@ fn test_commit_is_released_when_a_semi_sync_replica_has_gone() {
     persist(second, "rpl_semi_sync_source_wait_for_replica_count = 2");
     // It stands for the dump thread of a leader that has died.
     let _mute = Dump::start_mute(second.port(), 77, &second.executed());
-    let session = |condition: &str| -> u64 {
-        let query = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE {condition}");
-        wait::until(condition, || second.row(&query))
+    wait::until("it counts as a semi-sync replica", || {
+        let clients =
+            second.row::<(String, u64)>("SHOW STATUS LIKE 'Rpl_semi_sync_source_clients'");
+        clients.filter(|(_, count)| *count == 1)
+    });
+    let sessions = |condition: &str| -> Vec<u64> {
+        second.rows(&format!(
+            "SELECT ID FROM information_schema.PROCESSLIST WHERE {condition} ORDER BY ID"
+        ))
     };
-    let dump_thread = session("COMMAND LIKE 'Binlog Dump%'");
     thread::scope(|scope| {
-        // The command may time out before the switchover ends.
         scope.spawn(|| set.cluster.nodes[0].command(&["switchover"], None));
-        session("STATE LIKE 'Waiting for semi-sync ACK%'");
-        second.run(&[&format!("KILL {dump_thread}")]);
+        wait::until("the test commit waits", || {
+            sessions("STATE LIKE 'Waiting for semi-sync ACK%'").pop()
+        });
+        // The newest dump is the leader's. One that has only tested the candidate may end by itself.
+        for dump in sessions("COMMAND LIKE 'Binlog Dump%'").iter().rev().skip(1) {
+            let _ = second.connect().query_drop(format!("KILL {dump}"));
+        }
     });
     wait::until("one acknowledgement is enough", || {
         second
