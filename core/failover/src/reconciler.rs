@@ -152,10 +152,12 @@ impl Reconciler {
             view.applied.cluster_version < Version::FOURTH && view.intents.last_id > 0;
     }
 
-    /// Returns when the latest successful login to the source was started.
-    pub fn source_login_at(&self, source: &Server) -> Option<Tick> {
+    /// Returns when the latest visit to the source was started, if it logged in or got no answer at all.
+    pub fn source_unrefused_at(&self, source: &Server) -> Option<Tick> {
         let watch = self.servers.get(source)?;
-        watch.current().and(watch.asked_at)
+        watch
+            .asked_at
+            .filter(|_| watch.current().is_some() || watch.is_silent())
     }
 
     /// Adopts the leader's report of whether the cluster is current with `source`.

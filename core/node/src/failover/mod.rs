@@ -42,9 +42,9 @@ impl Failover {
         self.volatile.or_applied(node)
     }
 
-    pub(crate) fn source_login_at(&self, node: &NodeState) -> Option<Tick> {
+    pub(crate) fn source_unrefused_at(&self, node: &NodeState) -> Option<Tick> {
         self.reconciler
-            .source_login_at(&node.applied.catalog.source.as_ref()?.server())
+            .source_unrefused_at(&node.applied.catalog.source.as_ref()?.server())
     }
 
     pub(crate) fn set_replicas(&mut self, replicas: Vec<Replica>) {

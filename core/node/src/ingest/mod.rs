@@ -171,7 +171,6 @@ impl Ingest {
         }
     }
 
-    /// Returns when the login was refused. The backoff is pointless once a later login has succeeded.
     pub(crate) fn source_ids(&self) -> Option<(u32, Uuid)> {
         Some((self.server_id, self.server_uuid?))
     }
