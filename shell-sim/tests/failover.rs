@@ -46,6 +46,23 @@ fn scenarios_pass() {
 }
 
 #[test]
+fn new_leader_falls_back_at_once_and_keeps_semi_sync() {
+    let plan = include_str!("../../scenarios/failover/promote-hook-fails-under-a-new-leader.json");
+    let story = run(serde_json::from_str(plan).unwrap(), true).story;
+    let at_ms = |text: &str| -> Option<u64> {
+        let line = story.iter().find(|line| line.contains(text))?;
+        line.split_whitespace().next()?.parse().ok()
+    };
+    let failed_ms = at_ms("The promotion of db3:3306 failed").unwrap();
+    let restored_ms = at_ms("db1:3306 (operation 1): promoting").unwrap();
+    assert!(restored_ms < failed_ms + 1_000, "{story:#?}");
+    let disabled_ms = at_ms("db1:3306: disable semi-sync");
+    assert!(disabled_ms.is_none_or(|ms| ms > restored_ms), "{story:#?}");
+    // The hook fails there too, and the next attempt has to wait.
+    assert!(at_ms("is still being replaced by db2:3306").is_some());
+}
+
+#[test]
 fn a_seed_always_tells_the_same_story() {
     let (first, second) = (run(Plan::generate(1), true), run(Plan::generate(1), true));
     assert!(first.story.len() > 1);

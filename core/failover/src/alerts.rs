@@ -3,6 +3,7 @@
 use kingbus_api::alert::Kind;
 use kingbus_api::failover::CheckCode;
 use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::intents::Operation;
 
 use crate::checks::{self, gtids};
 use crate::choice::Verdict;
@@ -155,9 +156,15 @@ impl Reconciler {
                 (None, Some((other, _))) => {
                     format!("The source {source} is read-only, and {other} is writable.")
                 }
-                (None, None) => {
-                    format!("The source {source} is read-only, and no candidate is writable.")
-                }
+                (None, None) => match &intents.operation {
+                    Some(Operation { to, .. }) => format!(
+                        "The source {source} is read-only, and is still being replaced by {to}. Do not make \
+                         either writable by hand, because semi-sync may be disabled there."
+                    ),
+                    None => {
+                        format!("The source {source} is read-only, and no candidate is writable.")
+                    }
+                },
             },
         )
     }

@@ -53,8 +53,8 @@ pub(crate) struct Progress {
     last_earlier_task: u64,
     /// When this node's leadership began.
     led_since: Option<Tick>,
-    /// Whether there had been any operation by then.
-    has_predecessor: bool,
+    /// The servers for which an earlier leader may have started the `promote` hook.
+    promoted_earlier: Vec<Server>,
     planned_at: Tick,
     /// What the target has to reach next, and when that was the latest state.
     mark: Option<(GtidSet, Tick)>,
@@ -164,7 +164,14 @@ impl<'a> Planner<'a> {
         progress.planned_at = view.now;
         let is_new_leader = progress.led_since.is_none();
         let led_since = Some(progress.led_since.unwrap_or(view.now));
-        let has_predecessor = progress.has_predecessor || is_new_leader && view.intents.last_id > 0;
+        if is_new_leader && view.intents.last_id > 0 {
+            let former = view
+                .intents
+                .demoted
+                .iter()
+                .map(|one| one.definition.server());
+            progress.promoted_earlier = former.chain(view.source()).collect();
+        }
         let logged = std::mem::replace(&mut progress.logged_failure, view.intents.failure.clone());
         if let Some(failure) = view
             .intents
@@ -199,7 +206,7 @@ impl<'a> Planner<'a> {
             since: view.now,
             last_earlier_task: self.state.last_task,
             led_since,
-            has_predecessor,
+            promoted_earlier: std::mem::take(&mut self.state.progress.promoted_earlier),
             planned_at: view.now,
             logged_failure: view.intents.failure.clone(),
             ..Progress::default()
@@ -357,13 +364,13 @@ impl<'a> Planner<'a> {
         intents.operation.is_none() && intents.promotion.is_none() && self.state.request.is_none()
     }
 
-    /// Whether a `promote` hook that an earlier leader started may still be running.
+    /// Whether a `promote` hook that an earlier leader started for the source may still be running.
     fn may_hook_linger(&self) -> bool {
         let progress = &self.state.progress;
         let is_new = progress
             .led_since
             .is_some_and(|since| self.view.ms_since(since) < HOOK_TIMEOUT_MS);
-        self.view.hooks.promotes && progress.has_predecessor && is_new
+        self.view.hooks.promotes && is_new && progress.promoted_earlier.contains(&self.source())
     }
 
     fn step_ms(&self) -> u64 {

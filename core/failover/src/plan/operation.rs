@@ -286,7 +286,15 @@ impl Planner<'_> {
         let may_rotate = operation.promotes && seen.has(Privilege::Reload);
         if may_rotate && !self.state.progress.has_rotated {
             // A rotation waits for a blocked applier, and holds the lock that unblocking it needs.
-            let mut actions = unblock_applier(&seen);
+            let may_apply = seen
+                .channels
+                .as_ref()
+                .is_none_or(|all| all.iter().any(|one| one.applier));
+            let mut actions = if may_apply {
+                unblock_applier(&seen)
+            } else {
+                Vec::new()
+            };
             actions.push(Action::RotateBinlog);
             self.change(to, &seen, actions);
             self.state.progress.has_rotated =
