@@ -133,11 +133,8 @@ impl Conversation {
                 .flat_map(|one| one.statements(change.dialect, store));
             steps.extend(Question::BOOT.map(Step::Ask));
             steps.push_back(Step::CheckBoot(change.boot));
-            steps.extend(
-                [Step::Lock, Step::Permit]
-                    .into_iter()
-                    .filter(|_| change.needs_lock),
-            );
+            steps.extend(change.needs_lock.then_some(Step::Lock));
+            steps.push_back(Step::Permit);
             steps.extend(statements.map(Step::Execute));
             steps.extend(change.needs_lock.then_some(Step::Unlock));
         }
