@@ -130,3 +130,40 @@ fn command_that_needs_a_leader_fails_without_quorum_and_is_recorded_once() {
     });
     assert_eq!(events.len(), 1, "{events:?}");
 }
+
+#[test]
+fn file_as_data_directory_and_placeholder_secret_are_reported() {
+    let scratch = Scratch::new("unfinished-configuration");
+    let file = scratch.directory("etc").join("kingbus.toml");
+    for data in [file.clone(), file.join("data")] {
+        let text = format!(
+            "data = '{}'\n[replicas]\nlisten = '127.0.0.1:0'\nuser = 'u'\npassword = 'change me'",
+            data.display()
+        );
+        std::fs::write(&file, text).expect("written");
+        let errors = |args: &[&str]| {
+            let mut command = Command::new(binaries::kingbus());
+            let output = command
+                .args(args)
+                .arg(&file)
+                .output()
+                .expect("kingbus runs");
+            assert!(!output.status.success(), "{args:?}");
+            String::from_utf8_lossy(&output.stderr).into_owned()
+        };
+        let checked = errors(&["check-config"]);
+        assert!(
+            checked.contains("kingbus.toml is not a directory"),
+            "{checked}"
+        );
+        assert!(
+            checked.contains("replicas.password still has the value"),
+            "{checked}"
+        );
+        let served = errors(&["serve", "--config"]);
+        assert!(
+            served.contains("must be able to write to the directory"),
+            "{served}"
+        );
+    }
+}

@@ -10,11 +10,12 @@ use super::{Config, ConfigError};
 const SHELL: &str = "/bin/sh";
 
 impl Config {
-    /// Returns the ambiguous values, the listeners that share a port, and a hook that cannot run.
+    /// Returns the ambiguous values, the listeners that share a port, and the paths that cannot work.
     pub fn mistakes(&self) -> Vec<ConfigError> {
         let hook = self.hooks.command.as_deref().and_then(missing_program);
         let found = self.shared_ports().into_iter();
         let found = found.chain(hook.map(|text| ("hooks.command", text)));
+        let found = found.chain(file_in_the_way(&self.data).map(|text| ("data", text)));
         let found = found.map(|(key, text)| ConfigError {
             file: self.file.clone(),
             key: key.to_owned(),
@@ -60,6 +61,17 @@ fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
     let covers =
         |a: SocketAddr, b: SocketAddr| a.ip().is_unspecified() && (a.is_ipv6() || b.is_ipv4());
     a.port() == b.port() && a.port() != 0 && (a.ip() == b.ip() || covers(a, b) || covers(b, a))
+}
+
+/// Explains why `directory` is no directory and cannot be created.
+fn file_in_the_way(directory: &Path) -> Option<String> {
+    let existing = directory.ancestors().find(|path| path.exists())?;
+    (!existing.is_dir()).then(|| {
+        format!(
+            "{} is not a directory. Correct the path",
+            existing.display()
+        )
+    })
 }
 
 /// Explains why the program that starts a shell command cannot be run. The command is not executed.
