@@ -95,7 +95,7 @@ fn test_commit_is_released_when_a_semi_sync_replica_has_gone() {
         wait::until("the test commit waits", || {
             sessions("STATE LIKE 'Waiting for semi-sync ACK%'").pop()
         });
-        // The newest dump is the leader's. One that has only tested the candidate may end by itself.
+        // The newest dump is the leader's. One that has only tested the candidate may already have ended.
         for dump in sessions("COMMAND LIKE 'Binlog Dump%'").iter().rev().skip(1) {
             let _ = second.connect().query_drop(format!("KILL {dump}"));
         }
