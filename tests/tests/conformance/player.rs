@@ -1,6 +1,6 @@
 //! Plays steps against either kind of server. Visits go through the reconciler's `Conversation`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kingbus_core::binlog::gtid::{Gtid, Tsid};
@@ -50,6 +50,8 @@ pub struct Player<S> {
     version: Version,
     store: StoreAccount,
     clients: BTreeMap<Role, (u64, State)>,
+    /// The XA transactions whose application has given up.
+    abandoned: BTreeSet<Role>,
     /// The latest observation.
     seen: Observation,
     /// The distinct boot values so far.
@@ -63,6 +65,7 @@ impl<S: Subject> Player<S> {
             version,
             store,
             clients: BTreeMap::new(),
+            abandoned: BTreeSet::new(),
             seen: Observation::default(),
             boots: Vec::new(),
         };
@@ -171,6 +174,14 @@ impl<S: Subject> Player<S> {
     }
 
     fn send(&mut self, role: Role, sql: &str) -> Result<(), u16> {
+        // Like the simulation's applications, which never send the statements of XA out of order.
+        let may_continue = matches!(self.clients.get(&role), Some((_, State::Succeeded)));
+        if matches!(role, Role::Xa(_)) && !may_continue && !sql.starts_with("XA START") {
+            self.abandoned.insert(role);
+        }
+        if self.abandoned.contains(&role) {
+            return Ok(());
+        }
         let session = match self.clients.get(&role) {
             Some((_, State::Waiting)) => return Ok(()),
             Some((session, State::Succeeded | State::Failed(_))) => *session,

@@ -28,6 +28,8 @@ pub enum Role {
     App,
     /// An application with long writes.
     Writer,
+    /// An application with one XA transaction, which has this ID.
+    Xa(char),
     /// A session that a deposed leader has left behind.
     Holder,
     /// An account with all privileges, such as that of a backup.
@@ -195,12 +197,12 @@ fn episodes(rng: &mut Rng) -> Vec<Vec<Step>> {
         ],
         // Both phases of XA pass the fence.
         vec![
-            Send(Role::App, "XA START 'x'"),
-            Send(Role::App, WRITE),
-            Send(Role::App, "XA END 'x'"),
+            Send(Role::Xa('x'), "XA START 'x'"),
+            Send(Role::Xa('x'), WRITE),
+            Send(Role::Xa('x'), "XA END 'x'"),
             Change(fence()),
-            Send(Role::App, "XA PREPARE 'x'"),
-            Send(Role::App, "XA COMMIT 'x'"),
+            Send(Role::Xa('x'), "XA PREPARE 'x'"),
+            Send(Role::Xa('x'), "XA COMMIT 'x'"),
         ],
         // `XA PREPARE` waits for semi-sync except on MySQL 5.7, and its transaction is prepared meanwhile.
         vec![
@@ -209,13 +211,13 @@ fn episodes(rng: &mut Rng) -> Vec<Vec<Step>> {
                 after_commit: true,
                 waits_without_replica: true,
             })]),
-            Send(Role::App, "XA START 'x'"),
-            Send(Role::App, WRITE),
-            Send(Role::App, "XA END 'x'"),
+            Send(Role::Xa('y'), "XA START 'y'"),
+            Send(Role::Xa('y'), WRITE),
+            Send(Role::Xa('y'), "XA END 'y'"),
             Change(fence()),
-            Send(Role::App, "XA PREPARE 'x'"),
+            Send(Role::Xa('y'), "XA PREPARE 'y'"),
             Change(vec![DisableSemiSync { persist: false }]),
-            Send(Role::App, "XA COMMIT 'x'"),
+            Send(Role::Xa('y'), "XA COMMIT 'y'"),
         ],
         // The locks of a backup, whose session only MySQL 5.7 lets kingbus kill.
         vec![
@@ -264,7 +266,10 @@ fn random_step(rng: &mut Rng) -> Step {
         2 => Step::Send(Role::App, rng.pick::<&str>(&[WRITE, WRITE, "COMMIT"])),
         3 => Step::Send(Role::Writer, LONG_WRITE),
         4 => Step::FinishLongWrite,
-        5 => Step::Kill(*rng.pick(&[Role::App, Role::Writer]), None),
+        5 => Step::Kill(
+            *rng.pick(&[Role::App, Role::Writer, Role::Xa('x'), Role::Xa('y')]),
+            None,
+        ),
         6 => Step::Send(Role::Holder, TAKE_LOCK),
         7 => Step::KillHolder,
         _ => Step::Restart,
