@@ -74,7 +74,10 @@ impl Server {
     /// Executes `SHOW ENGINE INNODB STATUS`, with the lines that matter to failover.
     pub(super) fn innodb_status(&self) -> Reply {
         let is_prepared = |one: &Session| match one.work {
-            Some(Work::Committing(_)) if one.xa == Some(Phase::Preparing) => Some(true),
+            // MySQL 5.7 logs `XA PREPARE` before InnoDB prepares the transaction.
+            Some(Work::Committing(_)) if one.xa == Some(Phase::Preparing) => {
+                Some(self.options.version != Version::V5_7)
+            }
             Some(Work::Committing(_)) => {
                 (self.variable(WAIT_POINT) == "AFTER_SYNC").then_some(true)
             }
