@@ -109,6 +109,56 @@ fn test_commit_is_released_when_a_semi_sync_replica_has_gone() {
 }
 
 #[test]
+fn former_source_is_fenced_despite_a_stuck_test_commit() {
+    fence_behind_test_commit("stuck-test-commit", false);
+}
+
+#[test]
+fn former_source_is_evicted_despite_a_stuck_test_commit() {
+    fence_behind_test_commit("stuck-test-commit-and-client", true);
+}
+
+/// Lets a former source return as if it had been cut off during its own promotion.
+fn fence_behind_test_commit(name: &str, has_client: bool) {
+    let mut set = ReplicaSet::start(name, LAYOUT);
+    let old = &set.servers[0];
+    set.source(&["failover", "--after", "1s", "--promote"]);
+    set.wait_ready(1);
+    old.process().freeze();
+    set.wait_source(1);
+    set.cluster.nodes[0].process().freeze();
+    old.process().thaw();
+
+    let mut leader = connect_as_kingbus(old, REPL);
+    let gtid = "SET gtid_next = '11111111-1111-1111-1111-111111111111:1'";
+    for statement in ["DO GET_LOCK('kingbus_failover', 30)", gtid, "BEGIN"] {
+        leader.query_drop(statement).expect(statement);
+    }
+    thread::spawn(move || leader.query_drop("COMMIT"));
+    let client = has_client.then(|| {
+        let mut conn = connect_as_app(old.port()).expect("a connection");
+        thread::spawn(move || conn.query_drop(INSERT))
+    });
+    wait::until("the commits are in progress", || {
+        let query = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi%' \
+                     OR STATE LIKE 'waiting for handler commit'";
+        old.row::<u64>(query)
+            .filter(|count| *count > has_client.into())
+    });
+    set.cluster.nodes[0].process().thaw();
+
+    wait::until("it is fenced, and the lock is free", || {
+        old.row::<bool>("SELECT @@super_read_only AND IS_FREE_LOCK('kingbus_failover')")
+            .filter(|is| *is)
+    });
+    let written = client.map(|client| client.join().expect("no panic"));
+    assert!(
+        written.is_none_or(|result| result.is_err()),
+        "the client's write was acknowledged"
+    );
+}
+
+#[test]
 fn former_source_is_fenced_despite_a_root_session_and_xa() {
     let set = ReplicaSet::start("ordinary-failover", LAYOUT);
     set.source(&[

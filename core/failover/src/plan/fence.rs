@@ -1,5 +1,7 @@
 //! Makes servers read-only.
 
+use std::sync::Arc;
+
 use kingbus_api::failover::Fence;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Demoted, Persisted};
@@ -17,26 +19,51 @@ const EVICTION_MS_MAX: u64 = 4_000;
 impl Planner<'_> {
     /// Makes a server read-only, and returns whether it is.
     pub(super) fn fence(&mut self, server: &Server) -> bool {
+        if let Some((session, seen)) = self.stuck_test_commit(server) {
+            // An empty transaction does not block the fence, after which only XA could be waiting with it.
+            let next = match seen.is_fenced() && !seen.may_commit_xa() {
+                true => vec![Action::DisableSemiSync { persist: false }],
+                false => self.next_to_fence(server, &seen),
+            };
+            let actions = [Action::Kill(session)].into_iter().chain(next).collect();
+            self.start_change(server, &seen, actions, false);
+            return false;
+        }
         let Some(seen) = self.settled(server) else {
             return false;
         };
         if seen.is_fenced() {
             return true;
         }
-        let is_blocked = self
-            .watch(server)
-            .is_some_and(|watch| watch.is_lock_blocked());
-        let can_evict = seen.is_writable() && seen.can_go_offline();
-        let actions = match self.view.intents.demoted(server) {
-            Some(demoted) if can_evict && (is_blocked || demoted.offline || has_xa(&seen)) => {
-                self.evict(demoted, &seen)
-            }
-            Some(_) | None => fence_actions().into(),
-        };
+        let actions = self.next_to_fence(server, &seen);
         if !actions.is_empty() {
             self.change(server, &seen, actions);
         }
         false
+    }
+
+    /// Returns the holder of a former source's lock if it has survived a kill while commits wait for
+    /// semi-sync. Nobody will acknowledge that test commit, so the fence must do without the lock.
+    fn stuck_test_commit(&self, server: &Server) -> Option<(u64, Arc<Observation>)> {
+        self.view.intents.demoted(server)?;
+        let watch = self.watch(server).filter(|watch| !watch.is_changing())?;
+        let (seen, (tried, _)) = (watch.current()?, watch.last_change.as_ref()?);
+        let session = seen.lock_holder?;
+        let is_stuck = tried.first() == Some(&Action::Kill(session)) && seen.waiting_commits() > 0;
+        is_stuck.then(|| (session, seen.clone()))
+    }
+
+    fn next_to_fence(&mut self, server: &Server, seen: &Observation) -> Vec<Action> {
+        let is_blocked = self
+            .watch(server)
+            .is_some_and(|watch| watch.is_lock_blocked());
+        let can_evict = seen.is_writable() && seen.can_go_offline();
+        match self.view.intents.demoted(server) {
+            Some(demoted) if can_evict && (is_blocked || demoted.offline || has_xa(seen)) => {
+                self.evict(demoted, seen)
+            }
+            Some(_) | None => fence_actions().into(),
+        }
     }
 
     /// Returns the next step in fencing a former source whose clients hold up `super_read_only`.
