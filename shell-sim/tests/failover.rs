@@ -45,10 +45,21 @@ fn scenarios_pass() {
     }
 }
 
+fn story_of_failing_hook() -> Vec<String> {
+    let plan = include_str!("../../scenarios/failover/promote-hook-fails-under-a-new-leader.json");
+    run(serde_json::from_str(plan).unwrap(), true).story
+}
+
+#[test]
+fn promote_hook_runs_once_if_it_succeeds() {
+    let story = story_of_failing_hook();
+    let is_success = |line: &&String| line.contains("hook promote") && line.ends_with("true");
+    assert_eq!(story.iter().filter(is_success).count(), 1, "{story:#?}");
+}
+
 #[test]
 fn new_leader_falls_back_at_once_and_keeps_semi_sync() {
-    let plan = include_str!("../../scenarios/failover/promote-hook-fails-under-a-new-leader.json");
-    let story = run(serde_json::from_str(plan).unwrap(), true).story;
+    let story = story_of_failing_hook();
     let at_ms = |text: &str| -> Option<u64> {
         let line = story.iter().find(|line| line.contains(text))?;
         line.split_whitespace().next()?.parse().ok()
@@ -59,6 +70,7 @@ fn new_leader_falls_back_at_once_and_keeps_semi_sync() {
     let disabled_ms = at_ms("db1:3306: disable semi-sync");
     assert!(disabled_ms.is_none_or(|ms| ms > restored_ms), "{story:#?}");
     // The hook fails there too, and the next attempt has to wait.
+    assert!(at_ms("Waiting up to 30 s").is_some());
     assert!(at_ms("is still being replaced by db2:3306").is_some());
 }
 

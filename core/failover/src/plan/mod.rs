@@ -63,6 +63,7 @@ pub(crate) struct Progress {
     /// When a long write was first seen on the source.
     long_write_since: Option<Tick>,
     has_rotated: bool,
+    has_logged_wait: bool,
     /// What the new source had executed before its first write.
     unwritten: Option<GtidSet>,
     /// The failure that was last written to the server log.

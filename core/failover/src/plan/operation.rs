@@ -205,9 +205,8 @@ impl Planner<'_> {
                 false => Ok(()),
             };
         }
-        // Such a hook would make the source writable again after its fence.
         let is_ready = !is_live
-            || !(operation.promotes && self.may_hook_linger())
+            || !(operation.promotes && self.awaits_earlier_hook())
                 & (self.is_target_near(operation)? || injected(Bug::WritesStoppedEarly))
                 & self.has_no_long_write(operation)?;
         if operation.to != operation.origin && (is_ready || has_asked) {
@@ -242,6 +241,17 @@ impl Planner<'_> {
         }
         self.intents().operation = Some(next);
         Ok(())
+    }
+
+    /// Whether an earlier leader's `promote` hook could make the source writable again after its fence.
+    fn awaits_earlier_hook(&mut self) -> bool {
+        let waits = self.may_hook_linger();
+        if waits && !std::mem::replace(&mut self.state.progress.has_logged_wait, true) {
+            let text = "Waiting up to 30 s, because a `promote` hook from before this node's election or \
+                        restart may still be running";
+            self.log(false, text.to_owned());
+        }
+        waits
     }
 
     /// Returns what fences a source that is left without being made read-only.

@@ -38,7 +38,10 @@ impl Planner<'_> {
                 self.finish(promotion, &source, &seen)
             }
             Some(seen) => self.promote(promotion, &source, &seen),
-            None => Ok(()),
+            None => {
+                self.keep_hook_result(&source);
+                Ok(())
+            }
         };
         if let Err(reason) = result.and_then(|()| self.check_deadline(promotion, &source)) {
             self.fall_back(promotion, &source, &reason);
@@ -277,12 +280,25 @@ impl Planner<'_> {
                 return Err("It is still read-only after the `promote` hook.".to_owned());
             }
             Some(Err(error)) if !seen.is_writable() => {
-                return Err(format!("The `promote` hook failed: {error}"));
+                return Err(format!(
+                    "The `promote` hook failed: {}.",
+                    error.trim_end_matches('.')
+                ));
             }
             // The server takes writes, so there is no way back. The hook is retried.
             Some(Err(_)) | None => {}
         }
         Ok(())
+    }
+
+    /// Keeps the result of the `promote` hook during the test commit, after which it would run again.
+    fn keep_hook_result(&mut self, source: &Server) {
+        let runs = self.state.hook.as_ref();
+        self.wants_hook |= runs.is_some_and(|runs| runs.hook.event == HookEvent::Promote)
+            && self
+                .topology()
+                .current(source)
+                .is_some_and(|seen| seen.is_writable());
     }
 
     fn observe_now(&mut self, server: &Server) {
