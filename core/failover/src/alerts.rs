@@ -66,6 +66,7 @@ impl Reconciler {
             let conflicts = topology
                 .replicas
                 .iter()
+                .filter(|one| !is_source_itself(topology, &source, one))
                 .filter_map(|one| id_conflict(view, one));
             all.extend(conflicts.take(CONFLICTS_MAX));
         }
@@ -137,10 +138,14 @@ impl Reconciler {
         let mut channels = seen.channels.iter().flatten();
         let is_relay = seen.group.is_some()
             || intents.last_id == 0 && channels.any(|one| one.is_running() && !own.contains(&one));
-        if seen.is_writable()
-            || is_relay
-            || is_changing && view.ms_since(self.progress.since) <= STEP_MS_MAX
-        {
+        // The attempt that follows a failed one must not restart the clock.
+        let is_recent = |at| view.ms_since(at) <= STEP_MS_MAX;
+        let had_writer = self
+            .servers
+            .values()
+            .any(|watch| is_recent(watch.writable_until));
+        let is_brief = is_recent(self.progress.since) && (had_writer || intents.failure.is_none());
+        if seen.is_writable() || is_relay || is_changing && is_brief {
             return None;
         }
         let rejected = topology
@@ -161,6 +166,10 @@ impl Reconciler {
                         "The source {source} is read-only, and is still being replaced by {to}. Do not make \
                          either writable by hand, because semi-sync may be disabled there."
                     ),
+                    None if intents.blocks_writes() => format!(
+                        "The source {source} is read-only, because its promotion is not complete. Making it \
+                         writable by hand neither enables semi-sync nor stops its replication."
+                    ),
                     None => {
                         format!("The source {source} is read-only, and no candidate is writable.")
                     }
@@ -168,6 +177,16 @@ impl Reconciler {
             },
         )
     }
+}
+
+/// Whether this replica is the source's own channel, which a promotion has not stopped.
+fn is_source_itself(topology: Topology<'_>, source: &Server, replica: &Replica) -> bool {
+    topology.current(source).is_some_and(|seen| {
+        let channel = topology.own_channel(source, seen);
+        channel.is_some_and(|one| one.receiver && topology.is_from_store(one))
+            && seen.server_id() == Some(replica.server_id)
+            && replica.uuid.is_none_or(|uuid| uuid == seen.uuid)
+    })
 }
 
 /// A direct connection would fail. This one is not refused, because `replicate-same-server-id` makes it

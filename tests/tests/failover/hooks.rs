@@ -9,7 +9,7 @@ use kingbus_tests::check::wait_same_executed;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version;
 use kingbus_tests::ports;
-use kingbus_tests::replica_set::{Layout, ReplicaSet, failover_in};
+use kingbus_tests::replica_set::{Layout, ReplicaSet, alerts_in, failover_in};
 use kingbus_tests::wait::{self, seconds};
 use serde_json::{Deserializer, Value};
 
@@ -181,6 +181,47 @@ fn webhook_vetoes_a_switchover_or_promotes() {
     assert_eq!(set.writable(), [1]);
     write(&set.servers[1]);
     set.cluster.wait_executed(&set.servers[1].executed());
+}
+
+#[test]
+fn faulty_promote_hook_raises_only_true_alerts() {
+    let mut set = ReplicaSet::start("faulty-promote-hook", LAYOUT);
+    let (listener, port) = ports::listen();
+    set.reconfigure(
+        "",
+        &format!("[hooks]\nurl = 'http://127.0.0.1:{port}/'\npromote = true"),
+    );
+    set.wait_ready(1);
+    let has_alert = |name: &str| {
+        let status = set.cluster.nodes[0].status().expect("a status");
+        alerts_in(&status).any(|alert| alert.0 == name)
+    };
+
+    // It leaves the new source connected to kingbus, as a replica with the source's server ID.
+    let incomplete = |body: &Value| {
+        if body["event"] == "promote" {
+            set.servers[1].run(&["SET GLOBAL read_only = OFF"]);
+        }
+        200
+    };
+    serve(&listener, incomplete, || set.source(&["switch"]));
+    wait::throughout("it does not conflict with itself", seconds(16), || {
+        !has_alert("replica-id-conflict")
+    });
+    set.servers[1].run_translated(&["STOP REPLICA", "RESET REPLICA ALL"]);
+
+    let broken = |body: &Value| if body["event"] == "promote" { 500 } else { 200 };
+    let text = serve(&listener, broken, || {
+        let output = set.scratch.path().join("switchover");
+        let _command = set.cluster.nodes[0].spawn(&["switchover"], &output);
+        let text = set.wait_alert("no-writable-server", "its promotion is not complete");
+        // The candidate is tried again after 30 s.
+        wait::throughout("the alert stays", seconds(25), || {
+            has_alert("no-writable-server")
+        });
+        text
+    });
+    assert_contains(&text, &["neither enables semi-sync"]);
 }
 
 fn calls(directory: &Path) -> Vec<String> {
