@@ -370,6 +370,9 @@ impl Checker<'_> {
                 .demoted(self.server)
                 .is_some_and(|one| one.offline);
             let text = match is_held && seen.may_commit_xa() {
+                true if seen.waiting_commits() > 0 => {
+                    "Is kept in offline_mode until the commits that wait for semi-sync have ended."
+                }
                 true => {
                     "Is kept in offline_mode until its prepared XA transactions end. See XA RECOVER there."
                 }

@@ -178,8 +178,8 @@ impl Chooser<'_> {
         }
         (!self.liveness.is_current()).then(|| {
             format!(
-                "kingbus was lagging when the source was last seen, so transactions after {} may exist \
-                 only there. {remedy}",
+                "kingbus was lagging or disconnected when the source was last seen, so transactions after {} \
+                 may exist only there. {remedy}",
                 gtids(&topology.view.applied.executed)
             )
         })

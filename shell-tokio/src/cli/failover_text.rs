@@ -128,12 +128,12 @@ pub(super) fn plan(status: &FailoverStatus, to: Option<String>, attaches: bool) 
     let to = to.or_else(|| status.next.clone());
     let to = to.unwrap_or_else(|| "The candidate with the fewest blockers".to_owned());
     let steps = [
-        format!("{to} catches up while writes continue, and the `before` hook runs."),
+        format!("{to} catches up while writes continue, and any `before` hook runs."),
         "The source becomes read-only, if it is running, and the rest of its binlog is stored."
             .to_owned(),
         format!("{to} applies the rest, and kingbus replicates from it."),
         format!(
-            "{to} is made writable (or elected primary of its group), and the `after` hook runs."
+            "{to} is made writable by kingbus, the `promote` hook or its group, and any `after` hook runs."
         ),
         "The old source is attached as a replica.".to_owned(),
     ];
