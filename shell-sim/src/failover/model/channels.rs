@@ -122,7 +122,11 @@ impl Server {
         (receiver, applier): (bool, bool),
         name: Option<&str>,
     ) -> Result<Option<Work>, Reply> {
-        self.require(id, "REPLICATION_SLAVE_ADMIN")?;
+        self.require(id, "REPLICATION_SLAVE_ADMIN")
+            .map_err(|denied| match self.options.version {
+                Version::V5_7 => error(1045, "Access denied for user"),
+                _ => denied,
+            })?;
         if applier && !starts {
             self.check_applier_may_stop()?;
         }
