@@ -151,6 +151,15 @@ impl Planner<'_> {
         let is_calm = view.intents.operation.is_none() && view.intents.promotion.is_none();
         let is_held = self.is_kept_offline(server);
         if demoted.fence != Fence::ReadOnly {
+            // A visit that began before it was replaced has not listed its transactions.
+            let since = self.state.progress.since;
+            if seen.uses_xa()
+                && !self
+                    .watch(server)
+                    .is_some_and(|watch| watch.is_as_of(since))
+            {
+                return;
+            }
             (next.fence, next.offline) = (Fence::ReadOnly, demoted.offline || has_xa(seen));
         } else if is_held && !self.keep_offline(demoted, seen) {
             return;
