@@ -75,7 +75,9 @@ impl Workload {
         for database in workload.generator.databases.clone() {
             let charset = workload.generator.derive("charset_option");
             let charset = workload.generator.pick(&["", &charset]);
-            assert!(workload.run_ddl(format!("CREATE DATABASE {database} {charset}")));
+            // MariaDB refuses some of the options.
+            let create = format!("CREATE DATABASE {database}");
+            assert!(workload.run_ddl(format!("{create} {charset}")) || workload.run_ddl(create));
             assert!(workload.run_ddl(format!("USE {database}")));
         }
         if seed % 16 < 2 {
