@@ -104,6 +104,12 @@ impl Planner<'_> {
         if let Some((_, error)) = &watch.rejected {
             return Err(Setback::Target(format!("On {to}, {error}.")));
         }
+        let is_read_only = watch
+            .current()
+            .is_some_and(|seen| !seen.is_writable() && seen.group.is_none());
+        if is_read_only && !operation.promotes {
+            return Err(Setback::Other(format!("{to} is no longer writable.")));
+        }
         let is_gone = self.view.ms_since(watch.reach_since) > UNOBSERVED_MS_MAX;
         let checks = checks::candidate(self.topology(), to);
         let blocker = checks
