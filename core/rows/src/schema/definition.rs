@@ -78,11 +78,14 @@ impl Definition {
     }
 
     /// Returns the result of `CREATE TABLE ... LIKE`.
-    pub(super) fn like(&self) -> Definition {
-        Definition {
+    pub(super) fn like(&self) -> Option<Definition> {
+        let mut new = Definition {
             foreign_keys: ForeignKeys::default(),
             ..self.clone()
-        }
+        };
+        new.indexes.doubt_hashed();
+        new.known_key()?;
+        Some(new)
     }
 
     pub(super) fn alter(

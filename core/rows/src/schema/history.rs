@@ -193,7 +193,7 @@ impl History {
                 table, like, body, ..
             } => {
                 let created = match like {
-                    Some(like) => self.now(like).known().map(Definition::like),
+                    Some(like) => self.now(like).known().and_then(Definition::like),
                     None => self.created(table, *body, statement),
                 };
                 self.set(number, table, State::of(created));

@@ -56,7 +56,7 @@ impl Indexes {
         columns: &mut [Column],
         flavor: Flavor,
     ) -> Option<()> {
-        self.replace_hashed(IndexKind::Doubtful);
+        self.doubt_hashed();
         // `IF NOT EXISTS` sees the indexes that the same statement drops.
         let is_conditional = alteration
             .indexes
@@ -83,21 +83,45 @@ impl Indexes {
             });
             index.kind == IndexKind::Other || !index.parts.is_empty()
         });
+        let unique = self.0.iter().filter(|index| index.kind != IndexKind::Other);
+        let later: Vec<Index> = unique.skip(1).cloned().collect();
         for clause in alteration.indexes.iter().take(INDEXES_MAX) {
             self.add(clause);
         }
         (self.0.len().max(alteration.indexes.len()) < INDEXES_MAX).then_some(())?;
-        if flavor == Flavor::MySql {
-            self.replace_hashed(IndexKind::Unique);
+        let has_rivals = self.unique_count() > 1;
+        for index in &mut self.0 {
+            index.kind = match (flavor, index.kind) {
+                (Flavor::MySql, IndexKind::Hashed) => IndexKind::Unique,
+                (Flavor::MariaDb, IndexKind::Unique)
+                    if has_rivals && index.covers_blob(columns) =>
+                {
+                    IndexKind::Doubtful
+                }
+                (_, kind) => kind,
+            };
         }
-        self.sort(columns)
+        self.sort(columns)?;
+        // MariaDB promotes only the first one, and does not always sort the existing ones again.
+        if let Some(first) = self
+            .0
+            .iter_mut()
+            .find(|index| index.kind != IndexKind::Other)
+            && flavor.is_mariadb()
+            && first.kind == IndexKind::Unique
+            && later.iter().any(|index| index.name == first.name)
+        {
+            first.kind = IndexKind::Doubtful;
+        }
+        Some(())
     }
 
-    fn replace_hashed(&mut self, kind: IndexKind) {
+    /// Marks the hashed indexes, which MariaDB may turn into B-trees whenever it defines them again.
+    pub(super) fn doubt_hashed(&mut self) {
         self.0
             .iter_mut()
             .filter(|index| index.kind == IndexKind::Hashed)
-            .for_each(|index| index.kind = kind);
+            .for_each(|index| index.kind = IndexKind::Doubtful);
     }
 
     pub(super) fn add(&mut self, clause: &IndexClause<'_>) {
@@ -258,6 +282,23 @@ impl Indexes {
 impl Index {
     fn is_named(&self, name: &str) -> bool {
         !self.may_have_suffix && is_same_name(&self.name, name)
+    }
+
+    /// Whether it covers all of a BLOB or TEXT column. MariaDB ranks such an index in its own way, and
+    /// may keep it hashed after the column has changed.
+    fn covers_blob(&self, columns: &[Column]) -> bool {
+        self.parts.iter().any(|part| {
+            let column = position(columns, &part.column).map(|at| &columns[at]);
+            column.is_some_and(|column| match column.string_type {
+                Some(StringType::Text(size)) => {
+                    let prefix = part.prefix.zip(column.char_bytes_max());
+                    prefix.is_none_or(|(chars, bytes)| {
+                        chars.saturating_mul(bytes) >= text_bytes_max(size)
+                    })
+                }
+                Some(StringType::Char(_) | StringType::Varchar(_)) | None => false,
+            })
+        })
     }
 
     fn positions(&self, columns: &[Column]) -> Option<Vec<usize>> {

@@ -168,20 +168,50 @@ fn first_unique_index_on_whole_non_null_columns_is_the_key() {
 }
 
 #[test]
-fn key_is_unknown_after_mariadb_may_have_rebuilt_a_hashed_prefix_index() {
-    let mut history = History::default();
-    let script = [
-        "CREATE TABLE t (a TINYBLOB NOT NULL, b INT NOT NULL, UNIQUE (a(255)) USING HASH)",
-        "CREATE UNIQUE INDEX k ON t (b)",
-    ];
-    for (text, expected) in script.into_iter().zip(["a b ()", "unknown"]) {
-        history.until += 1;
-        let statement = Statement {
-            flavor: Flavor::MariaDb,
-            ..statement(text)
-        };
-        history.follow(history.until, &statement);
-        assert_eq!(outline(table(&history)), expected, "{text}");
+fn mariadb_promotes_other_unique_indexes_than_mysql() {
+    let (ints, blob) = (
+        "a INT, b INT NOT NULL",
+        "a TINYBLOB NOT NULL, b INT NOT NULL",
+    );
+    for (script, expected) in [
+        (
+            format!("CREATE TABLE t ({blob}, UNIQUE (a(255)) USING HASH)"),
+            "a b ()",
+        ),
+        (
+            format!(
+                "CREATE TABLE t ({blob}, UNIQUE (a(255)) USING HASH); CREATE UNIQUE INDEX k ON t (b)"
+            ),
+            "unknown",
+        ),
+        (
+            format!("CREATE TABLE t ({blob}, UNIQUE (a(255)), UNIQUE (b))"),
+            "unknown",
+        ),
+        (
+            format!("CREATE TABLE u ({ints}, UNIQUE (b) USING HASH); CREATE TABLE t LIKE u"),
+            "unknown",
+        ),
+        (
+            "CREATE TABLE t (a INT UNIQUE, b INT UNIQUE); ALTER TABLE t MODIFY b INT NOT NULL"
+                .to_owned(),
+            "unknown",
+        ),
+        (
+            "CREATE TABLE t (a INT UNIQUE PRIMARY KEY); ALTER TABLE t DROP PRIMARY KEY".to_owned(),
+            "a ()",
+        ),
+    ] {
+        let mut history = History::default();
+        for text in script.split("; ") {
+            history.until += 1;
+            let statement = Statement {
+                flavor: Flavor::MariaDb,
+                ..statement(text)
+            };
+            history.follow(history.until, &statement);
+        }
+        assert_eq!(outline(table(&history)), expected, "{script}");
     }
 }
 

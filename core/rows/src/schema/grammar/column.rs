@@ -74,7 +74,9 @@ impl<'a> Alteration<'a> {
         while column.attribute(at, statement)? || neutral_attribute(at)? {}
         let mut kinds = Vec::new();
         kinds.extend(column.is_primary.then_some(IndexKind::Primary));
-        kinds.extend(column.is_unique.then_some(IndexKind::Unique));
+        // MariaDB creates only the primary key for a column that has both attributes.
+        let is_merged = column.is_primary && statement.flavor.is_mariadb();
+        kinds.extend((column.is_unique && !is_merged).then_some(IndexKind::Unique));
         if at.sees(&["REFERENCES"]) {
             let cascades = references(at)?;
             if !statement.is_before(INLINE_REFERENCES_SINCE) || statement.flavor.is_mariadb() {
