@@ -140,8 +140,8 @@ fn fence_behind_test_commit(name: &str, has_client: bool) {
         thread::spawn(move || conn.query_drop(INSERT))
     });
     wait::until("the commits are in progress", || {
-        let query = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi%' \
-                     OR STATE LIKE 'waiting for handler commit'";
+        let query = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
+                     WHERE STATE LIKE 'Waiting for semi%' OR STATE LIKE 'waiting for handler commit'";
         old.row::<u64>(query)
             .filter(|count| *count > has_client.into())
     });

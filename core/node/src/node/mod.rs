@@ -171,7 +171,7 @@ impl Node {
         // Before failover, which needs to know whether the other voters have been asked.
         self.ingest_handler().ask_voters_to_probe();
         self.failover_handler().tick();
-        // The delay after a refused login would hide that the account works again, or that the source is gone.
+        // The backoff would hide that the account works again, or that the source is gone.
         if let Some(refused_at) = self.ingest.login_refused_at()
             && self.failover.source_unrefused_at(&self.state) > Some(refused_at)
         {
