@@ -17,6 +17,7 @@ mod checks;
 mod choice;
 mod hooks;
 mod liveness;
+mod loss;
 pub mod mysql;
 mod plan;
 mod precautions;

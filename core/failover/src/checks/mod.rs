@@ -1,15 +1,17 @@
 //! Checks whether a candidate can replace the source. A blocker keeps it from being chosen, and a
 //! warning only informs.
 
+mod channels;
+mod history;
+
 use kingbus_api::failover::{Check, CheckCode};
-use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 
-use crate::mysql::{Channel, Lock, Observation, Privilege, printable};
+pub(crate) use self::channels::obstacle_to_connect;
+use crate::mysql::{Lock, Observation, Privilege, printable};
 use crate::topology::Topology;
-use crate::view::View;
 
 /// The privileges without which a server cannot be checked and replicated from.
 const TO_FOLLOW: [Privilege; 2] = [Privilege::ReplicationSlave, Privilege::ReplicationClient];
@@ -179,35 +181,6 @@ pub(crate) fn unchecked(seen: &Observation) -> impl Iterator<Item = Check> {
     })
 }
 
-/// Explains why a server cannot replicate from this node, through `channel` or else a new one.
-pub(crate) fn obstacle_to_connect(
-    view: &View<'_>,
-    seen: &Observation,
-    channel: Option<&Channel>,
-) -> Option<&'static str> {
-    let has_one_channel_only = ["source_info_repository", "relay_log_info_repository"]
-        .into_iter()
-        .any(|name| seen.variable(name) == "FILE");
-    if view.logins.has_long_password {
-        Some(
-            "replicas.password is longer than the 32 bytes that MySQL accepts. Shorten it on every node.",
-        )
-    } else if view.logins.requires_certificate && !channel.is_some_and(|one| one.has_certificate) {
-        Some(
-            "the nodes require a client certificate. Give it a channel from kingbus with SOURCE_SSL_CERT.",
-        )
-    } else if view.logins.requires_tls && !seen.dialect().has_modern_tls {
-        Some("the nodes require TLS 1.2 or later, which is not in its tls_version.")
-    } else if has_one_channel_only && channel.is_none() && !Topology::new_channel(seen).is_empty() {
-        Some(
-            "its default channel is in use, and FILE repositories allow no other. Set \
-             master_info_repository and relay_log_info_repository to TABLE.",
-        )
-    } else {
-        None
-    }
-}
-
 struct Checker<'a> {
     topology: Topology<'a>,
     server: &'a Server,
@@ -216,48 +189,6 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    fn history(&mut self) {
-        let (topology, seen) = (self.topology, self.seen);
-        let errant = topology.errant(self.server, seen);
-        if !errant.is_empty() && !injected(Bug::ErrantGtidsIgnored) {
-            let text = format!(
-                "Has errant GTIDs, which would spread to every replica: {}. Rebuild it from a backup.",
-                gtids(&errant)
-            );
-            self.checks.block(CheckCode::ErrantGtids, text);
-        }
-        let missing = topology.missing(seen);
-        let lost = missing.of_uuid(seen.uuid);
-        // A commit that waits for semi-sync is in the binlog, but is not executed yet.
-        if !lost.is_empty() && seen.waiting_commits() == 0 {
-            let text = format!(
-                "Has lost its own transactions {}. Rebuild it from a backup.",
-                gtids(&lost)
-            );
-            self.checks.forbid(CheckCode::LostGtids, text);
-        }
-        let gone = missing.intersection(&topology.view.applied.purged);
-        if !gone.is_empty() {
-            let text = format!(
-                "Is missing {}, which kingbus has purged. Rebuild it from a backup.",
-                gtids(&gone)
-            );
-            self.checks.forbid(CheckCode::PurgedGtids, text);
-        }
-        let undeliverable = seen.purged.minus(&topology.view.applied.executed);
-        if !undeliverable.is_empty()
-            && topology
-                .source_watch()
-                .is_some_and(|source| source.is_silent())
-        {
-            let text = format!(
-                "Has purged {}, which kingbus has not stored.",
-                gtids(&undeliverable)
-            );
-            self.checks.block(CheckCode::PurgedGtids, text);
-        }
-    }
-
     fn binlog(&mut self) {
         let (seen, checks) = (self.seen, &mut self.checks);
         if seen.is_mariadb()
@@ -424,87 +355,6 @@ impl Checker<'_> {
             false => return,
         };
         self.checks.block(CheckCode::ServerId, text);
-    }
-
-    fn channels(&mut self) {
-        let (seen, checks) = (self.seen, &mut self.checks);
-        let own = self.topology.own_channels(self.server, seen);
-        for channel in seen
-            .channels
-            .iter()
-            .flatten()
-            .filter(|one| !own.contains(one))
-        {
-            let (name, host, port) = (&channel.name, &channel.host, channel.port);
-            let text =
-                format!("Channel {name:?} replicates from {host}:{port}, and will not be changed.");
-            checks.warn(CheckCode::OtherChannel, text);
-        }
-        for channel in &own {
-            if !channel.filters.is_empty() && !injected(Bug::FilterIgnored) {
-                let text = format!(
-                    "Has a replication filter, so it may be missing data: {}.",
-                    channel.filters
-                );
-                checks.block(CheckCode::Filter, text);
-            }
-            if channel.delay_s > 0 {
-                let text = format!("Is a delayed replica (SOURCE_DELAY = {}).", channel.delay_s);
-                checks.block(CheckCode::Delayed, text);
-            }
-            if let Some(error) = channel.applier_error.as_ref().filter(|_| !channel.applier) {
-                checks.block(
-                    CheckCode::ApplierError,
-                    format!("Its applier has stopped with {error}"),
-                );
-            }
-            if let Some(error) = channel
-                .receiver_error
-                .as_ref()
-                .filter(|_| !channel.is_connected)
-            {
-                checks.warn(
-                    CheckCode::ReceiverError,
-                    format!("Its receiver fails with {error}"),
-                );
-            }
-        }
-        let is_reported = |one: &Channel| one.receiver && one.receiver_error.is_some();
-        let replicates = own
-            .iter()
-            .any(|one| one.applier && (one.is_connected || is_reported(one)));
-        if !replicates && seen.channels.is_some() && !self.topology.was_promoted(self.server, seen)
-        {
-            let text = "Is not replicating, so it has to catch up before a promotion.";
-            checks.warn(CheckCode::NotReplicating, text.to_owned());
-        }
-    }
-
-    /// Checks that kingbus can point the candidate at a node. That blocks it only once it is missing
-    /// transactions that its own channel cannot deliver.
-    fn catch_up(&mut self) {
-        let (topology, seen) = (self.topology, self.seen);
-        let channel = topology.own_channel(self.server, seen);
-        if channel.is_some_and(|one| one.verifies_source && topology.is_direct(one)) {
-            let text = "Its channel verifies the source's certificate. If it has to catch up from \
-                kingbus, that verification is turned off.";
-            self.checks.warn(CheckCode::Tls, text.to_owned());
-        }
-        let Some(obstacle) = obstacle_to_connect(topology.view, seen, channel) else {
-            return;
-        };
-        let text = format!("Cannot be connected to kingbus to catch up: {obstacle}");
-        let is_source_down = topology.source_watch().is_some_and(|one| one.is_silent());
-        let missing = topology.missing(seen);
-        let is_stuck = channel.map_or(!missing.is_empty(), |channel| {
-            is_source_down
-                && topology.is_direct(channel)
-                && !channel.retrieved.contains_set(&missing)
-        });
-        match is_stuck {
-            true => self.checks.block(CheckCode::CatchUp, text),
-            false => self.checks.warn(CheckCode::CatchUp, text),
-        }
     }
 
     fn semi_sync(&mut self) {

@@ -1,0 +1,50 @@
+//! Compares a candidate's transactions with the stored binlog.
+
+use kingbus_api::failover::CheckCode;
+use kingbus_base::injected::{Bug, injected};
+
+use super::{Checker, gtids};
+
+impl Checker<'_> {
+    pub(super) fn history(&mut self) {
+        let (topology, seen) = (self.topology, self.seen);
+        let errant = topology.errant(self.server, seen);
+        if !errant.is_empty() && !injected(Bug::ErrantGtidsIgnored) {
+            let text = format!(
+                "Has errant GTIDs, which would spread to every replica: {}. Rebuild it from a backup.",
+                gtids(&errant)
+            );
+            self.checks.block(CheckCode::ErrantGtids, text);
+        }
+        let missing = topology.missing(seen);
+        let lost = missing.of_uuid(seen.uuid);
+        // A commit that waits for semi-sync is in the binlog, but is not executed yet.
+        if !lost.is_empty() && seen.waiting_commits() == 0 {
+            let text = format!(
+                "Has lost its own transactions {}. Rebuild it from a backup.",
+                gtids(&lost)
+            );
+            self.checks.forbid(CheckCode::LostGtids, text);
+        }
+        let gone = missing.intersection(&topology.view.applied.purged);
+        if !gone.is_empty() {
+            let text = format!(
+                "Is missing {}, which kingbus has purged. Rebuild it from a backup.",
+                gtids(&gone)
+            );
+            self.checks.forbid(CheckCode::PurgedGtids, text);
+        }
+        let undeliverable = seen.purged.minus(&topology.view.applied.executed);
+        if !undeliverable.is_empty()
+            && topology
+                .source_watch()
+                .is_some_and(|source| source.is_silent())
+        {
+            let text = format!(
+                "Has purged {}, which kingbus has not stored.",
+                gtids(&undeliverable)
+            );
+            self.checks.block(CheckCode::PurgedGtids, text);
+        }
+    }
+}
