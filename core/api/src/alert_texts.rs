@@ -109,7 +109,9 @@ impl Kind {
                 Warning,
                 "A client wrote to the replica, or the source lost these transactions. The replica cannot \
                  safely be promoted.",
-                "Commit empty transactions with these GTIDs on the source, or rebuild the replica from a \
+                "The replica may have the only copy, so first read these transactions from its \
+                 binlog, and apply those that you need on the source. For the others, commit \
+                 empty transactions with their GTIDs on the source, or reload the replica from a \
                  backup.",
             ),
             Kind::ReplicaDisconnected => (
@@ -218,8 +220,9 @@ impl Kind {
                 Warning,
                 "The candidate has transactions that are not in the stored binlog, because it was the \
                  source or a client wrote to it. It is never promoted automatically.",
-                "Recover these transactions from its binlog if you need them. Then rebuild the server from \
-                 a backup.",
+                "Keep its data, which may be the only copy. Read these transactions from its \
+                 binlog with `mysqlbinlog`, and apply those that you need on the source. Only \
+                 then reload the server from a backup.",
             ),
             Kind::DuplicateNode => (
                 "node-doubled",

@@ -1,10 +1,13 @@
 //! Decides whether replacing a source that cannot be drained could lose an acknowledged write.
 
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_api::failover::Fence;
 use kingbus_log::state::failover_state::Server;
 
 use crate::checks::gtids;
 use crate::choice::Chooser;
+use crate::mysql::{Observation, REPLICA_ENABLED};
+
+const OR_FORCE: &str = "or accept the loss with `kingbus switchover --force`.";
 
 impl Chooser<'_> {
     /// Whether the source can acknowledge a write without kingbus.
@@ -39,35 +42,83 @@ impl Chooser<'_> {
                 "{witness} is still connected to the source, which may be alive."
             ));
         }
-        let remedy = "Bring the source back, or accept the loss with `kingbus switchover --force`.";
-        let known = self.known_loss(&target.executed);
-        if !known.is_empty() {
-            return Some(format!(
-                "The source committed {}, which {to} cannot get. {remedy}",
-                gtids(&known)
-            ));
+        if let Some(loss) = self.known_loss(to, target) {
+            return Some(loss);
         }
         (!self.liveness.is_current()).then(|| {
             format!(
                 "kingbus was lagging or disconnected when the source was last seen, so transactions after {} \
-                 may exist only there. {remedy}",
+                 may exist only there. Bring the source back, {OR_FORCE}",
                 gtids(&topology.view.applied.executed)
             )
         })
     }
 
-    /// Returns the transactions that the source may have acknowledged, and that are neither stored nor
-    /// in `target`.
-    fn known_loss(&self, target: &GtidSet) -> GtidSet {
-        let mut all = GtidSet::new();
-        if !self.topology.view.intents.source.waits_forever {
-            let seen = self
-                .topology
-                .servers
-                .values()
-                .filter_map(|watch| watch.seen.as_ref());
-            seen.for_each(|seen| all.union(&self.topology.ahead(seen)));
+    /// Describes transactions that the source may have acknowledged, and that `to` would not get.
+    fn known_loss(&self, to: &Server, target: &Observation) -> Option<String> {
+        let topology = self.topology;
+        let is_fenced = topology.view.intents.source.waits_forever;
+        let kept = topology.received(target);
+        for (server, watch) in topology.others() {
+            // A semi-sync replica may have connected after the fence was last checked.
+            let Some(seen) = watch
+                .seen
+                .as_ref()
+                .filter(|seen| !is_fenced || seen.is_on(REPLICA_ENABLED))
+            else {
+                continue;
+            };
+            let lost = topology.ahead(seen).minus(&kept);
+            if !lost.is_empty() {
+                return Some(format!(
+                    "{server} has {} from the source, which {to} cannot get. Keep its data and its relay \
+                     log, and make it usable, {OR_FORCE}",
+                    gtids(&lost)
+                ));
+            }
+            if self.has_unlisted_backlog(seen) {
+                return Some(format!(
+                    "{server} replicates from the source by position, and has not applied all of its relay \
+                     log. Let it finish, {OR_FORCE}"
+                ));
+            }
         }
-        all.minus(target)
+        let source = topology.source_watch()?.seen.as_ref()?;
+        let lost = topology.ahead(source).minus(&kept);
+        (!is_fenced && !lost.is_empty()).then(|| {
+            format!(
+                "The source committed {}, which {to} cannot get. Bring the source back, {OR_FORCE}",
+                gtids(&lost)
+            )
+        })
+    }
+
+    /// Whether a server has received events from the source whose GTIDs it does not report.
+    fn has_unlisted_backlog(&self, seen: &Observation) -> bool {
+        let mut channels = seen.channels.iter().flatten();
+        seen.is_mariadb()
+            && channels.any(|channel| {
+                self.topology.is_direct(channel)
+                    && !channel.auto_position
+                    && channel.has_unapplied_events
+            })
+    }
+
+    /// Explains what would be lost if a new source whose promotion has failed were replaced by `to`. It
+    /// may have been chosen because only it had the last transactions of `origin`.
+    pub(crate) fn obstacle_to_fall_back(&self, origin: &Server, to: &Server) -> Option<String> {
+        let topology = self.topology;
+        let fence = topology.view.intents.demoted(origin)?.fence;
+        let source = topology.source_watch()?.current()?;
+        let lost = topology
+            .ahead(source)
+            .minus(&topology.current(to)?.executed);
+        (fence != Fence::SemiSync && !lost.is_empty()).then(|| {
+            format!(
+                "It is not replaced, because it has {}, which {to} cannot get. To accept that loss, run \
+                 `kingbus switchover`.",
+                gtids(&lost)
+            )
+        })
     }
 }

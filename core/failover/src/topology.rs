@@ -161,13 +161,25 @@ impl<'a> Topology<'a> {
             || replicates && earlier.is_some_and(|earlier| seen.executed.contains_set(earlier))
     }
 
-    /// Returns the transactions of the source's history that a server has and the cluster does not.
+    /// Returns what a server has executed, or has received directly from the source. A semi-sync
+    /// replica acknowledges a transaction before it applies it.
+    pub(crate) fn received(&self, seen: &Observation) -> GtidSet {
+        let mut received = seen.executed.clone();
+        for channel in seen.channels.iter().flatten() {
+            if self.is_direct(channel) {
+                received.union(&channel.retrieved);
+            }
+        }
+        received
+    }
+
+    /// Returns the transactions of the source's history that a server has received and the cluster has not.
     pub(crate) fn ahead(&self, seen: &Observation) -> GtidSet {
         // A refused source reuses GTIDs, so they identify nothing.
         if self.view.is_refused {
             return GtidSet::new();
         }
-        let extra = seen.executed.minus(&self.view.applied.executed);
+        let extra = self.received(seen).minus(&self.view.applied.executed);
         let group = self.source_group().and_then(|name| name.parse().ok());
         let mut ahead = GtidSet::new();
         let origin = self.intact_origin().map(|(_, seen)| seen.uuid);

@@ -5,31 +5,37 @@ use kingbus_base::injected::{Bug, injected};
 
 use super::{Checker, gtids};
 
+const SALVAGE: &str = "It may have the only copy of some transactions, so keep its data until you have \
+    recovered them from its binlog or decided to discard them.";
+
 impl Checker<'_> {
     pub(super) fn history(&mut self) {
         let (topology, seen) = (self.topology, self.seen);
         let errant = topology.errant(self.server, seen);
         if !errant.is_empty() && !injected(Bug::ErrantGtidsIgnored) {
             let text = format!(
-                "Has errant GTIDs, which would spread to every replica: {}. Rebuild it from a backup.",
+                "Has errant GTIDs, which would spread to every replica: {}. {SALVAGE}",
                 gtids(&errant)
             );
             self.checks.block(CheckCode::ErrantGtids, text);
         }
+        let is_redundant = errant.is_empty() && topology.ahead(seen).is_empty();
+        let remedy = if is_redundant {
+            "Rebuild it from a backup."
+        } else {
+            SALVAGE
+        };
         let missing = topology.missing(seen);
         let lost = missing.of_uuid(seen.uuid);
         // A commit that waits for semi-sync is in the binlog, but is not executed yet.
         if !lost.is_empty() && seen.waiting_commits() == 0 {
-            let text = format!(
-                "Has lost its own transactions {}. Rebuild it from a backup.",
-                gtids(&lost)
-            );
+            let text = format!("Has lost its own transactions {}. {remedy}", gtids(&lost));
             self.checks.forbid(CheckCode::LostGtids, text);
         }
         let gone = missing.intersection(&topology.view.applied.purged);
         if !gone.is_empty() {
             let text = format!(
-                "Is missing {}, which kingbus has purged. Rebuild it from a backup.",
+                "Is missing {}, which kingbus has purged. {remedy}",
                 gtids(&gone)
             );
             self.checks.forbid(CheckCode::PurgedGtids, text);

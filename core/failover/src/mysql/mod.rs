@@ -13,7 +13,7 @@ pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visi
 pub use observation::{
     Channel, FOREVER_MS, Group, Lock, Observation, OpenWrites, Session, Subject,
 };
-pub(crate) use observation::{ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
+pub(crate) use observation::{ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 pub use privileges::Privilege;
 pub(crate) use questions::SESSIONS_MAX;
 pub use questions::{Details, FIXED_CLOCK_S, Question};

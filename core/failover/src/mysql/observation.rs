@@ -22,6 +22,7 @@ pub(crate) const TIMEOUT: &str = "rpl_semi_sync_source_timeout";
 pub(crate) const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
 pub(crate) const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
 pub(crate) const WAIT_COUNT: &str = "rpl_semi_sync_source_wait_for_replica_count";
+pub(crate) const REPLICA_ENABLED: &str = "rpl_semi_sync_replica_enabled";
 
 /// The state of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,6 +136,10 @@ pub struct Channel {
     pub has_certificate: bool,
     /// The transactions in its relay log.
     pub retrieved: GtidSet,
+    /// Whether it finds its position by GTID. Otherwise MariaDB does not report `retrieved`.
+    pub auto_position: bool,
+    /// Whether its relay log has events that are not applied, if only part of a transaction.
+    pub has_unapplied_events: bool,
 }
 
 /// A server's place in a replication group.

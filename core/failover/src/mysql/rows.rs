@@ -75,6 +75,8 @@ pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         Some(format!("error {code}: {}", printable(text(message))))
     };
     let receiver = *row.get("replica_io_running")?;
+    let read = (text("source_log_file"), text("read_source_log_pos"));
+    let applied = (text("relay_source_log_file"), text("exec_source_log_pos"));
     let mut channel = Channel {
         name: text("channel_name").to_owned(),
         host: printable(text("source_host")),
@@ -93,6 +95,8 @@ pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
             || text("source_ssl_verify_server_cert") == "Yes",
         has_certificate: !text("source_ssl_cert").is_empty(),
         retrieved: text("retrieved_gtid_set").parse::<GtidSet>().ok()?,
+        auto_position: text("auto_position") == "1" || !matches!(text("using_gtid"), "" | "No"),
+        has_unapplied_events: !read.0.is_empty() && read != applied,
     };
     // Only MariaDB has this column.
     if let Some(name) = row.get("connection_name") {

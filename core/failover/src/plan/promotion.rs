@@ -498,6 +498,13 @@ impl Planner<'_> {
         }
         let next = is_usable.then(|| (origin.clone(), true));
         let next = next.or_else(|| self.chooser().best(true, false, true));
+        if cause == Cause::Unusable
+            && let Some((to, _)) = &next
+            && let Some(obstacle) = self.chooser().obstacle_to_fall_back(origin, to)
+        {
+            let text = format!("The promotion of {source} failed. {reason} {obstacle}");
+            return self.intents().set_failure(&text);
+        }
         let operation = next.map(|(to, promotes)| Operation {
             id: promotion.id,
             attaches: true,

@@ -273,7 +273,7 @@ impl Server {
             "Slave_IO_Running",
             "Slave_SQL_Running",
         ];
-        const REST: [&str; 8] = [
+        const REST: [&str; 9] = [
             "Last_IO_Errno",
             "Last_IO_Error",
             "Last_SQL_Errno",
@@ -282,6 +282,7 @@ impl Server {
             "Replicate_Ignore_DB",
             "Retrieved_Gtid_Set",
             "Channel_Name",
+            "Auto_Position",
         ];
         let text = |code: Option<u16>, text: &str| code.map_or("", |_| text).to_owned();
         let row = |one: &Channel| {
@@ -313,6 +314,7 @@ impl Server {
                 self.options.replicate_ignore_db.clone(),
                 one.retrieved.to_string(),
                 one.name.clone(),
+                "1".to_owned(),
             ]
         };
         let first = if self.options.version == Version::V5_7 {

@@ -274,6 +274,15 @@ impl Server {
         &self.logged
     }
 
+    /// Returns the GTIDs in the binlog and the relay logs.
+    pub fn received(&self) -> GtidSet {
+        let mut received = self.logged.clone();
+        for channel in &self.channels {
+            received.union(&channel.retrieved);
+        }
+        received
+    }
+
     /// `gtid_executed`.
     pub fn executed(&self) -> &GtidSet {
         &self.executed

@@ -2,12 +2,13 @@
 //!
 //! A write that was acknowledged without waiting for kingbus may be lost if its server became
 //! unreachable while the cluster was keeping up with it, or if the operator accepted the loss. It may
-//! also be lost if MySQL 5.7 took it after it had forgotten its fence.
+//! also be lost if MySQL 5.7 took it after it had forgotten its fence. Only the operator may discard a
+//! write that a direct replica still has.
 
 use std::collections::VecDeque;
 
 use kingbus_core::base::types::TICK_MS;
-use kingbus_core::binlog::gtid::Gtid;
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 
 use super::{World, name};
 
@@ -30,6 +31,7 @@ pub(super) struct Writes {
     leader: Option<usize>,
     blind_ms: u64,
     unwatched_ms: u64,
+    received: Vec<GtidSet>,
 }
 
 impl Writes {
@@ -81,6 +83,29 @@ impl World {
         }
     }
 
+    /// Remembers what each server has received when the cluster turns to another source. A source
+    /// without a fence can still deliver more after that.
+    pub(in crate::failover) fn judge_connection(&mut self, server: usize) {
+        if self.oracles.followed == self.oracles.primary {
+            let received = self
+                .machines
+                .iter()
+                .map(|machine| machine.server.received());
+            self.oracles.writes.received = received.collect();
+        }
+        self.oracles.followed = server;
+    }
+
+    /// Returns a replica that had a transaction at that time, and that the leader has been able to ask.
+    fn surviving_copy(&self, gtid: Gtid) -> Option<usize> {
+        let received = &self.oracles.writes.received;
+        (0..received.len()).find(|&server| {
+            server != self.oracles.primary
+                && received[server].contains(&gtid)
+                && self.oracles.servers[server].is_noticed()
+        })
+    }
+
     pub(super) fn no_write_is_lost(&mut self, promoted: usize) {
         let (model, writes) = (&self.machines[promoted].server, &self.oracles.writes);
         let missing = self.stored.minus(&model.executed().minus(model.filtered()));
@@ -100,6 +125,17 @@ impl World {
         let Some(&(gtid, at_ms)) = lost.next() else {
             return;
         };
+        if let Some(holder) = self
+            .surviving_copy(gtid)
+            .filter(|_| !self.oracles.is_forced)
+        {
+            let text = format!(
+                "{} is promoted without {gtid}, which {} has",
+                name(promoted),
+                name(holder)
+            );
+            return self.fail(ORACLE, text);
+        }
         let (blind_ms, unwatched_ms) = (writes.blind_ms, writes.unwatched_ms);
         let old = &self.oracles.servers[self.oracles.primary];
         let was_current =

@@ -46,6 +46,10 @@ pub(super) struct Exposure {
 }
 
 impl Exposure {
+    pub(super) fn is_noticed(&self) -> bool {
+        self.answering_ms > NOTICE_MS
+    }
+
     pub(super) fn delivered(&mut self) {
         (self.was_unreachable, self.has_forgotten) = (self.is_unreachable, false);
     }

@@ -116,7 +116,7 @@ impl World {
     fn connect(&mut self, process: Process, epoch: Epoch, server: usize) {
         let node = process.node;
         self.close_stream(node);
-        self.oracles.followed = server;
+        self.judge_connection(server);
         self.hosts[node].stream = Some(Stream {
             epoch,
             server,

@@ -132,7 +132,7 @@ impl Cursor {
             effects.push(CursorEffect::Refuse(DumpError::ErrantGtids, format!(
                 "Replica has more GTIDs than the source has, using the source's SERVER_UUID: {gtids}. The \
                  source will reuse these GTIDs for other transactions. Commit empty transactions with \
-                 these GTIDs on the source, or rebuild the replica from a backup"
+                 these GTIDs on the source, or reload the replica after saving them from its binlog"
             )));
         } else if !view.is_leader && self.requested_at.after_ms(POSITION_WAIT_MS) <= view.now {
             // Only the leader can query the source.
