@@ -16,3 +16,4 @@ mod scenarios;
 #[cfg(feature = "shell")]
 mod shell;
 mod shrinking;
+mod visits;

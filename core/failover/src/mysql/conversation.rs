@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::action::{Action, Dialect, StoreAccount};
 use super::observation::Observation;
-use super::questions::{Details, LOCK, Question};
+use super::questions::{Details, LOCK, Question, RESCUE_LOCK};
 use super::{printable, without_literals};
 
 /// `ER_PARSE_ERROR`, whose message quotes the statement.
@@ -87,10 +87,10 @@ pub enum Next {
 enum Step {
     Ask(Question),
     CheckBoot(i64),
-    Lock,
+    Lock(&'static str),
     Permit,
     Execute(String),
-    Unlock,
+    Unlock(&'static str),
 }
 
 /// The state of a visit after the login.
@@ -109,6 +109,20 @@ impl Visit {
             Some(_) => CHANGE_MS_MAX,
             None => OBSERVE_MS_MAX,
         }
+    }
+}
+
+impl Change {
+    /// Returns the lock that shows this change to the next leader. A late `KILL` does no harm.
+    fn lock(&self) -> Option<&'static str> {
+        if self.needs_lock {
+            return Some(LOCK);
+        }
+        let only_kills = self
+            .actions
+            .iter()
+            .all(|action| matches!(action, Action::Kill(_)));
+        (!only_kills).then_some(RESCUE_LOCK)
     }
 }
 
@@ -133,10 +147,10 @@ impl Conversation {
                 .flat_map(|one| one.statements(change.dialect, store));
             steps.extend(Question::BOOT.map(Step::Ask));
             steps.push_back(Step::CheckBoot(change.boot));
-            steps.extend(change.needs_lock.then_some(Step::Lock));
+            steps.extend(change.lock().map(Step::Lock));
             steps.push_back(Step::Permit);
             steps.extend(statements.map(Step::Execute));
-            steps.extend(change.needs_lock.then_some(Step::Unlock));
+            steps.extend(change.lock().map(Step::Unlock));
         }
         steps.extend(Question::BOOT.map(Step::Ask));
         steps.extend(Question::STATE.map(Step::Ask));
@@ -161,13 +175,13 @@ impl Conversation {
         {
             let next = match &step {
                 Step::Ask(question) => question.sql(seen, self.details).map(Next::Query),
-                Step::Unlock => Some(Next::Query(format!("DO RELEASE_LOCK('{LOCK}')"))),
+                Step::Unlock(name) => Some(Next::Query(format!("DO RELEASE_LOCK('{name}')"))),
                 _ if self.error.is_some() => None,
                 Step::CheckBoot(boot) => {
                     self.error = (*boot != seen.boot).then_some(ChangeError::Skipped);
                     None
                 }
-                Step::Lock => Some(Next::Query(format!("SELECT GET_LOCK('{LOCK}', 0)"))),
+                Step::Lock(name) => Some(Next::Query(format!("SELECT GET_LOCK('{name}', 0)"))),
                 Step::Permit => Some(Next::AwaitPermit),
                 Step::Execute(statement) => Some(Next::Query(statement.clone())),
             };
@@ -195,17 +209,17 @@ impl Conversation {
                     self.seen = Err(text);
                 }
             }
-            (Step::Lock, Reply::Rows { rows, .. }) if rows == [["1"]] => {}
-            (Step::Lock, Reply::Error { code, message }) => {
+            (Step::Lock(_), Reply::Rows { rows, .. }) if rows == [["1"]] => {}
+            (Step::Lock(_), Reply::Error { code, message }) => {
                 self.reject("SELECT GET_LOCK()", code, &message)
             }
-            (Step::Lock, _) => self.error = Some(ChangeError::Skipped),
+            (Step::Lock(_), _) => self.error = Some(ChangeError::Skipped),
             (Step::Execute(statement), Reply::Error { code, message })
                 if !NOT_KILLED.contains(&code) =>
             {
                 self.reject(&statement, code, &message);
             }
-            (Step::Execute(_) | Step::Unlock | Step::CheckBoot(_) | Step::Permit, _) => {}
+            (Step::Execute(_) | Step::Unlock(_) | Step::CheckBoot(_) | Step::Permit, _) => {}
         }
     }
 

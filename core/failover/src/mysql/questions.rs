@@ -13,6 +13,9 @@ use super::{LOCK_WAIT_TIMEOUT, printable};
 /// The user-level lock that a session holds for as long as it may change the server.
 pub(super) const LOCK: &str = "kingbus_failover";
 
+/// The lock that takes its place while a stuck session cannot release it.
+pub(super) const RESCUE_LOCK: &str = "kingbus_failover_rescue";
+
 /// `ER_CANT_INITIALIZE_UDF`, with which a group's functions reject a member that is not online.
 const MEMBER_IS_OFFLINE: u16 = 1123;
 const UNKNOWN_VARIABLE: u16 = 1193;
@@ -166,18 +169,10 @@ impl Question {
                 "SET SESSION wait_timeout = 28800"
             }
             Question::Session => SESSION,
-            Question::Identity => {
-                return Some(format!(
-                    "SELECT VERSION(), @@GLOBAL.server_uuid, CURRENT_USER(), IS_USED_LOCK('{LOCK}')"
-                ));
-            }
+            Question::Identity => return Some(identity("server_uuid")),
             Question::MariadbIdentity => {
-                let sql = || {
-                    format!(
-                        "SELECT VERSION(), @@GLOBAL.server_id, CURRENT_USER(), IS_USED_LOCK('{LOCK}')"
-                    )
-                };
-                return (seen.version.is_empty() || seen.is_mariadb()).then(sql);
+                return (seen.version.is_empty() || seen.is_mariadb())
+                    .then(|| identity("server_id"));
             }
             Question::FixClock | Question::ResetClock if seen.is_mariadb() => return None,
             Question::FixClock => return Some(format!("SET SESSION timestamp = {FIXED_CLOCK_S}")),
@@ -392,6 +387,13 @@ impl Question {
         }
         Some(())
     }
+}
+
+fn identity(variable: &str) -> String {
+    format!(
+        "SELECT VERSION(), @@GLOBAL.{variable}, CURRENT_USER(), \
+         COALESCE(IS_USED_LOCK('{RESCUE_LOCK}'), IS_USED_LOCK('{LOCK}'))"
+    )
 }
 
 /// The lock matters only to a running applier, which cannot be stopped under it.

@@ -19,7 +19,9 @@ const EVICTION_MS_MAX: u64 = 4_000;
 impl Planner<'_> {
     /// Makes a server read-only, and returns whether it is.
     pub(super) fn fence(&mut self, server: &Server) -> bool {
-        if let Some((session, seen)) = self.stuck_test_commit(server) {
+        if self.view.intents.demoted(server).is_some()
+            && let Some((session, seen)) = self.stuck_test_commit(server)
+        {
             // An empty transaction does not block the fence, after which only XA could be waiting with it.
             let next = match seen.is_fenced() && !seen.may_commit_xa() {
                 true => vec![Action::DisableSemiSync { persist: false }],
@@ -42,10 +44,9 @@ impl Planner<'_> {
         false
     }
 
-    /// Returns the holder of a former source's lock if it has survived a kill while commits wait for
-    /// semi-sync. Nobody will acknowledge that test commit, so the fence must do without the lock.
-    fn stuck_test_commit(&self, server: &Server) -> Option<(u64, Arc<Observation>)> {
-        self.view.intents.demoted(server)?;
+    /// Returns the holder of a server's lock if it has survived a kill while commits wait for semi-sync.
+    /// Nobody may ever acknowledge that test commit, so it has to be released without the lock.
+    pub(super) fn stuck_test_commit(&self, server: &Server) -> Option<(u64, Arc<Observation>)> {
         let watch = self.watch(server).filter(|watch| !watch.is_changing())?;
         let (seen, (tried, _)) = (watch.current()?, watch.last_change.as_ref()?);
         let session = seen.lock_holder?;

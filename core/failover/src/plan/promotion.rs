@@ -219,18 +219,14 @@ impl Planner<'_> {
         actions
     }
 
-    /// Lowers the count of acknowledgements without the lock, if an abandoned session holds that. Its test
-    /// commit may be waiting for a replica that has gone, such as the previous leader, and survives a kill.
-    /// Returns whether that is needed.
+    /// Lowers the count of acknowledgements if a stuck test commit waits for a replica that has gone, such
+    /// as the previous leader. Returns whether that is needed.
     fn release_test_commit(&mut self, source: &Server) -> bool {
-        let watch = self.watch(source).filter(|watch| !watch.is_changing());
-        let Some(seen) = watch.and_then(|watch| watch.current().cloned()) else {
+        let Some((session, seen)) = self.stuck_test_commit(source) else {
             return false;
         };
-        let surplus = self
-            .surplus_acknowledgements(source, &seen)
-            .filter(|_| seen.is_writable());
-        let Some((session, lower)) = seen.lock_holder.zip(surplus) else {
+        let surplus = self.surplus_acknowledgements(source, &seen);
+        let Some(lower) = surplus.filter(|_| seen.is_writable()) else {
             return false;
         };
         self.start_change(source, &seen, vec![Action::Kill(session), lower], false);

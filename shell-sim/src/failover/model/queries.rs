@@ -23,7 +23,10 @@ impl Server {
         let reply = if let Some(rest) =
             sql.strip_prefix("SELECT VERSION(), @@GLOBAL.server_uuid, CURRENT_USER(), ")
         {
-            self.identity(id, rest.strip_prefix("IS_USED_LOCK('")?.strip_suffix("')")?)
+            let locks = rest
+                .strip_prefix("COALESCE(IS_USED_LOCK('")?
+                .strip_suffix("'))")?;
+            self.identity(id, locks.split("'), IS_USED_LOCK('"))
         } else if starts("SHOW GLOBAL VARIABLES WHERE ") {
             let group = self
                 .group
@@ -113,13 +116,13 @@ impl Server {
         rows(&["File", "Binlog_Do_DB", "Binlog_Ignore_DB"], vec![row])
     }
 
-    fn identity(&self, id: SessionId, lock: &str) -> Reply {
+    fn identity<'a>(&self, id: SessionId, mut locks: impl Iterator<Item = &'a str>) -> Reply {
         let row = vec![
             self.options.version.text().to_owned(),
             self.uuid().to_string(),
             format!("{}@%", self.sessions[&id].user),
-            self.user_locks
-                .get(lock)
+            locks
+                .find_map(|lock| self.user_locks.get(lock))
                 .map(|holder| holder.0.to_string())
                 .unwrap_or_default(),
         ];
