@@ -2,6 +2,9 @@
 //!
 //! It was if it had caught up with the source at the source's last sign of life, and some leader has
 //! been watching ever since. A source that nobody watches may have committed anything.
+//!
+//! Under the semi-sync fence, the source acknowledges only what is stored, so lag does not matter. But an
+//! operator whose commits hang will lift the fence, so it is trusted only for a while without the stream.
 
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{TICK_MS, Tick};
@@ -29,6 +32,8 @@ pub(crate) struct Liveness {
     source: Option<Server>,
     /// The latest time at which the cluster had everything that the source had.
     current_at: Option<Tick>,
+    /// Whether the source has had the semi-sync fence ever since.
+    is_fenced: bool,
     /// The source's latest sign of life.
     alive_at: Tick,
     /// The latest time at which a leader is known to have been watching.
@@ -44,7 +49,7 @@ pub(crate) struct Liveness {
 impl Liveness {
     pub(crate) fn is_current(&self) -> bool {
         self.current_at
-            .is_some_and(|at| at.after_ms(LAST_WORDS_MS) >= self.alive_at)
+            .is_some_and(|at| at.after_ms(self.tolerance_ms()) >= self.alive_at)
             || injected(Bug::BlindStoreCurrent)
     }
 
@@ -67,8 +72,9 @@ impl Liveness {
         if let Some(at) = view.answered_at {
             self.answered(at);
         }
-        if view.stream == Stream::CaughtUp && !self.is_distrusted(view) {
-            self.current_at = Some(view.now);
+        let stays_current = self.is_fenced && view.semi_sync_since.is_some() && self.is_current();
+        if (view.stream == Stream::CaughtUp || stays_current) && !self.is_distrusted(view) {
+            self.set_current(view, view.now);
         }
     }
 
@@ -79,6 +85,7 @@ impl Liveness {
         if self.source.as_ref().map(|known| (&known.host, known.port)) != address {
             (self.source, self.current_at, self.alive_at) = (view.source(), None, Tick(0));
         }
+        self.is_fenced &= view.intents.source.waits_forever;
         let clock = view.unix_s.map(|unix_s| (unix_s, view.now));
         if let (Some((before_s, at)), Some((now_s, _))) = (self.clock, clock) {
             let ticked_ms = (view.now.0 - at.0) * TICK_MS;
@@ -90,11 +97,24 @@ impl Liveness {
     }
 
     /// Adopts the judgement in the leader's health report about `source`.
-    pub(crate) fn reported(&mut self, view: &View<'_>, source: &Server, is_current: bool) {
+    pub(crate) fn reported(
+        &mut self,
+        view: &View<'_>,
+        source: &Server,
+        is_current: bool,
+        is_streaming: bool,
+    ) {
         self.follow(view);
-        if self.source.as_ref() == Some(source) && !self.is_distrusted(view) {
-            self.current_at = is_current.then_some(view.now);
-            (self.alive_at, self.watched_at) = (view.now, view.now);
+        if self.source.as_ref() != Some(source) || self.is_distrusted(view) {
+            return;
+        }
+        self.watched_at = view.now;
+        self.alive_at = view.now;
+        match self.current_at {
+            _ if !is_current => self.current_at = None,
+            // A change of leader must not extend the trust in the fence.
+            Some(at) if self.is_fenced && !is_streaming => self.alive_at = at,
+            Some(_) | None => self.set_current(view, view.now),
         }
     }
 
@@ -105,9 +125,23 @@ impl Liveness {
 
     /// Records that the cluster has everything that the source had in an observation requested at
     /// `asked_at` and received at `at`.
-    pub(crate) fn proven(&mut self, asked_at: Tick, at: Tick) {
+    pub(crate) fn proven(&mut self, view: &View<'_>, asked_at: Tick, at: Tick) {
         if self.resumed_at < Some(asked_at) {
-            self.current_at = self.current_at.max(Some(at));
+            self.set_current(view, at);
+        }
+    }
+
+    fn set_current(&mut self, view: &View<'_>, at: Tick) {
+        self.current_at = self.current_at.max(Some(at));
+        self.is_fenced = view.intents.source.waits_forever;
+    }
+
+    /// Returns for how long the source may have lived on after the cluster was last current.
+    fn tolerance_ms(&self) -> u64 {
+        if self.is_fenced {
+            GAP_SEMI_SYNC_MS_MAX
+        } else {
+            LAST_WORDS_MS
         }
     }
 

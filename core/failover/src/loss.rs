@@ -85,7 +85,12 @@ impl Chooser<'_> {
         }
         let source = topology.source_watch()?.seen.as_ref()?;
         let lost = topology.ahead(source).minus(&kept);
-        (!is_fenced && !lost.is_empty()).then(|| {
+        // Otherwise its executed set includes the commits that are still waiting.
+        let lists_only_acknowledged = !source.is_mariadb()
+            && source
+                .semi_sync()
+                .is_some_and(|settings| !settings.after_commit);
+        ((!is_fenced || lists_only_acknowledged) && !lost.is_empty()).then(|| {
             format!(
                 "The source committed {}, which {to} cannot get. Bring the source back, {OR_FORCE}",
                 gtids(&lost)

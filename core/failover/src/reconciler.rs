@@ -161,8 +161,15 @@ impl Reconciler {
     }
 
     /// Adopts the leader's report of whether the cluster is current with `source`.
-    pub fn leader_reported(&mut self, view: &View<'_>, source: &Server, is_current: bool) {
-        self.liveness.reported(view, source, is_current);
+    pub fn leader_reported(
+        &mut self,
+        view: &View<'_>,
+        source: &Server,
+        is_current: bool,
+        is_streaming: bool,
+    ) {
+        self.liveness
+            .reported(view, source, is_current, is_streaming);
     }
 
     /// Replaces the list of the cluster's replicas.

@@ -25,6 +25,8 @@ pub struct View<'a> {
     pub stream: Stream,
     /// Since when the stream has been a semi-sync client of the source.
     pub semi_sync_since: Option<Tick>,
+    /// Whether the stream shows that the source commits without waiting for it.
+    pub skips_acknowledgements: bool,
     /// Whether the source is refused because it has lost transactions.
     pub is_refused: bool,
     /// When the source last answered this node's replication connection, or another voter.

@@ -205,10 +205,7 @@ impl ReplicaSet {
     /// Waits until a candidate is ready and the cluster has caught up with the source.
     pub fn wait_ready(&self, at: usize) {
         self.wait_status(&format!("{} is ready", self.address(at)), |status| {
-            // Until the lag has been measured, a source that hangs counts as having been ahead.
-            let is_measured = status["source"]["behind_ms"] == 0;
-            let is_current =
-                is_steady(status) && is_measured && failover_in(status)["had_all"] == true;
+            let is_current = is_steady(status) && failover_in(status)["had_all"] == true;
             (is_current && self.candidate_in(status, at)?["ready"] == true).then_some(())
         });
     }

@@ -19,6 +19,9 @@ impl Planner<'_> {
             .watch(&source)
             .filter(|watch| watch.is_as_of(self.state.progress.since));
         let Some(seen) = watch.and_then(|watch| watch.current()).cloned() else {
+            if view.skips_acknowledgements && view.intents.source.waits_forever {
+                self.intents().source.waits_forever = false;
+            }
             return;
         };
         let record = &view.intents.source;

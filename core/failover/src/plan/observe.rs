@@ -63,7 +63,7 @@ impl Planner<'_> {
             has_all.then_some((watch.asked_at?, watch.finished_at))
         });
         if let Some((asked_at, finished_at)) = source {
-            self.state.liveness.proven(asked_at, finished_at);
+            self.state.liveness.proven(view, asked_at, finished_at);
         }
     }
 

@@ -6,6 +6,7 @@ mod version2;
 
 use kingbus_api::alert::Kind;
 use kingbus_api::failover::FailoverStatus;
+use kingbus_api::states::SourceState;
 use kingbus_api::status::SourceStatus;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
@@ -66,8 +67,12 @@ impl Failover {
             (source.host.clone(), source.port, &source.failover_state)
         {
             let view = view(node, ingest, self.volatile.or_applied(node));
-            self.reconciler
-                .leader_reported(&view, &Server { host, port }, status.had_all);
+            self.reconciler.leader_reported(
+                &view,
+                &Server { host, port },
+                status.had_all,
+                source.state == SourceState::Streaming,
+            );
         }
     }
 
@@ -97,12 +102,13 @@ fn view<'a>(node: &'a NodeState, ingest: &Ingest, intents: &'a Intents) -> View<
         intents,
         is_settled: false,
         is_all_applied: false,
-        stream: match (ingest.is_streaming_now(), ingest.is_caught_up()) {
+        stream: match (ingest.is_streaming_now(), ingest.is_caught_up(node)) {
             (false, _) => Stream::Down,
             (true, false) => Stream::Sending,
             (true, true) => Stream::CaughtUp,
         },
         semi_sync_since: ingest.semi_sync_since(),
+        skips_acknowledgements: ingest.skips_acknowledgements(),
         is_refused: ingest.refusal(node).is_some(),
         answered_at: ingest
             .answered_at()

@@ -190,8 +190,11 @@ impl IngestHandler<'_> {
             self.end_stand_down();
         }
         let failure = self.excuse_first_displacement(failure);
-        if failure.answered || !matches!(self.ingest.state, State::Connecting) {
-            self.ingest.answered_at = Some(self.node.now);
+        match self.ingest.state {
+            State::Connecting if !failure.answered => {}
+            // The wait for the first event can take a minute, in which nothing has come.
+            State::Streaming(_) if !self.ingest.is_sending => {}
+            _ => self.ingest.answered_at = Some(self.node.now),
         }
         match (&self.ingest.state, failure.retry) {
             (State::Connecting, Retry::Soon) => self.source_not_reached(),
@@ -235,6 +238,7 @@ impl IngestHandler<'_> {
         }
         let begin = self.initial_purged(&facts);
         let skipped = self.skipped_gtids(&facts);
+        self.ingest.source_executed = facts.executed.position();
         self.ingest.source_purged = facts.purged;
         self.ingest.semi_sync = facts.semi_sync;
         self.ingest.was_semi_sync = Some(facts.semi_sync);

@@ -58,6 +58,8 @@ pub(crate) struct Ingest {
     server_id: u32,
     /// The source's `gtid_purged` at connection time.
     source_purged: GtidSet,
+    /// The position of its executed GTIDs at that time.
+    source_executed: GtidSet,
     /// When the source's state was last queried.
     probed_at: Tick,
     /// The cluster's executed GTIDs at the time of that query.
@@ -156,11 +158,6 @@ impl Ingest {
     /// Whether the source has also started sending.
     pub(crate) fn is_streaming_now(&self) -> bool {
         self.is_dumping() && self.is_sending
-    }
-
-    /// Whether the cluster has what the source had a moment ago.
-    pub(crate) fn is_caught_up(&self) -> bool {
-        self.caught_up_since.is_some()
     }
 
     /// Returns since when the source has been sending to this node as a semi-sync replica.

@@ -8,7 +8,7 @@ use kingbus_api::alert::Kind;
 use kingbus_base::types::Tick;
 use kingbus_source::mariadb;
 
-use super::Ingest;
+use super::{Ingest, State};
 use crate::health::Health;
 use crate::state::NodeState;
 
@@ -22,7 +22,25 @@ const CAUGHT_UP_LAG_MS_MAX: u64 = 5_000;
 /// acknowledgements.
 const SETTLED_MS: u64 = 10_000;
 
+/// The GTIDs from the login stand in for the first query's for this long, which outlasts the read timeout.
+const FIRST_PROBE_MS_MAX: u64 = 15_000;
+
 impl Ingest {
+    /// Whether the cluster has what the source had a moment ago.
+    pub(crate) fn is_caught_up(&self, node: &NodeState) -> bool {
+        match self.state {
+            State::Streaming(since) if self.source_gtids.is_none() => {
+                node.ms_since(since) <= FIRST_PROBE_MS_MAX
+                    && node.applied.executed.contains_set(&self.source_executed)
+            }
+            _ => self.caught_up_since.is_some(),
+        }
+    }
+
+    pub(crate) fn skips_acknowledgements(&self) -> bool {
+        self.not_waiting_since.is_some()
+    }
+
     /// Checks whether the cluster now has the GTIDs that the source had when it was last queried.
     pub(crate) fn update_lag(&mut self, node: &NodeState) {
         let Some((asked, has)) = &self.lagging else {
