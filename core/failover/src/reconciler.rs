@@ -153,7 +153,7 @@ impl Reconciler {
     }
 
     /// Returns when the latest visit to the source was started, if it logged in or got no answer at all.
-    pub fn source_unrefused_at(&self, source: &Server) -> Option<Tick> {
+    pub fn login_not_refused_at(&self, source: &Server) -> Option<Tick> {
         let watch = self.servers.get(source)?;
         watch
             .asked_at

@@ -165,6 +165,8 @@ pub struct Failure {
 pub enum Misconfiguration {
     /// The user or the password was rejected, which a server may count against the account.
     AccessDenied,
+    /// That has happened before, so the server was not contacted. It may have died since.
+    LoginPaused,
     /// The login was refused for another reason. The account may not exist.
     LoginRefused,
     /// The account may not register as a replica.
@@ -195,6 +197,11 @@ pub enum Retry {
 }
 
 impl Failure {
+    /// Whether this only repeats an earlier rejection.
+    pub fn is_login_paused(&self) -> bool {
+        self.cause == Some(Misconfiguration::LoginPaused)
+    }
+
     /// Records the misconfiguration that caused this failure.
     fn caused_by(self, cause: Misconfiguration) -> Failure {
         let cause = Some(cause);

@@ -30,7 +30,7 @@ impl LoginBackoff {
                 retry: Retry::Seldom,
                 // The server was alive, and may be committing transactions that nobody sees.
                 answered: true,
-                cause: Some(Misconfiguration::AccessDenied),
+                cause: Some(Misconfiguration::LoginPaused),
                 ..text.clone().into()
             }),
             Some(_) | None => Ok(()),

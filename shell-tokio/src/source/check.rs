@@ -91,7 +91,11 @@ fn with_remedy(failure: Failure, user: &str) -> String {
             "remove skip-log-bin from its my.cnf, or add log_bin and server_id, and restart it"
                 .to_owned()
         }
-        Some(Misconfiguration::AccessDenied | Misconfiguration::LoginRefused) => format!(
+        Some(
+            Misconfiguration::AccessDenied
+            | Misconfiguration::LoginPaused
+            | Misconfiguration::LoginRefused,
+        ) => format!(
             "if the account is missing: CREATE USER {any_host} IDENTIFIED BY '...'; {}",
             grant(&any_host)
         ),

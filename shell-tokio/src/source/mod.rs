@@ -6,6 +6,7 @@ pub mod check;
 pub mod configured;
 mod hooks;
 mod lease;
+mod liveness;
 mod queries;
 pub mod reseal;
 mod schema_snapshot;
@@ -282,7 +283,9 @@ impl Connection {
                 self.login = Some(login);
                 self.attempt(&identity, &definition).await
             }
-            Err(failure) => CloseReason::Lost(failure),
+            Err(failure) => {
+                CloseReason::Lost(liveness::confirm(failure, &definition, &identity.keys).await)
+            }
         };
         if let CloseReason::NotEncrypted(text) = &over
             && let Some(definition) = unencrypted(&definition)

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::{
     CONNECT_TIMEOUT, CloseReason, Identity, SourceStream, TRY_TIMEOUT, connect, connection_lost,
-    read, session, settings, unencrypted,
+    liveness, read, session, settings, unencrypted,
 };
 use crate::os;
 use crate::query::sql_client::{Options, SqlClient, late};
@@ -49,7 +49,14 @@ pub(super) async fn fetch_facts(
         ask(epoch, identity, &definition, FollowUp::Quit),
     )
     .await;
-    fetched.unwrap_or_else(|_| Err(late(CONNECT_TIMEOUT).into()))
+    match fetched {
+        // Without a replication connection, nothing else shows whether the source is alive.
+        Ok(Err(failure)) if epoch == Epoch(0) => {
+            Err(liveness::confirm(failure, &definition, &identity.keys).await)
+        }
+        Ok(result) => result,
+        Err(_) => Err(late(CONNECT_TIMEOUT).into()),
+    }
 }
 
 /// Reads the header events of a MariaDB binlog file.

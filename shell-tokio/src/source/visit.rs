@@ -11,8 +11,8 @@ use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::protocol::compression::Algorithm;
 use tokio::time::{Instant, timeout_at};
 
-use super::Identity;
 use super::tasks::Permit;
+use super::{Identity, liveness};
 use crate::config::Config;
 use crate::query::sql_client::{Options, SqlClient, late};
 
@@ -48,6 +48,10 @@ pub(super) async fn run(
     );
     let (answered, text) =
         match SqlClient::connect(server, &identity.keys, &identity.logins, options).await {
+            Err(failure) if visit.details.liveness => {
+                let failure = liveness::confirm(failure, server, &identity.keys).await;
+                (failure.answered, failure.text)
+            }
             Err(failure) => (failure.answered, failure.text),
             Ok(client) => {
                 let account = store_account(config, identity.port, client.local);

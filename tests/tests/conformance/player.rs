@@ -209,6 +209,7 @@ impl<S: Subject> Player<S> {
         let visit = Visit {
             change,
             details: Details {
+                liveness: false,
                 sessions: true,
                 misdated: true,
                 follows_upgrade: true,

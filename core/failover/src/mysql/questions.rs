@@ -91,6 +91,8 @@ pub struct Details {
     pub commit_lock: bool,
     /// Whether the instance is locked for a backup.
     pub backup_lock: bool,
+    /// Whether the server still answers, if the logins to it are paused.
+    pub liveness: bool,
 }
 
 /// A query about a server.

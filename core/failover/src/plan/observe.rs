@@ -157,6 +157,7 @@ impl Planner<'_> {
             commit_lock: !is_leaving && self.view.manages_servers(),
             // An audit log shows this check as an attempt to stop replication, so it waits until it matters.
             backup_lock: !is_source && (self.state.request.is_some() || self.is_alert()),
+            liveness: self.is_alert() && (is_source || is_leaving),
             misdated: self.watch(server).is_some_and(|watch| !watch.is_redated),
             follows_upgrade: self.state.follows_upgrade,
         }

@@ -43,9 +43,9 @@ impl Failover {
         self.volatile.or_applied(node)
     }
 
-    pub(crate) fn source_unrefused_at(&self, node: &NodeState) -> Option<Tick> {
+    pub(crate) fn login_not_refused_at(&self, node: &NodeState) -> Option<Tick> {
         self.reconciler
-            .source_unrefused_at(&node.applied.catalog.source.as_ref()?.server())
+            .login_not_refused_at(&node.applied.catalog.source.as_ref()?.server())
     }
 
     pub(crate) fn set_replicas(&mut self, replicas: Vec<Replica>) {

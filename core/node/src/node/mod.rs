@@ -173,7 +173,7 @@ impl Node {
         self.failover_handler().tick();
         // The backoff would hide that the account works again, or that the source is gone.
         if let Some(refused_at) = self.ingest.login_refused_at()
-            && self.failover.source_unrefused_at(&self.state) > Some(refused_at)
+            && self.failover.login_not_refused_at(&self.state) > Some(refused_at)
         {
             self.ingest_handler().retry_now();
         }

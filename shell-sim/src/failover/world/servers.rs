@@ -217,14 +217,20 @@ impl World {
         number.expect("only the model servers are configured") - 1
     }
 
-    /// Logs in as kingbus, unless the node is backing off.
-    pub(super) fn log_in(&mut self, node: usize, server: usize) -> Result<SessionId, Failure> {
+    /// Logs in as kingbus, unless the node is backing off. Then only `pings` reveals a dead server.
+    pub(super) fn log_in(
+        &mut self,
+        node: usize,
+        server: usize,
+        pings: bool,
+    ) -> Result<SessionId, Failure> {
         let backoff = self.hosts[node].logins.entry(server).or_default();
-        backoff.check(self.now_ms)?;
         let model = &mut self.machines[server].server;
-        if !model.is_up() {
+        let allowed = backoff.check(self.now_ms);
+        if !model.is_up() && (pings || allowed.is_ok()) {
             return Err("connection refused".into());
         }
+        allowed?;
         let mut result = model.connect(KINGBUS, "").map_err(|reply| {
             let is_denied = matches!(reply, Reply::Error { code: 1045, .. });
             Failure {

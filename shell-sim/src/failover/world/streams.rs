@@ -126,7 +126,7 @@ impl World {
         });
         self.send_to_server(node, server, move |world| {
             let result = world
-                .log_in(node, server)
+                .log_in(node, server, true)
                 .map(|session| (session, world.facts(server)));
             world.send_to_node(server, process, move |world| {
                 match (result, world.stream(node, epoch)) {
@@ -148,7 +148,7 @@ impl World {
     fn probe(&mut self, process: Process, epoch: Epoch, server: usize) {
         let deadline_ms = self.now_ms + TIMEOUT_MS;
         self.send_to_server(process.node, server, move |world| {
-            let input = match world.log_in(process.node, server) {
+            let input = match world.log_in(process.node, server, epoch == Epoch(0)) {
                 Ok(session) => {
                     world.machines[server].server.disconnect(session);
                     SourceInput::Probed {

@@ -66,7 +66,7 @@ impl World {
                 self.after(0, move |world| {
                     world.trigger(server, |trigger| is_changing && *trigger == Trigger::Task);
                     world.send_to_server(node, server, move |world| {
-                        world.open_visit(id, process, server)
+                        world.open_visit(id, process, server, visit.details.liveness)
                     });
                 });
                 let conversation = Conversation::new(&visit, &store);
@@ -98,11 +98,11 @@ impl World {
         }
     }
 
-    fn open_visit(&mut self, id: u64, process: Process, server: usize) {
+    fn open_visit(&mut self, id: u64, process: Process, server: usize, pings: bool) {
         if self.visit(id).is_none() {
             return;
         }
-        let result = self.log_in(process.node, server);
+        let result = self.log_in(process.node, server, pings);
         self.visit(id).expect("it runs").session = result.as_ref().ok().copied();
         self.send_to_node(server, process, move |world| {
             if let Some(visit) = world.visit(id) {
