@@ -34,6 +34,36 @@ fn next_leader_sees_and_ends_the_rescue_of_a_suspended_one() {
     assert_eq!(observe(&mut server).lock_holder, None);
 }
 
+#[test]
+fn only_one_visit_hangs_on_a_stalled_binlog() {
+    let mut server = semi_sync_server();
+    server.is_disk_full = true;
+    let writer = server.connect("kingbus", "").unwrap();
+    assert_eq!(server.write(writer, 0), None);
+    let mut first = Visitor::new(&mut server, None);
+    assert!(first.run(&mut server).is_none());
+    server.disconnect(first.session);
+    for _ in 0..20 {
+        assert_eq!(observe(&mut server).binlog_reader, Some(first.session.0));
+    }
+}
+
+#[test]
+fn ninth_visit_leaves_while_eight_hang() {
+    let mut server = semi_sync_server();
+    for _ in 0..8 {
+        let mut hanging = Visitor::new(&mut server, None);
+        while let Next::Query(sql) = hanging.conversation.advance()
+            && !sql.starts_with("SHOW")
+        {
+            let reply = server.execute(hanging.session, &sql).unwrap();
+            hanging.conversation.receive(reply.unwrap());
+        }
+    }
+    let result = Visitor::new(&mut server, None).run(&mut server).unwrap();
+    assert!(result.observed.unwrap_err().answered);
+}
+
 fn semi_sync_server() -> Server {
     let mut options = Options::new(Version::V8_4, 1);
     options.variables.push((SEMI_SYNC, "ON".to_owned()));

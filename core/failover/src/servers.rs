@@ -170,6 +170,10 @@ impl Watch {
             (self.rejected, self.last_change, self.started_writable) = (None, None, true);
             self.is_redated = false;
         }
+        let same_boot = before.filter(|before| before.boot == seen.boot);
+        if seen.binlog_filters.is_none() {
+            seen.binlog_filters = same_boot.and_then(|before| before.binlog_filters.clone());
+        }
         self.started_writable &= seen.is_writable();
         self.writable_since = seen
             .is_writable()

@@ -15,7 +15,7 @@ const FIRST_FAULT_MS: u64 = 4_000;
 
 /// Parts of the statements after which a fault can strike.
 const STATEMENTS: [&str; 9] = [
-    "GET_LOCK",
+    "GET_LOCK('kingbus_failover",
     "GLOBAL super_read_only = ON",
     "GLOBAL read_only = OFF",
     "GLOBAL read_only = OFF",

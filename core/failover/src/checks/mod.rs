@@ -210,6 +210,10 @@ impl Checker<'_> {
             );
             checks.block(CheckCode::BinlogDisabled, text);
         }
+        if seen.binlog_filters.is_none() && seen.binlog_reader.is_some() {
+            let text = "Its binlog filters are unknown, because an earlier check is still waiting for them.";
+            checks.block(CheckCode::NotChecked, text.to_owned());
+        }
         let expected = &self.topology.view.intents.source.binlog_filters;
         if let Some(filters) = seen
             .binlog_filters

@@ -152,6 +152,7 @@ impl Conversation {
             steps.extend(statements.map(Step::Execute));
             steps.extend(change.lock().map(Step::Unlock));
         }
+        steps.push_back(Step::Ask(Question::Admission));
         steps.extend(Question::BOOT.map(Step::Ask));
         steps.extend(Question::STATE.map(Step::Ask));
         Conversation {

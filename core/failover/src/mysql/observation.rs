@@ -56,6 +56,8 @@ pub struct Observation {
     pub channels: Option<Vec<Channel>>,
     /// `binlog-do-db` and `binlog-ignore-db`, if they were read.
     pub binlog_filters: Option<String>,
+    /// Another session of kingbus that is still trying to read them.
+    pub binlog_reader: Option<u64>,
     /// The account's global privileges.
     pub privileges: BTreeSet<String>,
     /// Some of the events that are disabled because they were replicated.

@@ -16,6 +16,14 @@ pub(super) const LOCK: &str = "kingbus_failover";
 /// The lock that takes its place while a stuck session cannot release it.
 pub(super) const RESCUE_LOCK: &str = "kingbus_failover_rescue";
 
+/// The lock that a session holds while it reads the binlog's status. That statement hangs and survives
+/// `KILL` while the binlog cannot be written, so only one session at a time may run it.
+const BINLOG_LOCK: &str = "kingbus_binlog_check";
+
+/// An observation holds one of this many locks, which limits the sessions that any other hanging query can
+/// leave behind.
+const OBSERVERS_MAX: usize = 8;
+
 /// `ER_CANT_INITIALIZE_UDF`, with which a group's functions reject a member that is not online.
 const MEMBER_IS_OFFLINE: u16 = 1123;
 const UNKNOWN_VARIABLE: u16 = 1193;
@@ -99,6 +107,8 @@ pub struct Details {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
     Session,
+    /// Takes one of the locks for observations.
+    Admission,
     /// Includes the lock holder. If there is none, no earlier task can change what is read next.
     Identity,
     /// The same for a server without a UUID.
@@ -120,7 +130,9 @@ pub enum Question {
     Events,
     Membership,
     Sessions,
+    LockBinlogStatus,
     BinlogFilters,
+    UnlockBinlogStatus,
     /// Stops a channel that does not exist. The server checks the backup lock first.
     BackupLock,
     /// Rolling back an empty XA transaction waits for the same lock as a commit. Unlike any query about
@@ -144,7 +156,7 @@ impl Question {
     ];
 
     /// The other queries of an observation, in order.
-    pub(super) const STATE: [Question; 16] = [
+    pub(super) const STATE: [Question; 18] = [
         Question::Variables,
         Question::Persisted,
         Question::SetAtRuntime,
@@ -156,7 +168,9 @@ impl Question {
         Question::Events,
         Question::Membership,
         Question::Sessions,
+        Question::LockBinlogStatus,
         Question::BinlogFilters,
+        Question::UnlockBinlogStatus,
         Question::BackupLock,
         Question::XaStart,
         Question::XaEnd,
@@ -171,6 +185,11 @@ impl Question {
                 "SET SESSION wait_timeout = 28800"
             }
             Question::Session => SESSION,
+            Question::Admission => {
+                let locks = (1..=OBSERVERS_MAX)
+                    .map(|number| format!("GET_LOCK('kingbus_check_{number}', 0)"));
+                return Some(format!("SELECT {}", locks.collect::<Vec<_>>().join(" OR ")));
+            }
             Question::Identity => return Some(identity("server_uuid")),
             Question::MariadbIdentity => {
                 return (seen.version.is_empty() || seen.is_mariadb())
@@ -216,8 +235,19 @@ impl Question {
                 return Some(format!("{SESSIONS} LIMIT {SESSIONS_MAX}"));
             }
             // It needs the binlog's lock, which a rotation holds while it waits for stuck commits.
-            Question::BinlogFilters if details.sessions && seen.waiting_commits() > 0 => {
+            Question::LockBinlogStatus | Question::BinlogFilters | Question::UnlockBinlogStatus
+                if details.sessions && seen.waiting_commits() > 0
+                    || seen.binlog_reader.is_some() =>
+            {
                 return None;
+            }
+            Question::LockBinlogStatus => {
+                return Some(format!(
+                    "SELECT GET_LOCK('{BINLOG_LOCK}', 0), IS_USED_LOCK('{BINLOG_LOCK}')"
+                ));
+            }
+            Question::UnlockBinlogStatus => {
+                return Some(format!("DO RELEASE_LOCK('{BINLOG_LOCK}')"));
             }
             Question::BinlogFilters => seen.release().show_binlog_status(),
             Question::OpenWrites if details.transactions && seen.has(Privilege::Process) => {
@@ -250,6 +280,11 @@ impl Question {
     pub fn record(self, seen: &mut Observation, reply: Reply) -> Result<(), String> {
         match reply {
             Reply::Error { code, message } => self.refused(seen, code, &message),
+            Reply::Rows { rows, .. } if self == Question::Admission && rows == [["0"]] => {
+                Err(format!(
+                    "{OBSERVERS_MAX} earlier checks are still hanging there. See SHOW PROCESSLIST"
+                ))
+            }
             Reply::Done => self.parse(seen, &[], &[]).ok_or_else(|| self.malformed()),
             Reply::Rows { columns, rows } => self
                 .parse(seen, &columns, &rows)
@@ -268,6 +303,11 @@ impl Question {
                 group.is_online = Some(false)
             }
             (Question::Identity, _) if code == UNKNOWN_VARIABLE => {}
+            // A server without user-level locks can still be observed.
+            (
+                Question::Admission | Question::LockBinlogStatus | Question::UnlockBinlogStatus,
+                _,
+            ) => {}
             (Question::BackupLock, _) if code == NO_SUCH_CHANNEL => {}
             (Question::BackupLock, _) if code == LOCKED_FOR_BACKUP => {
                 seen.lock = Some(Lock::Backup)
@@ -304,6 +344,8 @@ impl Question {
         let firsts = || rows.iter().filter_map(|row| row.first());
         match self {
             Question::Session
+            | Question::Admission
+            | Question::UnlockBinlogStatus
             | Question::FixClock
             | Question::ResetClock
             | Question::BackupLock
@@ -378,6 +420,12 @@ impl Question {
             Question::Membership => seen.group.as_mut()?.is_online = Some(true),
             Question::Sessions => {
                 seen.sessions = Some(rows.iter().map(|row| session(row)).collect::<Option<_>>()?)
+            }
+            Question::LockBinlogStatus => {
+                let [is_taken, holder] = rows.first()?.as_slice() else {
+                    return None;
+                };
+                seen.binlog_reader = holder.parse().ok().filter(|_| is_taken != "1");
             }
             Question::BinlogFilters => {
                 let row = rows

@@ -63,6 +63,10 @@ impl Work {
         )
     }
 
+    pub(super) fn is_writing_binlog(&self) -> bool {
+        matches!(self, Work::Flushing { holds_lock: true })
+    }
+
     fn blocks_read_only(&self) -> bool {
         matches!(
             self,
@@ -162,6 +166,11 @@ impl Server {
         self.works().any(|work| matches!(work, Work::Rotating))
     }
 
+    /// Whether a rotation, or a commit that waits for disk space, holds the binlog's lock.
+    fn is_binlog_locked(&self) -> bool {
+        self.is_rotating() || self.is_disk_full && self.works().any(Work::is_writing_binlog)
+    }
+
     pub(super) fn begin_work(
         &mut self,
         id: SessionId,
@@ -220,7 +229,7 @@ impl Server {
             }),
             Work::Writing { until_ms } if until_ms > now_ms => return false,
             Work::Writing { .. } if session.is_in_transaction => Err(Reply::Done),
-            Work::Flushing { holds_lock: true } if self.is_rotating() => return false,
+            Work::Flushing { holds_lock: true } if self.is_binlog_locked() => return false,
             Work::Writing { .. } | Work::Flushing { holds_lock: false } => {
                 Ok(Work::Flushing { holds_lock: true })
             }
@@ -249,7 +258,7 @@ impl Server {
                 self.binlog.push(Entry::Rotation);
                 Err(Reply::Done)
             }
-            Work::ReadingBinlogStatus if self.is_rotating() => return false,
+            Work::ReadingBinlogStatus if self.is_binlog_locked() => return false,
             Work::ReadingBinlogStatus => Err(self.binlog_status()),
             Work::Stopping { channel, receiver } if !self.stop_applier(&channel, receiver) => {
                 return false;

@@ -146,6 +146,8 @@ pub struct Server {
     pub accounts: BTreeMap<String, Account>,
     /// The connection slots that other clients have left.
     pub slots: Slots,
+    /// Whether writes to the binlog wait for free space. A restart frees some.
+    pub is_disk_full: bool,
     pub channels: Vec<Channel>,
     pub group: Option<Group>,
     /// How long the applier takes for one transaction.
@@ -181,6 +183,7 @@ impl Server {
             options,
             accounts: BTreeMap::new(),
             slots: Slots::Free,
+            is_disk_full: false,
             channels: Vec::new(),
             group: None,
             apply_ms: 0,
@@ -237,6 +240,7 @@ impl Server {
     pub fn restart(&mut self) {
         self.kill();
         (self.is_up, self.slots) = (true, Slots::Free);
+        self.is_disk_full = false;
         self.started_s = (FIRST_SECOND + self.now_ms / 1_000).max(self.started_s + 1);
         self.executed.union(&self.logged);
         self.binlog.push(Entry::Rotation);

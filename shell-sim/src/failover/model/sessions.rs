@@ -196,8 +196,14 @@ impl Server {
 
     /// Closes the connection. What cannot be interrupted, such as a wait for semi-sync, continues.
     pub fn kill_session(&mut self, id: SessionId) {
+        // With a full disk, a real server aborts instead. This is the harder case of a disk that hangs.
+        let survives = |work: &Work| {
+            let needs_binlog =
+                work.is_writing_binlog() || matches!(work, Work::ReadingBinlogStatus);
+            work.survives_kill() || self.is_disk_full && needs_binlog
+        };
         match self.sessions.get_mut(&id) {
-            Some(session) if session.work.as_ref().is_some_and(Work::survives_kill) => {
+            Some(session) if session.work.as_ref().is_some_and(survives) => {
                 session.is_killed = true
             }
             Some(_) => self.end_session(id),

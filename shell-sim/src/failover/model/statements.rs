@@ -3,7 +3,7 @@
 use kingbus_core::source::Reply;
 
 use super::commits::Work;
-use super::{Server, SessionId, Version, error, syntax_error, value};
+use super::{Server, SessionId, Version, error, rows, syntax_error};
 
 /// A statement that the model does not implement. Only a real server can tell what it does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,14 +61,7 @@ impl Server {
                     .retain(|one, holder| (one.as_str(), *holder) != (name, id));
                 Ok(None)
             }
-            ("SELECT", _) if rest.starts_with("GET_LOCK") => {
-                let name = argument("GET_LOCK('", "', 0)")?.to_owned();
-                Err(value(if *self.user_locks.entry(name).or_insert(id) == id {
-                    "1"
-                } else {
-                    "0"
-                }))
-            }
+            ("SELECT", _) if rest.starts_with("GET_LOCK") => Err(self.get_lock(id, rest)?),
             ("SELECT", _) => {
                 let member = argument("group_replication_set_as_primary('", "')")?
                     .parse()
@@ -89,6 +82,24 @@ impl Server {
             }
             _ => return None,
         })
+    }
+
+    /// Evaluates calls of `GET_LOCK()` that are joined by `OR`, and perhaps an `IS_USED_LOCK()` after them.
+    fn get_lock(&mut self, id: SessionId, columns: &str) -> Option<Reply> {
+        let mut columns = columns.split(", IS_USED_LOCK('");
+        let mut is_taken = false;
+        for call in columns.next()?.split(" OR ") {
+            let name = call.strip_prefix("GET_LOCK('")?.strip_suffix("', 0)")?;
+            is_taken = *self.user_locks.entry(name.to_owned()).or_insert(id) == id;
+            if is_taken {
+                break;
+            }
+        }
+        let mut row = vec![u8::from(is_taken).to_string()];
+        if let Some(name) = columns.next() {
+            row.push(self.user_locks.get(name.strip_suffix("')")?)?.0.to_string());
+        }
+        Some(rows(&["taken", "holder"][..row.len()], vec![row]))
     }
 
     fn transaction(&mut self, id: SessionId, verb: &str) -> Option<Work> {

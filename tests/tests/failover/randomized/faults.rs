@@ -34,7 +34,7 @@ const STATEMENTS: [&str; 8] = [
     "STOP REPLICA",
     "RESET REPLICA",
     "START REPLICA",
-    "GET_LOCK",
+    "GET_LOCK('kingbus_failover",
 ];
 
 /// How a server becomes unavailable.
