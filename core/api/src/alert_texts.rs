@@ -266,9 +266,9 @@ impl Kind {
                 "no-writable-server",
                 Critical,
                 "Applications cannot write to the source.",
-                "If a switchover is in progress, let it finish. Otherwise, make the source writable with \
-                 `SET GLOBAL read_only = OFF`, end the session that holds a lock, or replace the source \
-                 with `kingbus switchover`.",
+                "If a switchover is in progress, let it finish. Otherwise, make the source writable with `SET GLOBAL read_only = OFF`, end the \
+                 session that holds a lock, free up its disk, or replace the source with `kingbus \
+                 switchover`.",
             ),
             Kind::SemiSyncLost => (
                 "semi-sync-lost",

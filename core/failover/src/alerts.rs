@@ -207,6 +207,12 @@ fn id_conflict(view: &View<'_>, replica: &Replica) -> Option<Condition> {
 }
 
 fn locked(topology: Topology<'_>, source: &Server) -> Option<String> {
+    if topology.is_source_stalled() {
+        return Some(format!(
+            "The source {source} cannot commit, because writes to its binlog hang. Check whether its disk \
+             is full."
+        ));
+    }
     let since = topology.source_watch()?.locked_since?;
     (topology.view.ms_since(since) > STEP_MS_MAX).then(|| {
         format!(
@@ -337,6 +343,9 @@ fn diverged(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<St
 
 /// Explains why a server could not be made read-only, and what to do about it.
 pub(crate) fn fence_error(watch: &Watch) -> String {
+    if watch.stalled_since().is_some() {
+        return "writes to its binlog hang. Stop it with SIGKILL, and check whether its disk is full.".to_owned();
+    }
     if let Some(Session { id, client, .. }) = watch.current().and_then(|seen| unkillable(seen)) {
         return format!(
             "session {id} ({client}) may be committing, and kingbus needs SYSTEM_USER to end it. Run KILL \

@@ -26,6 +26,10 @@ const RETRY_MS: u64 = 30_000;
 /// two that fail slowly would take turns forever.
 const PENALTY_MS: u64 = 600_000;
 
+/// A stalled source is not replaced sooner than this, because writing one huge transaction to the binlog
+/// looks the same.
+const STALL_MS_MIN: u64 = 30_000;
+
 /// What this leader has tried without success.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Setbacks {
@@ -38,6 +42,8 @@ pub(crate) struct Setbacks {
 pub(crate) enum Problem {
     /// No voter gets any answer from it.
     Unreachable,
+    /// It answers, but cannot write its binlog.
+    Stalled,
     /// It has lost its own transactions.
     Refused,
     /// It is read-only or has left its group, and somebody else may promote another server.
@@ -76,6 +82,12 @@ impl Chooser<'_> {
             ));
         }
         let seen = watch.current()?;
+        if let Some(since) = watch
+            .stalled_since()
+            .filter(|_| seen.is_writable() && seen.group.is_none())
+        {
+            return Some((Problem::Stalled, since));
+        }
         let has_left = seen
             .group
             .as_ref()
@@ -89,6 +101,9 @@ impl Chooser<'_> {
         let (Some((problem, since)), Some(after_ms)) = (self.problem(), policy.after_ms) else {
             return Verdict::NotDue;
         };
+        if problem == Problem::Stalled && view.ms_since(since) < STALL_MS_MIN {
+            return Verdict::NotDue;
+        }
         // The choice must see what each candidate has received from the source until the end.
         let is_checked = self
             .topology
@@ -114,7 +129,7 @@ impl Chooser<'_> {
             return Verdict::Blocked("The failover will be retried in 30 s.".to_owned());
         }
         let cause = match problem {
-            Problem::Unreachable => Cause::Unreachable,
+            Problem::Unreachable | Problem::Stalled => Cause::Unreachable,
             Problem::Refused => Cause::Unusable,
             Problem::Demoted => Cause::Switchover,
         };
@@ -146,7 +161,7 @@ impl Chooser<'_> {
         let topology = self.topology;
         let source_is_gone = topology
             .source_watch()
-            .is_some_and(|watch| watch.is_silent());
+            .is_some_and(|watch| watch.is_silent() || watch.stalled_since().is_some());
         let ranked = topology.view.candidates().iter().filter_map(|candidate| {
             let server = candidate.definition.server();
             let seen = topology
@@ -224,6 +239,13 @@ impl Chooser<'_> {
         if view.applied.catalog.paused {
             let text = "Replication is paused. Run `kingbus source resume` first.";
             checks.forbid(CheckCode::NotStreaming, text.to_owned());
+        } else if matches!(
+            self.problem(),
+            Some((Problem::Unreachable | Problem::Stalled, _))
+        ) {
+            if let Some(obstacle) = to.and_then(|to| self.obstacle_to_failover(to)) {
+                checks.block(CheckCode::DataLoss, obstacle);
+            }
         } else if let Some(seen) = watch.and_then(|watch| watch.current()) {
             if view.stream == Stream::Down {
                 let text = "The source is running, but kingbus is not replicating from it. \
@@ -245,10 +267,6 @@ impl Chooser<'_> {
                 checks.block(CheckCode::Xa, text);
             }
             return (Cause::Switchover, checks);
-        } else if matches!(self.problem(), Some((Problem::Unreachable, _))) {
-            if let Some(obstacle) = to.and_then(|to| self.obstacle_to_failover(to)) {
-                checks.block(CheckCode::DataLoss, obstacle);
-            }
         } else if let Some(error) = watch.and_then(|watch| watch.error()) {
             let text = format!(
                 "The source may be taking writes, and cannot be made read-only: {error}. Forcing the \

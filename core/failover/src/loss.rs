@@ -22,13 +22,21 @@ impl Chooser<'_> {
         }
     }
 
-    /// Explains why replacing an unreachable source by `to` could lose transactions.
+    /// Explains why replacing an unreachable or stalled source by `to` could lose transactions.
     pub(crate) fn obstacle_to_failover(&self, to: &Server) -> Option<String> {
         let topology = self.topology;
         let target = topology.servers.get(to)?.seen.as_ref()?;
         // A group does not elect a member that is missing a committed transaction.
         if topology.is_in_source_group(target) {
             return None;
+        }
+        let is_stalled = topology.is_source_stalled();
+        if is_stalled && !topology.view.intents.source.waits_forever && !topology.view.hooks.fences
+        {
+            let text = "The source cannot write its binlog, and has no fence for the commits that are \
+                        waiting. Free up its disk, or stop it with SIGKILL so that it can be \
+                        replaced.";
+            return Some(text.to_owned());
         }
         let connected = topology.others().find(|(_, watch)| {
             let mut channels = watch
@@ -37,7 +45,7 @@ impl Chooser<'_> {
                 .flat_map(|seen| seen.channels.iter().flatten());
             channels.any(|one| one.is_connected && topology.is_direct(one))
         });
-        if let Some((witness, _)) = connected {
+        if let Some((witness, _)) = connected.filter(|_| !is_stalled) {
             return Some(format!(
                 "{witness} is still connected to the source, which may be alive."
             ));

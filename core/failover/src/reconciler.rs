@@ -160,6 +160,11 @@ impl Reconciler {
             .filter(|_| watch.current().is_some() || watch.is_silent())
     }
 
+    /// Whether the source answers, but cannot write its binlog.
+    pub fn is_source_stalled(&self, view: &View<'_>) -> bool {
+        self.topology(view).is_source_stalled()
+    }
+
     /// Adopts the leader's report of whether the cluster is current with `source`.
     pub fn leader_reported(
         &mut self,

@@ -16,6 +16,10 @@ use crate::mysql::{
 /// Maximum number of watched servers: the source, the candidates and the former sources.
 pub const SERVERS_MAX: usize = 1 + 2 * CANDIDATES_MAX;
 
+/// A binlog is stalled once the same check has waited this long for it. The idle session of a lost leader
+/// ends sooner.
+const STALLED_MS: u64 = 5_000;
+
 pub(crate) type Servers = BTreeMap<Server, Watch>;
 
 /// The leader's knowledge of one server.
@@ -43,6 +47,8 @@ pub(crate) struct Watch {
     pub(crate) writable_until: Tick,
     /// Since when its commits have been locked out.
     pub(crate) locked_since: Option<Tick>,
+    /// Since when the same check has been waiting for its binlog.
+    pub(crate) binlog_busy_since: Option<Tick>,
     /// Since when its channel has been failing.
     pub(crate) failing_since: Option<Tick>,
     /// When its executed set last changed.
@@ -88,6 +94,13 @@ impl Watch {
     /// Whether the latest visit was started at or after `at`.
     pub(crate) fn is_as_of(&self, at: Tick) -> bool {
         self.asked_at >= Some(at)
+    }
+
+    /// Returns since when the server has been unable to write its binlog, and so to commit.
+    pub(crate) fn stalled_since(&self) -> Option<Tick> {
+        self.current()?;
+        self.binlog_busy_since
+            .filter(|since| self.is_as_of(since.after_ms(STALLED_MS)))
     }
 
     pub(crate) fn is_changing(&self) -> bool {
@@ -174,6 +187,12 @@ impl Watch {
         if seen.binlog_filters.is_none() {
             seen.binlog_filters = same_boot.and_then(|before| before.binlog_filters.clone());
         }
+        // A rotation also holds the binlog while commits wait for semi-sync, which is not the server's fault.
+        let is_busy = seen.binlog_reader.is_some() && seen.waiting_commits() == 0;
+        let is_same_wait =
+            same_boot.is_some_and(|before| before.binlog_reader == seen.binlog_reader);
+        let since = self.binlog_busy_since.filter(|_| is_same_wait);
+        self.binlog_busy_since = is_busy.then(|| since.unwrap_or(now));
         self.started_writable &= seen.is_writable();
         self.writable_since = seen
             .is_writable()

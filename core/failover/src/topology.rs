@@ -33,6 +33,11 @@ impl<'a> Topology<'a> {
         self.source_watch()?.seen.as_ref()
     }
 
+    pub(crate) fn is_source_stalled(&self) -> bool {
+        self.source_watch()
+            .is_some_and(|watch| watch.stalled_since().is_some())
+    }
+
     pub(crate) fn current(&self, server: &Server) -> Option<&'a Arc<Observation>> {
         self.servers.get(server)?.current()
     }

@@ -129,6 +129,14 @@ impl Plan {
         if !is_group {
             plan.add_habits(&mut Rng::new(seed, "habits", 0));
         }
+        if !is_group && Rng::new(seed, "full disk", 0).chance(30_000) {
+            plan.faults.push(Fault {
+                at_ms: plan.faults_ms,
+                trigger: None,
+                what: What::FillDisk,
+                for_ms: 55_000,
+            });
+        }
         plan.faults.sort_by_key(|fault| fault.at_ms);
         plan
     }

@@ -156,6 +156,8 @@ pub enum What {
     },
     /// The primary never comes back.
     Destroy,
+    /// The primary cannot write its binlog.
+    FillDisk,
     Freeze(Which),
     Partition(Nodes, Which),
     /// kingbus's connections are closed, and new ones are refused with error 1040.

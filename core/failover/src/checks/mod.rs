@@ -325,6 +325,10 @@ impl Checker<'_> {
     }
 
     fn locks(&mut self) {
+        if self.topology.servers[self.server].stalled_since().is_some() {
+            let text = "Cannot write its binlog. Check whether its disk is full.";
+            self.checks.block(CheckCode::Locked, text.to_owned());
+        }
         let text = match self.seen.lock {
             Some(Lock::Commits) => {
                 "Cannot commit, because a session holds FLUSH TABLES WITH READ LOCK or a backup lock."

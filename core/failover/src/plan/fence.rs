@@ -160,7 +160,9 @@ impl Planner<'_> {
         // While a visit hangs, the server is as good as silent.
         let is_recent =
             self.view.ms_since(watch.finished_at) <= RECENT_MS || watch.running.is_some();
-        let can_evict = seen.can_go_offline() && seen.has(Privilege::Process);
+        let can_evict = seen.can_go_offline()
+            && seen.has(Privilege::Process)
+            && watch.stalled_since().is_none();
         let tries_to_fence = seen.is_writable() && can_evict && self.step_ms() < EVICTION_MS_MAX;
         match fence {
             _ if seen.group.is_some() => true,

@@ -145,7 +145,8 @@ impl Planner<'_> {
                 obstacle.map(|text| format!("The `fence` hook has run, and is not undone. {text}"))
             }
             (Cause::Unreachable, _)
-                if matches!(watch.reach, Reach::Observed | Reach::Answered(_)) =>
+                if matches!(watch.reach, Reach::Observed | Reach::Answered(_))
+                    && watch.stalled_since().is_none() =>
             {
                 Some("It is reachable again.".to_owned())
             }

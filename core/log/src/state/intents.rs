@@ -74,7 +74,7 @@ pub struct Operation {
 pub enum Cause {
     /// The source is alive, and is drained first.
     Switchover,
-    /// Nobody can reach the source.
+    /// Nobody can reach the source, or it cannot write its binlog.
     Unreachable,
     /// The source has nothing more to deliver: it is refused, or its promotion never began.
     Unusable,

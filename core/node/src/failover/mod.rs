@@ -48,6 +48,11 @@ impl Failover {
             .login_not_refused_at(&node.applied.catalog.source.as_ref()?.server())
     }
 
+    pub(crate) fn is_source_stalled(&self, node: &NodeState, ingest: &Ingest) -> bool {
+        self.reconciler
+            .is_source_stalled(&view(node, ingest, self.intents(node)))
+    }
+
     pub(crate) fn set_replicas(&mut self, replicas: Vec<Replica>) {
         self.reconciler.set_replicas(replicas);
     }

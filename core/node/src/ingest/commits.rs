@@ -121,8 +121,8 @@ impl Ingest {
                  source set --semi-sync`".to_owned()
             }
             (Commits::Blocked, SourceState::Streaming) => {
-                "a commit has been waiting for several seconds. Either a quorum has not stored it, or the \
-                 source requires more than one acknowledgement"
+                "a commit has been waiting for several seconds. A quorum has not stored it, the source's \
+                 disk is full, or the source requires more than one acknowledgement"
                     .to_owned()
             }
             (Commits::Blocked, _) => "kingbus is not replicating from it. See the error of the \

@@ -50,6 +50,8 @@ impl Reporter<'_> {
         if corrupt.is_none()
             && !outside
             && let Some(text) = self.ingest.blocked_commits(self.node, self.consensus)
+            // That has its own alert, and disabling semi-sync would only remove the fence.
+            && !self.failover.is_source_stalled(self.node, self.ingest)
         {
             add(Kind::CommitsBlocked, text);
         }

@@ -31,6 +31,8 @@ pub(super) struct Exposure {
     pub(super) was_primary: bool,
     /// Whether it has been unreachable since it last delivered a transaction.
     pub(super) was_unreachable: bool,
+    /// Whether its disk has been full since then.
+    was_full: bool,
     /// Whether it is unreachable now.
     pub(super) is_unreachable: bool,
     /// Whether it has forgotten its fence in a restart.
@@ -52,6 +54,7 @@ impl Exposure {
 
     pub(super) fn delivered(&mut self) {
         (self.was_unreachable, self.has_forgotten) = (self.is_unreachable, false);
+        self.was_full = false;
     }
 }
 
@@ -76,6 +79,7 @@ impl World {
             let exposure = &mut self.oracles.servers[server];
             exposure.is_unreachable = is_unreachable && leader.is_some();
             exposure.was_unreachable |= exposure.is_unreachable;
+            exposure.was_full |= model.is_disk_full;
             exposure.answering_ms = if answers {
                 exposure.answering_ms + TICK_MS
             } else {
@@ -146,6 +150,9 @@ impl World {
             }
             let has_semi_sync_fence = self.must_wait(server) && self.can_persist(server);
             let wrong = match exposure.was_unreachable {
+                false if exposure.was_full && has_semi_sync_fence && !self.plan.hooks.fences => {
+                    continue;
+                }
                 false => "it was never unreachable",
                 true if self.plan.hooks.fences => "the fence hook has not run",
                 true if has_semi_sync_fence => continue,

@@ -106,6 +106,12 @@ impl World {
                 self.machines[primary].is_destroyed = true;
                 self.kill_server(primary, 0);
             }
+            What::FillDisk => {
+                self.machines[primary].server.is_disk_full = true;
+                self.disturb(for_ms, move |world| {
+                    world.machines[primary].server.is_disk_full = false
+                });
+            }
             What::Freeze(server) => self.silence(of(server), for_ms),
             What::Partition(nodes, server) => {
                 for (node, server) in self.nodes(nodes).into_iter().map(|node| (node, of(server))) {
