@@ -338,7 +338,7 @@ impl Chooser<'_> {
             let seen = topology
                 .current(&source)
                 .filter(|seen| seen.group.is_none())?;
-            checks::obstacle_to_connect(topology.view, seen, topology.own_channel(&source, seen))
+            checks::obstacle_to_connect(topology, seen, topology.own_channel(&source, seen))
         });
         if let Some(obstacle) = obstacle {
             checks.block(

@@ -142,6 +142,24 @@ impl<'a> Topology<'a> {
         channel.source_uuid.is_some_and(|uuid| own.contains(&uuid))
     }
 
+    /// Whether a channel can be moved to another node with the account and the options that it has. One that
+    /// was just moved has no UUID.
+    pub(crate) fn is_movable(&self, channel: &Channel) -> bool {
+        let is_watched = self
+            .servers
+            .keys()
+            .any(|server| server.host == channel.host && server.port == channel.port);
+        let is_from_node =
+            self.is_from_store(channel) || channel.source_uuid.is_none() && !is_watched;
+        is_from_node && channel.auto_position && !channel.is_denied
+    }
+
+    /// Whether a channel is pointed at this node with its own account, because `replicas.user` would fail.
+    pub(crate) fn keeps_account(&self, channel: &Channel) -> bool {
+        let logins = self.view.logins;
+        (logins.is_private || logins.has_long_password) && self.is_movable(channel)
+    }
+
     /// Whether a channel bypasses kingbus and replicates from the source.
     pub(crate) fn is_direct(&self, channel: &Channel) -> bool {
         channel.source_uuid.is_some() && channel.source_uuid == self.source_uuid()

@@ -47,6 +47,8 @@ pub struct View<'a> {
 pub struct LoginRules {
     /// Whether the replication password is too long for a MySQL replica.
     pub has_long_password: bool,
+    /// Whether this stream accepts only its own accounts, whose passwords kingbus does not know.
+    pub is_private: bool,
     pub requires_tls: bool,
     pub requires_certificate: bool,
 }

@@ -39,8 +39,8 @@ fn candidate_that_cannot_be_connected_to_kingbus_is_blocked() {
         set.reconfigure("", "");
     };
     set_password(&mut set, &"x".repeat(33));
-    wait_checks(&set, &[], &["catch_up"]);
     set.servers[1].run_translated(&["STOP REPLICA", "RESET REPLICA ALL"]);
+    wait_checks(&set, &[], &["catch_up", "not_replicating"]);
     write(&set.servers[0]);
     wait_checks(&set, &["catch_up"], &["not_replicating"]);
     set_password(&mut set, "repl");

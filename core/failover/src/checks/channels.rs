@@ -6,7 +6,6 @@ use kingbus_base::injected::{Bug, injected};
 use super::Checker;
 use crate::mysql::{Channel, Observation};
 use crate::topology::Topology;
-use crate::view::View;
 
 impl Checker<'_> {
     pub(super) fn channels(&mut self) {
@@ -73,7 +72,7 @@ impl Checker<'_> {
                 kingbus, that verification is turned off.";
             self.checks.warn(CheckCode::Tls, text.to_owned());
         }
-        let Some(obstacle) = obstacle_to_connect(topology.view, seen, channel) else {
+        let Some(obstacle) = obstacle_to_connect(topology, seen, channel) else {
             return;
         };
         let text = format!("Cannot be connected to kingbus to catch up: {obstacle}");
@@ -93,14 +92,22 @@ impl Checker<'_> {
 
 /// Explains why a server cannot replicate from this node, through `channel` or else a new one.
 pub(crate) fn obstacle_to_connect(
-    view: &View<'_>,
+    topology: Topology<'_>,
     seen: &Observation,
     channel: Option<&Channel>,
 ) -> Option<&'static str> {
     let has_one_channel_only = ["source_info_repository", "relay_log_info_repository"]
         .into_iter()
         .any(|name| seen.variable(name) == "FILE");
-    if view.logins.has_long_password {
+    let view = topology.view;
+    if channel.is_some_and(|channel| topology.keeps_account(channel)) {
+        None
+    } else if view.logins.is_private {
+        Some(
+            "replicas.all_streams is false, so replicas.user cannot log in to this stream. Make the server \
+             a replica of kingbus with one of the stream's accounts.",
+        )
+    } else if view.logins.has_long_password {
         Some(
             "replicas.password is longer than the 32 bytes that MySQL accepts. Shorten it on every node.",
         )

@@ -11,6 +11,10 @@ use serde::Serialize;
 
 use super::observation::{ENABLED, TIMEOUT, WAIT_COUNT, WAIT_NO_REPLICA, WAIT_POINT};
 
+/// The retry options of a channel that kingbus configures.
+pub(super) const CONNECT_RETRY: &str = "1";
+pub(super) const RETRY_COUNT: &str = "86400";
+
 /// One change to a server. Channels are identified by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Action {
@@ -37,6 +41,12 @@ pub enum Action {
     Stop(String, Threads),
     /// Point a stopped or new channel at the node that executes the action.
     Connect(String),
+    /// Point only the stopped receiver of a channel at that node. On MySQL, a running applier keeps its
+    /// relay log.
+    Redirect {
+        channel: String,
+        keeps_account: bool,
+    },
     /// Remove the TLS files that a stopped channel needed for another server.
     ClearTls {
         channel: String,
@@ -156,7 +166,23 @@ impl Action {
             Action::Stop(name, threads) => {
                 format!("STOP {replica}{}{}", threads.sql(), dialect.channel(name))
             }
-            Action::Connect(name) => connect(name, dialect, store),
+            Action::Connect(name) => {
+                let position = if dialect.release.flavor().is_mariadb() {
+                    ("USE_GTID", "slave_pos")
+                } else {
+                    ("AUTO_POSITION", "1")
+                };
+                let mut options = login_options(dialect, store);
+                options.push((position.0, position.1.to_owned()));
+                change_source(name, dialect, store, options)
+            }
+            Action::Redirect {
+                channel,
+                keeps_account: true,
+            } => change_source(channel, dialect, store, Vec::new()),
+            Action::Redirect { channel, .. } => {
+                change_source(channel, dialect, store, login_options(dialect, store))
+            }
             Action::ResumeAfterBinlog(name) => format!(
                 "CHANGE MASTER TO MASTER_DEMOTE_TO_SLAVE = 1{}",
                 dialect.channel(name)
@@ -249,38 +275,46 @@ fn clear_tls(name: &str, keeps_certificate: bool, dialect: Dialect) -> String {
     )
 }
 
-fn connect(name: &str, dialect: Dialect, store: &StoreAccount) -> String {
-    let is_mariadb = dialect.release.flavor().is_mariadb();
+/// An option of a channel without its prefix, and its value.
+type ChannelOption = (&'static str, String);
+
+fn change_source(
+    name: &str,
+    dialect: Dialect,
+    store: &StoreAccount,
+    options: Vec<ChannelOption>,
+) -> String {
     let (verb, source) = dialect.release.change_source();
-    let options = [
+    let address = [
         ("HOST", quoted(&store.host)),
         ("PORT", store.port.to_string()),
-        ("USER", quoted(&store.user)),
-        ("PASSWORD", quoted(&store.password)),
-        if is_mariadb {
-            ("USE_GTID", "slave_pos".to_owned())
-        } else {
-            ("AUTO_POSITION", "1".to_owned())
-        },
-        ("SSL", u8::from(dialect.has_modern_tls).to_string()),
-        ("CONNECT_RETRY", "1".to_owned()),
-        if is_mariadb {
-            ("SSL_VERIFY_SERVER_CERT", "0".to_owned())
-        } else {
-            ("RETRY_COUNT", "86400".to_owned())
-        },
     ];
-    let compression = store
-        .compression
-        .as_ref()
-        .filter(|_| dialect.release.has_compression_algorithms());
-    let options = options
+    let options: Vec<_> = address
         .into_iter()
-        .chain(compression.map(|all| ("COMPRESSION_ALGORITHMS", quoted(all))));
-    let options: Vec<_> = options
+        .chain(options)
         .map(|(option, value)| format!("{source}_{option} = {value}"))
         .collect();
     format!("{verb} {}{}", options.join(", "), dialect.channel(name))
+}
+
+fn login_options(dialect: Dialect, store: &StoreAccount) -> Vec<ChannelOption> {
+    let mut options = vec![
+        ("USER", quoted(&store.user)),
+        ("PASSWORD", quoted(&store.password)),
+        ("SSL", u8::from(dialect.has_modern_tls).to_string()),
+        ("CONNECT_RETRY", CONNECT_RETRY.to_owned()),
+        if dialect.release.flavor().is_mariadb() {
+            ("SSL_VERIFY_SERVER_CERT", "0".to_owned())
+        } else {
+            ("RETRY_COUNT", RETRY_COUNT.to_owned())
+        },
+    ];
+    if let Some(algorithms) = &store.compression
+        && dialect.release.has_compression_algorithms()
+    {
+        options.push(("COMPRESSION_ALGORITHMS", quoted(algorithms)));
+    }
+    options
 }
 
 fn on_off(is_on: bool) -> &'static str {
@@ -313,7 +347,9 @@ impl fmt::Display for Action {
             }
             Action::Start(name, _) => write!(f, "start channel {name:?}"),
             Action::Stop(name, _) => write!(f, "stop channel {name:?}"),
-            Action::Connect(name) => write!(f, "point channel {name:?} at this node"),
+            Action::Connect(name) | Action::Redirect { channel: name, .. } => {
+                write!(f, "point channel {name:?} at this node")
+            }
             Action::ResumeAfterBinlog(name) => {
                 write!(f, "set MASTER_DEMOTE_TO_SLAVE for channel {name:?}")
             }

@@ -142,6 +142,8 @@ pub struct Channel {
     pub auto_position: bool,
     /// Whether its relay log has events that are not applied, if only part of a transaction.
     pub has_unapplied_events: bool,
+    /// Whether it has the retry options that kingbus sets, as far as the server shows them.
+    pub has_our_options: bool,
 }
 
 /// A server's place in a replication group.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 
+use super::action::{CONNECT_RETRY, RETRY_COUNT};
 use super::observation::{Channel, OpenWrites, Session};
 use super::{printable, without_literals};
 
@@ -97,6 +98,8 @@ pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         retrieved: text("retrieved_gtid_set").parse::<GtidSet>().ok()?,
         auto_position: text("auto_position") == "1" || !matches!(text("using_gtid"), "" | "No"),
         has_unapplied_events: !read.0.is_empty() && read != applied,
+        has_our_options: text("connect_retry") == CONNECT_RETRY
+            && (text("source_retry_count") == RETRY_COUNT || row.contains_key("connection_name")),
     };
     // Only MariaDB has this column.
     if let Some(name) = row.get("connection_name") {

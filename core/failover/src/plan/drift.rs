@@ -193,6 +193,10 @@ impl Planner<'_> {
                     .intents()
                     .set_channel_goal(server, ChannelGoal::RUNNING),
             }
+        } else if is_calm && self.move_to_this_node(server).is_some() {
+            // The intent restarts the receiver if the move is interrupted.
+            self.intents()
+                .set_channel_goal(server, ChannelGoal::RUNNING);
         } else if is_calm && !demoted.attaches && seen.is_fenced() {
             self.keep_applying(server);
             // DNS no longer lists it, and its fence needs no further attention.

@@ -10,6 +10,7 @@ mod operation;
 mod promotion;
 mod proof;
 mod redate;
+mod redirect;
 mod replication;
 mod start;
 

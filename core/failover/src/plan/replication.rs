@@ -15,27 +15,12 @@ impl Planner<'_> {
     pub(super) fn replicate(&mut self, server: &Server, seen: &Observation) -> bool {
         let channel = self.topology().own_channel(server, seen);
         let actions = match channel {
-            Some(channel)
-                if self.is_dead_end(server, seen, channel)
-                    || self.topology().is_tainted(seen, channel) =>
-            {
-                let name = &channel.name;
-                let stop = Action::Stop(name.clone(), Threads::Both);
-                // CHANGE REPLICATION SOURCE keeps the options that it does not name.
-                let has_files = channel.verifies_source || channel.has_certificate;
-                let clear = (has_files && !self.topology().is_from_store(channel)).then(|| {
-                    Action::ClearTls {
-                        channel: name.clone(),
-                        keeps_certificate: self.view.logins.requires_certificate,
-                    }
-                });
-                unblock_applier(seen)
-                    .into_iter()
-                    .chain([stop])
-                    .chain(clear)
-                    .chain(connect(name.clone(), seen))
-                    .collect()
+            Some(channel) if self.topology().is_tainted(seen, channel) => {
+                self.reconnect(seen, channel)
             }
+            Some(channel) if self.is_dead_end(server, seen, channel) => self
+                .discard_partial_transaction(server, seen, channel)
+                .unwrap_or_else(|| self.reconnect(seen, channel)),
             Some(_) | None => towards(ChannelGoal::RUNNING, seen, channel),
         };
         if actions.is_empty() {
@@ -86,7 +71,14 @@ impl Planner<'_> {
                 actions.push(Action::Start(channel.name.clone(), Threads::Applier));
             }
         }
-        let is_drained = actions.is_empty() && direct.into_iter().all(is_applied);
+        let is_all_applied = direct.into_iter().all(is_applied);
+        if actions.is_empty() && is_all_applied {
+            let mut channels = topology.own_channels(server, seen).into_iter();
+            let discard = channels
+                .find_map(|channel| self.discard_partial_transaction(server, seen, channel));
+            actions = discard.unwrap_or_default();
+        }
+        let is_drained = actions.is_empty() && is_all_applied;
         if !actions.is_empty() {
             self.change(server, seen, actions);
         }
@@ -112,7 +104,10 @@ impl Planner<'_> {
             return false;
         };
         let channel = self.topology().own_channel(server, &seen);
-        let actions = towards(goal, &seen, channel);
+        let moves = self
+            .move_to_this_node(server)
+            .filter(|_| goal == ChannelGoal::RUNNING);
+        let actions = moves.unwrap_or_else(|| towards(goal, &seen, channel));
         // A thread that fails again after it was started is left to the operator.
         let watch = self
             .watch(server)
@@ -175,7 +170,7 @@ pub(super) fn unblock_applier(seen: &Observation) -> Vec<Action> {
         .collect()
 }
 
-fn connect(name: String, seen: &Observation) -> Vec<Action> {
+pub(super) fn connect(name: String, seen: &Observation) -> Vec<Action> {
     let mut actions = vec![Action::Connect(name.clone())];
     actions.extend(
         seen.is_mariadb()

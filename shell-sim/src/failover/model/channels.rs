@@ -199,6 +199,39 @@ impl Server {
         Ok(())
     }
 
+    /// Executes a `CHANGE REPLICATION SOURCE` with only the receiver's options. While the applier runs,
+    /// the relay log is kept.
+    pub(super) fn redirect(
+        &mut self,
+        id: SessionId,
+        name: &str,
+        address: (&str, u16),
+        user: Option<String>,
+    ) -> Result<(), Reply> {
+        self.require(id, "REPLICATION_SLAVE_ADMIN")?;
+        for at in self.named(Some(name))? {
+            let channel = &mut self.channels[at];
+            let user = user.clone().unwrap_or_else(|| channel.user.clone());
+            if channel.receiver {
+                return Err(error(
+                    3021,
+                    "This operation cannot be performed with a running replica io thread",
+                ));
+            }
+            if !channel.applier {
+                return self.change_source(id, name, address, user);
+            }
+            if (channel.host.as_str(), channel.port) != address {
+                channel.source_uuid = None;
+            }
+            channel.host = address.0.to_owned();
+            channel.port = address.1;
+            channel.user = user;
+            self.record(id, Change::Channel(name.to_owned()));
+        }
+        Ok(())
+    }
+
     /// Executes a `CHANGE REPLICATION SOURCE` that only clears the TLS files of an existing channel.
     pub(super) fn clear_tls(&mut self, id: SessionId, name: &str) -> Result<(), Reply> {
         self.require(id, "REPLICATION_SLAVE_ADMIN")?;
@@ -255,7 +288,8 @@ impl Server {
 
     /// Executes `SHOW REPLICA STATUS`, with the columns that matter to failover.
     pub(super) fn replica_status(&self) -> Reply {
-        const NEW: [&str; 7] = [
+        const NEW: [&str; 8] = [
+            "Source_Retry_Count",
             "Source_SSL_CA_File",
             "Source_Host",
             "Source_Port",
@@ -264,7 +298,8 @@ impl Server {
             "Replica_IO_Running",
             "Replica_SQL_Running",
         ];
-        const OLD: [&str; 7] = [
+        const OLD: [&str; 8] = [
+            "Master_Retry_Count",
             "Master_SSL_CA_File",
             "Master_Host",
             "Master_Port",
@@ -273,7 +308,7 @@ impl Server {
             "Slave_IO_Running",
             "Slave_SQL_Running",
         ];
-        const REST: [&str; 9] = [
+        const REST: [&str; 10] = [
             "Last_IO_Errno",
             "Last_IO_Error",
             "Last_SQL_Errno",
@@ -283,6 +318,7 @@ impl Server {
             "Retrieved_Gtid_Set",
             "Channel_Name",
             "Auto_Position",
+            "Connect_Retry",
         ];
         let text = |code: Option<u16>, text: &str| code.map_or("", |_| text).to_owned();
         let row = |one: &Channel| {
@@ -292,6 +328,7 @@ impl Server {
                 (true, true) => "Yes",
             };
             vec![
+                "86400".to_owned(),
                 if one.has_ca { "ca.pem" } else { "" }.to_owned(),
                 one.host.clone(),
                 one.port.to_string(),
@@ -314,6 +351,7 @@ impl Server {
                 self.options.replicate_ignore_db.clone(),
                 one.retrieved.to_string(),
                 one.name.clone(),
+                "1".to_owned(),
                 "1".to_owned(),
             ]
         };

@@ -194,11 +194,14 @@ impl Server {
                     unquoted(option("_HOST = ")?)?,
                     option("_PORT = ")?.parse().ok()?,
                 );
-                let user = unquoted(option("_USER = ")?)?;
-                return Some(
-                    self.change_source(id, channel.unwrap_or_default(), (&host, port), user)
-                        .map(|()| None),
-                );
+                let user = option("_USER = ").and_then(unquoted);
+                let name = channel.unwrap_or_default();
+                let result = if rest.contains("_AUTO_POSITION = ") {
+                    self.change_source(id, name, (&host, port), user?)
+                } else {
+                    self.redirect(id, name, (&host, port), user)
+                };
+                return Some(result.map(|()| None));
             }
             ("START" | "STOP", "") => (true, true),
             ("START" | "STOP", "IO_THREAD") => (true, false),

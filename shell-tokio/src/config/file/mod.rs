@@ -84,6 +84,7 @@ pub(super) fn parse(
     let options = NodeOptions {
         logins: LoginRules {
             has_long_password,
+            is_private: false,
             requires_tls: replicas.requires_tls,
             requires_certificate: replicas.requires_certificate,
         },
