@@ -69,9 +69,6 @@ fn new_leader_falls_back_at_once_and_keeps_semi_sync() {
     assert!(restored_ms < failed_ms + 1_000, "{story:#?}");
     let disabled_ms = at_ms("db1:3306: disable semi-sync");
     assert!(disabled_ms.is_none_or(|ms| ms > restored_ms), "{story:#?}");
-    // The hook fails there too, and the next attempt has to wait.
-    assert!(at_ms("Waiting up to 30 s").is_some());
-    assert!(at_ms("is still being replaced by db2:3306").is_some());
 }
 
 #[test]

@@ -155,10 +155,10 @@ fn webhook_vetoes_a_switchover_or_promotes() {
         write(&set.servers[0]);
     }
 
-    // The hook claims success without promoting the candidate, so the old source is promoted again.
+    // The hook claims success without promoting anything, so kingbus undoes its fence of the old source.
     let text = serve(
         &listener,
-        |body| promote(body, 0),
+        |_| 200,
         || {
             let text = set.source_fails(&["switch"]);
             wait_writable(&set, &[0]);
@@ -212,11 +212,17 @@ fn faulty_promote_hook_raises_only_true_alerts() {
 
     let broken = |body: &Value| if body["event"] == "promote" { 500 } else { 200 };
     let text = serve(&listener, broken, || {
-        let output = set.scratch.path().join("switchover");
-        let _command = set.cluster.nodes[0].spawn(&["switchover"], &output);
+        set.source_fails(&["switch"]);
+        wait_writable(&set, &[1]);
+        set.wait_source(1);
+        write(&set.servers[1]);
+
+        // Without the old source, there is nothing to fall back to.
+        set.wait_ready(0);
+        set.source(&["failover", "--after", "1s", "--promote"]);
+        set.servers[1].process().freeze();
         let text = set.wait_alert("no-writable-server", "its promotion is not complete");
-        // The candidate is tried again after 30 s.
-        wait::throughout("the alert stays", seconds(25), || {
+        wait::throughout("the alert stays", seconds(12), || {
             has_alert("no-writable-server")
         });
         text

@@ -65,6 +65,8 @@ pub(crate) struct Progress {
     long_write_since: Option<Tick>,
     has_rotated: bool,
     has_logged_wait: bool,
+    /// Whether the `promote` hook has left the source read-only.
+    has_hook_failed: bool,
     /// What the new source had executed before its first write.
     unwritten: Option<GtidSet>,
     /// The failure that was last written to the server log.

@@ -128,7 +128,18 @@ impl Planner<'_> {
     fn is_by_hook(&self, promotion: &Promotion, seen: &Observation) -> bool {
         let cannot_repair =
             promotion.persist.is_none() && !seen.has(Privilege::SystemVariablesAdmin);
+        let is_hook_over =
+            self.state.progress.has_hook_failed || promotion.stage == Stage::Finishing;
+        if is_hook_over && self.can_undo_fence(promotion, seen) {
+            return false;
+        }
         self.view.hooks.promotes && (promotion.origin.is_some() || cannot_repair)
+    }
+
+    /// Whether the source is the server that applications last wrote to, so that kingbus only has to undo
+    /// its own fence if the hook fails.
+    fn can_undo_fence(&self, promotion: &Promotion, seen: &Observation) -> bool {
+        promotion.origin == self.view.source() && seen.has(Privilege::SystemVariablesAdmin)
     }
 
     /// Returns the replaced source if it is back and fenced, has transactions that its successor does
@@ -272,6 +283,12 @@ impl Planner<'_> {
                 }
             }
             Some(_) if !is_recent => self.observe_now(source),
+            Some(_) if !seen.is_writable() && self.can_undo_fence(promotion, seen) => {
+                self.state.progress.has_hook_failed = true;
+                let text =
+                    format!("The `promote` hook has left {source} read-only. Undoing its fence");
+                self.log(true, text);
+            }
             Some(Ok(())) => {
                 return Err("It is still read-only after the `promote` hook.".to_owned());
             }
