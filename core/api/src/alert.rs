@@ -80,7 +80,7 @@ pub enum Kind {
     DataCorrupt,
     /// Part of the log is corrupt and no intact copy exists.
     DataLost,
-    /// Every failover candidate has a blocker.
+    /// A failover would not happen, usually because every candidate has a blocker.
     NoUsableCandidate,
     /// A server other than the source accepts writes.
     MultipleWritable,
@@ -122,7 +122,7 @@ pub enum Kind {
     QuorumInOneZone,
     /// Two streams have the same source.
     SourceShared,
-    /// A MariaDB source is set up in a way that weakens a guarantee.
+    /// The source is set up in a way that weakens a guarantee.
     SourceMisconfigured,
     /// A replica has the source's server ID or UUID.
     ReplicaIdConflict,

@@ -27,9 +27,11 @@ impl Kind {
                 Critical,
                 "Applications hang in COMMIT until the semi-sync timeout expires, unless another replica \
                  acknowledges.",
-                "Fix the cause that this alert names. To let commits continue unprotected, run `SET \
-                 GLOBAL rpl_semi_sync_source_enabled = OFF` on the source (`rpl_semi_sync_master_enabled` \
-                 with the older plugin).",
+                "Fix the cause that this alert names. To let commits continue unprotected, run `SET GLOBAL \
+                 rpl_semi_sync_source_enabled = OFF` on the source \
+                 (`rpl_semi_sync_master_enabled` with the older plugin). That and a clean \
+                 shutdown acknowledge commits that a failover would lose, so run `kingbus \
+                 failover disable` first if there is a quorum.",
             ),
             Kind::StoodDown => (
                 "stood-down",
@@ -75,7 +77,8 @@ impl Kind {
                  reconnect.",
                 "Fix the reported error. If the source is dead, check `kingbus candidates` and run \
                  `kingbus switchover`. Without candidates, configure a new source with `kingbus source \
-                 set`.",
+                 set`. To stop a source that is cut off, use SIGKILL or cut its power: a clean \
+                 shutdown acknowledges the commits that wait for semi-sync.",
             ),
             Kind::SourceRefused => (
                 "source-refused",
@@ -252,23 +255,25 @@ impl Kind {
                 "no-usable-candidate",
                 Warning,
                 "If the source fails now, no candidate replaces it.",
-                "Run `kingbus candidates` and fix the blockers, or add a candidate with `kingbus \
-                 candidates add`.",
+                "Fix the cause that the alert names. `kingbus candidates` lists all blockers, and \
+                 `kingbus candidates add` adds a candidate.",
             ),
             Kind::MultipleWritable => (
                 "multiple-writable-servers",
                 Critical,
                 "Writes to a server other than the source are not replicated, and the servers diverge.",
                 "Run `SET GLOBAL super_read_only = ON` (MariaDB: `read_only`) on every server except the \
-                 source. With `kingbus failover enable --promote`, kingbus does this itself.",
+                 source. With `kingbus failover enable --promote`, kingbus does this itself. If commits \
+                 wait for semi-sync there, stop the server with SIGKILL: a clean shutdown would \
+                 acknowledge them.",
             ),
             Kind::NoWritable => (
                 "no-writable-server",
                 Critical,
                 "Applications cannot write to the source.",
-                "If a switchover is in progress, let it finish. Otherwise, make the source writable with `SET GLOBAL read_only = OFF`, end the \
-                 session that holds a lock, free up its disk, or replace the source with `kingbus \
-                 switchover`.",
+                "If a switchover is in progress, let it finish. Otherwise, make the source writable \
+                 with `SET GLOBAL read_only = OFF`, end the session that holds a lock, free up its \
+                 disk, or replace the source with `kingbus switchover`.",
             ),
             Kind::SemiSyncLost => (
                 "semi-sync-lost",

@@ -1,13 +1,13 @@
 //! Evaluates the alert conditions about the source and the candidates.
 
 use kingbus_api::alert::Kind;
-use kingbus_api::failover::CheckCode;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Operation;
 
 use crate::checks::{self, gtids};
 use crate::choice::Verdict;
 use crate::mysql::{Observation, Privilege, Session};
+use crate::readiness;
 use crate::reconciler::Reconciler;
 use crate::servers::{Reach, Watch};
 use crate::topology::Topology;
@@ -44,7 +44,10 @@ impl Reconciler {
             return all;
         };
         add(Kind::FailoverBlocked, self.blocked_failover(view, &source));
-        add(Kind::NoUsableCandidate, no_usable_candidate(topology));
+        add(
+            Kind::NoUsableCandidate,
+            readiness::disarmed(self.chooser(view)),
+        );
         if let Some(seen) = topology.current(&source) {
             add(Kind::SourceLeftGroup, left_group(&source, seen));
             if view.manages_servers() {
@@ -61,6 +64,8 @@ impl Reconciler {
                 );
             }
         }
+        let risk = readiness::unsafe_promotion(topology);
+        all.extend(risk.map(|text| (Kind::SourceMisconfigured, source.to_string(), text)));
         // The list of replicas is a few seconds old, and may still have the one that was promoted.
         if view.ms_since(self.progress.since) > STEP_MS_MAX {
             let conflicts = topology
@@ -131,7 +136,7 @@ impl Reconciler {
         seen: &Observation,
     ) -> Option<String> {
         let (view, intents) = (topology.view, topology.view.intents);
-        let is_changing = intents.operation.is_some() || intents.promotion.is_some();
+        let is_changing = view.is_changing_source();
         // A source that is itself a replica or a secondary is read-only by design. One that
         // kingbus has ever promoted or restored is not such a replica.
         let own = topology.own_channels(source, seen);
@@ -220,37 +225,6 @@ fn locked(topology: Topology<'_>, source: &Server) -> Option<String> {
              backup lock. Find it with SHOW PROCESSLIST."
         )
     })
-}
-
-fn no_usable_candidate(topology: Topology<'_>) -> Option<String> {
-    let (view, source) = (topology.view, topology.view.source());
-    let policy = view.policy();
-    // Privileges to promote do not matter where another tool or the group promotes.
-    let follows =
-        policy.after_ms.is_some() && !policy.promotes || topology.source_group().is_some();
-    let mut reasons = Vec::new();
-    for server in view.candidates().iter().map(|one| one.definition.server()) {
-        if Some(&server) == source.as_ref() || server.is_service() {
-            continue;
-        }
-        let blockers = checks::candidate(topology, &server).blockers;
-        let blocker = blockers
-            .iter()
-            .find(|check| !follows || check.code != CheckCode::Privileges)?;
-        if blocker.code == CheckCode::NotChecked {
-            return None;
-        }
-        reasons.push(format!("{server}: {}", blocker.text));
-    }
-    match reasons.is_empty() {
-        true => policy
-            .after_ms
-            .map(|_| "Automatic failover is enabled, but there is no candidate.".to_owned()),
-        false => Some(format!(
-            "No failover candidate is usable. {}",
-            reasons[..reasons.len().min(3)].join(" ")
-        )),
-    }
 }
 
 fn left_group(source: &Server, seen: &Observation) -> Option<String> {

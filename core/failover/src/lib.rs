@@ -21,6 +21,7 @@ mod loss;
 pub mod mysql;
 mod plan;
 mod precautions;
+mod readiness;
 mod reconciler;
 mod servers;
 mod status;

@@ -1,7 +1,7 @@
 //! Reports the state of failover and of the candidates.
 
 use kingbus_api::failover::{
-    CandidateStatus, Check, CheckCode, FailoverStatus, Fence, HookStatus, OperationStatus, Step,
+    CandidateStatus, Check, CheckCode, FailoverStatus, HookStatus, OperationStatus, Step,
 };
 use kingbus_log::state::failover_state::{Candidate, Server};
 use kingbus_log::state::intents::{Phase, Stage};
@@ -9,8 +9,8 @@ use kingbus_log::state::intents::{Phase, Stage};
 use crate::checks::{self, Checks};
 use crate::choice::Chooser;
 use crate::hooks::HookEvent;
-use crate::mysql::Observation;
 use crate::precautions;
+use crate::readiness;
 use crate::reconciler::Reconciler;
 use crate::topology::Topology;
 use crate::view::View;
@@ -49,8 +49,7 @@ impl Reconciler {
             .map(|one| one.fence)
             .chain(intents.demoted.iter().map(|one| one.fence))
             .min();
-        (status.failover_fence, status.fence_risk) =
-            failover_fence(view, source.map(|seen| &**seen));
+        (status.failover_fence, status.fence_risk) = readiness::fence(topology);
         // A source that is being replaced or promoted is covered by the intents, which are more recent.
         let is_changing = status
             .operation
@@ -67,6 +66,9 @@ impl Reconciler {
             .source_warnings
             .extend(source.into_iter().flat_map(|seen| checks::unchecked(seen)));
         status.source_warnings.extend(feeding_channel(topology));
+        status
+            .source_warnings
+            .extend(readiness::unfenced_sources(topology));
         status.next = next.map(|server| server.to_string());
         status
     }
@@ -141,23 +143,6 @@ fn feeding_channel(topology: Topology<'_>) -> Option<Check> {
         ),
         forceable: true,
     })
-}
-
-fn failover_fence(view: &View<'_>, source: Option<&Observation>) -> (Fence, Option<String>) {
-    match source {
-        _ if view.hooks.fences => (Fence::Hook, None),
-        _ if view.intents.source.waits_forever => (Fence::SemiSync, None),
-        // The group fences its own members.
-        _ if view.intents.source.group.is_some() => (Fence::ReadOnly, None),
-        source => {
-            let gap = source.and_then(|seen| seen.semi_sync_gap(1));
-            let text = format!(
-                "An unreachable source could keep acknowledging writes after a failover{}.",
-                gap.map_or_else(String::new, |gap| format!(", because {gap}"))
-            );
-            (Fence::None, Some(text))
-        }
-    }
 }
 
 fn candidate_status(chooser: Chooser<'_>, candidate: &Candidate) -> CandidateStatus {

@@ -108,6 +108,10 @@ impl<'a> View<'a> {
             || intents.promotion.is_some()
     }
 
+    pub(crate) fn is_changing_source(&self) -> bool {
+        self.intents.operation.is_some() || self.intents.promotion.is_some()
+    }
+
     /// Returns the source, the candidates and the former sources. A server can occur repeatedly, and
     /// its first definition counts.
     pub(crate) fn definitions(&self) -> impl Iterator<Item = &'a SourceDefinition> + use<'a> {

@@ -1,14 +1,16 @@
 //! Implements `kingbus failover` and `kingbus switchover`.
 
 use std::cell::Cell;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use kingbus_core::api::failover::FailoverStatus;
+use kingbus_core::api::failover::{FailoverStatus, Fence};
 use kingbus_core::api::input::duration;
 use serde_json::{Value, json};
 
 use super::candidates::checked_status;
-use super::client::{Method, note};
+use super::client::{Client, Method, note};
 use super::interrupt::say_on_interrupt;
 use super::node_args::NodeArgs;
 use super::output::{detail, done, message, parse, response};
@@ -102,8 +104,16 @@ pub(super) fn set_policy(
     });
     let body = json!({ "after_ms": after_ms.transpose()?, "promotes": promotion.promote });
     let body = with_flags(body, &[("attach_old_source", promotion.attach_old_source)]);
-    node.client()?
-        .ask(Method::Put(body), "/v1/source/failover")?;
+    let client = node.client()?;
+    client.ask(Method::Put(body), "/v1/source/failover")?;
+    if after.is_some()
+        && promotion.promote
+        && let Some(risk) = fence_risk(&client)
+    {
+        return message(&format!(
+            "Enabled automatic failover.\nWarning: there is no fence. {risk}"
+        ));
+    }
     message(match (after, promotion.promote) {
         (None, _) => "Disabled automatic failover.",
         (Some(_), true) => "Enabled automatic failover.",
@@ -112,6 +122,23 @@ pub(super) fn set_policy(
              itself, add --promote."
         }
     })
+}
+
+/// Returns what a failover without a fence would lose. The leader may need another check to see a fence that
+/// was just set up. The policy is in effect, so an error here is left to the alerts.
+fn fence_risk(client: &Client) -> Option<String> {
+    const NEXT_CHECK: Duration = Duration::from_millis(3_500);
+    let start = Instant::now();
+    loop {
+        let status: FailoverStatus = client.get("/v1/source/candidates").ok()?;
+        if status.failover_fence != Fence::None {
+            return None;
+        }
+        if start.elapsed() > NEXT_CHECK {
+            return status.fence_risk;
+        }
+        sleep(Duration::from_millis(100));
+    }
 }
 
 impl SwitchoverArgs {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use kingbus_core::api::alert::{AlertStatus, Severity};
+use kingbus_core::api::failover::CheckCode;
 use kingbus_core::api::report::Report;
 use kingbus_core::api::states::{Commits, DiskState, NodeRole, SourceState};
 use kingbus_core::api::status::{DiskStatus, ReplicaStatus, Status};
@@ -362,6 +363,13 @@ pub(crate) fn source(status: &Status) -> String {
             "\n          switching to {}: {}",
             operation.to, operation.step
         );
+    }
+    let warnings = source
+        .failover_state
+        .iter()
+        .flat_map(|status| &status.source_warnings);
+    for warning in warnings.filter(|check| check.code == CheckCode::NotFenced) {
+        text += &format!("\n          {}", warning.text);
     }
     if let Some(error) = &source.error {
         write!(text, "\n          {error}").expect("text can be written to a string");

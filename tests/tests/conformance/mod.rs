@@ -62,6 +62,19 @@ fn model_matches_mysql_9_7() {
     conforms(Version::V9_7);
 }
 
+#[test]
+fn clean_shutdown_acknowledges_a_waiting_commit() {
+    let versions = [Version::V5_7, Version::V8_0, Version::V8_4, Version::V9_7];
+    for version in versions
+        .into_iter()
+        .filter(|version| binaries::is_installed(*version))
+    {
+        let (model, real) = players(version);
+        assert!(real.shutdown_acknowledges(), "MySQL {version}");
+        assert!(model.shutdown_acknowledges(), "the model of {version}");
+    }
+}
+
 fn conforms(version: Version) {
     if !binaries::is_installed(version) {
         return report::skipped(&format!("MySQL {version} is not installed"));
@@ -87,16 +100,21 @@ fn seeds() -> Range<u64> {
         .unwrap_or_else(|| panic!("{SEEDS} must be a range such as 1..20"))
 }
 
-/// Plays one sequence on new servers, and returns every view that they agreed on.
-fn play(version: Version, seed: u64) -> Vec<View> {
+fn players(version: Version) -> (Player<Model>, Player<Real>) {
     let real = Real::start(version);
     let store = real.store_account();
-    let mut model = Player::new(
+    let model = Player::new(
         Model::start(version, &real.tls_version()),
         version,
         store.clone(),
     );
-    let mut real = Player::new(real, version, store);
+    let real = Player::new(real, version, store);
+    (model, real)
+}
+
+/// Plays one sequence on new servers, and returns every view that they agreed on.
+fn play(version: Version, seed: u64) -> Vec<View> {
+    let (mut model, mut real) = players(version);
     let mut views = Vec::new();
     let mut check = |step: &str, model: View, real: View| {
         assert!(

@@ -107,6 +107,10 @@ impl Subject for Model {
         self.pass(LONG_WRITE_MS);
     }
 
+    fn shut_down(&mut self, session: u64) -> bool {
+        self.server.shut_down().contains(&SessionId(session))
+    }
+
     fn restart(&mut self) {
         self.server.restart();
     }

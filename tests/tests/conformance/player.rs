@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use kingbus_core::binlog::gtid::{Gtid, Tsid};
 use kingbus_core::failover::mysql::{
-    Action, Change, ChangeError, Conversation, Details, Next, Observation, StoreAccount, Visit,
+    Action, Change, ChangeError, Conversation, Details, FOREVER_MS, Next, Observation,
+    StoreAccount, Visit,
 };
+use kingbus_core::log::state::intents::SemiSyncSettings;
 use kingbus_core::source::Reply;
 use kingbus_tests::mysqld::Version;
 use kingbus_tests::wait;
 
-use super::sequence::{ADMINISTRATOR, Role, Step, account};
+use super::sequence::{ADMINISTRATOR, Role, Step, WRITE, account};
 use super::view::{self, View};
 
 /// A session ID that no server reaches.
@@ -28,6 +30,8 @@ pub trait Subject {
     fn settle(&mut self);
     fn finish_long_write(&mut self);
     fn restart(&mut self);
+    /// Shuts the server down cleanly, and returns whether the statement of this session succeeded.
+    fn shut_down(&mut self, session: u64) -> bool;
 }
 
 pub enum Response {
@@ -75,6 +79,22 @@ impl<S: Subject> Player<S> {
             "MySQL {version} cannot be observed: {view:?}"
         );
         player
+    }
+
+    /// Returns whether a clean shutdown acknowledges a commit that waits for semi-sync.
+    pub fn shutdown_acknowledges(mut self) -> bool {
+        let settings = SemiSyncSettings {
+            timeout_ms: FOREVER_MS,
+            after_commit: false,
+            waits_without_replica: true,
+        };
+        self.take(
+            &Step::Change(vec![Action::EnableSemiSync(settings)]),
+            Duration::from_secs(60),
+        );
+        let session = self.subject.connect("app").expect("a login");
+        self.subject.send(session, WRITE);
+        self.subject.shut_down(session)
     }
 
     /// Executes a step, and returns its immediate results. A statement may take `patience`.

@@ -204,6 +204,20 @@ impl Subject for Real {
         }
     }
 
+    fn shut_down(&mut self, session: u64) -> bool {
+        wait::until("the commit waits for semi-sync", || {
+            let waiting = self
+                .server
+                .row::<(String, u64)>("SHOW STATUS LIKE 'Rpl_semi_sync_%_wait_sessions'");
+            waiting.filter(|(_, count)| *count > 0)
+        });
+        self.server.stop();
+        matches!(
+            self.response(session, wait::timeout()),
+            Response::Reply(Reply::Done)
+        )
+    }
+
     fn restart(&mut self) {
         // The boot value has a resolution of one second.
         sleep(seconds(1).saturating_sub(self.started.elapsed()));

@@ -236,6 +236,24 @@ impl Server {
         }
     }
 
+    /// Shuts down cleanly, and returns the sessions whose clients are told that their commit has succeeded.
+    /// Semi-sync stops waiting if no replica is connected, before the connections are closed.
+    pub fn shut_down(&mut self) -> Vec<SessionId> {
+        let is_committing =
+            |id: &SessionId| matches!(self.sessions[id].work, Some(commits::Work::Committing(_)));
+        let mut acknowledged: Vec<_> = self
+            .sessions
+            .keys()
+            .copied()
+            .filter(is_committing)
+            .collect();
+        self.is_semi_sync_active &= self.semi_sync_clients() > 0;
+        self.settle();
+        acknowledged.retain(|id| self.reply(*id) == Some(Reply::Done));
+        self.kill();
+        acknowledged
+    }
+
     /// Kills the process if it runs, and starts it. Crash recovery commits all that is in the binlog.
     pub fn restart(&mut self) {
         self.kill();
