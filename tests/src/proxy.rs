@@ -37,6 +37,8 @@ struct Shared {
     delay_us: AtomicU64,
     /// The reply to the next request that contains this text is lost.
     doomed_request: Mutex<Option<String>>,
+    /// Requests that contain this text are not delivered.
+    dropped_request: Mutex<Option<String>>,
     end: AtomicBool,
 }
 
@@ -47,6 +49,7 @@ impl Shared {
             bytes_left: AtomicU64::new(u64::MAX),
             delay_us: AtomicU64::new(0),
             doomed_request: Mutex::new(None),
+            dropped_request: Mutex::new(None),
             end: AtomicBool::new(false),
         })
     }
@@ -64,6 +67,13 @@ impl Shared {
         let mut doomed = self.doomed_request.lock().expect("not poisoned");
         let is_meant = |text: &mut String| String::from_utf8_lossy(request).contains(&*text);
         doomed.take_if(is_meant).is_some()
+    }
+
+    fn drops(&self, request: &[u8]) -> bool {
+        let dropped = self.dropped_request.lock().expect("not poisoned");
+        dropped
+            .as_ref()
+            .is_some_and(|text| String::from_utf8_lossy(request).contains(text))
     }
 
     fn ended(&self) -> bool {
@@ -119,6 +129,11 @@ impl Proxy {
     /// of delivering the reply.
     pub fn lose_reply_to(&self, text: &str) {
         *self.shared.doomed_request.lock().expect("not poisoned") = Some(text.to_owned());
+    }
+
+    /// Discards every unencrypted request that contains `text`.
+    pub fn drop_requests_with(&self, text: &str) {
+        *self.shared.dropped_request.lock().expect("not poisoned") = Some(text.to_owned());
     }
 
     /// Cancels [`lose_reply_to`](Self::lose_reply_to), and returns whether no request had matched yet.
@@ -225,6 +240,9 @@ fn pump(
         };
         if is_reply && (is_doomed.load(Ordering::SeqCst) || !count(shared, read)) {
             break;
+        }
+        if !is_reply && shared.drops(&buffer[..read]) {
+            continue;
         }
         if !is_reply && shared.dooms(&buffer[..read]) {
             is_doomed.store(true, Ordering::SeqCst);

@@ -268,7 +268,8 @@ fn also_writable(
     let mut rivals = others.chain(topology.source_watch().map(|watch| (source, watch)));
     let rival = rivals.rfind(|(_, watch)| watch.current().filter(writable).is_some());
     if !seen.is_writable() {
-        return open_to_xa(topology, server, seen);
+        return open_to_xa(topology, server, seen)
+            .or_else(|| open_to_events(topology, server, seen));
     } else if topology.is_in_source_group(seen) {
         return None;
     }
@@ -297,6 +298,12 @@ fn open_to_xa(topology: Topology<'_>, server: &Server, seen: &Observation) -> Op
     })
 }
 
+fn open_to_events(topology: Topology<'_>, server: &Server, seen: &Observation) -> Option<String> {
+    topology.view.intents.demoted(server)?;
+    let events = checks::unfenced_events(seen).filter(|_| !seen.enabled_events.is_empty())?;
+    Some(format!("The former source {server} {events}"))
+}
+
 fn not_replicating(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<String> {
     let since = watch.failing_since?;
     let error = topology.own_channel(server, watch.current()?)?.error()?;
@@ -318,7 +325,9 @@ fn diverged(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<St
 /// Explains why a server could not be made read-only, and what to do about it.
 pub(crate) fn fence_error(watch: &Watch) -> String {
     if watch.stalled_since().is_some() {
-        return "writes to its binlog hang. Stop it with SIGKILL, and check whether its disk is full.".to_owned();
+        return "writes to its binlog hang. Stop it with SIGKILL, and check whether its disk is \
+                full."
+            .to_owned();
     }
     if let Some(Session { id, client, .. }) = watch.current().and_then(|seen| unkillable(seen)) {
         return format!(

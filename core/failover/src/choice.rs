@@ -266,6 +266,9 @@ impl Chooser<'_> {
                 );
                 checks.block(CheckCode::Xa, text);
             }
+            if let Some(events) = checks::unfenced_events(seen) {
+                checks.block(CheckCode::Events, format!("The source {events}"));
+            }
             return (Cause::Switchover, checks);
         } else if let Some(error) = watch.and_then(|watch| watch.error()) {
             let text = format!(

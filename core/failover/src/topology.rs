@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kingbus_api::failover::Fence;
 use kingbus_base::injected::{Bug, injected};
-use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{SemiSyncSettings, Stage};
 
@@ -29,7 +29,7 @@ impl<'a> Topology<'a> {
     }
 
     /// Returns the latest observation of the source, however old.
-    fn source_seen(&self) -> Option<&'a Arc<Observation>> {
+    pub(crate) fn source_seen(&self) -> Option<&'a Arc<Observation>> {
         self.source_watch()?.seen.as_ref()
     }
 
@@ -244,12 +244,30 @@ impl<'a> Topology<'a> {
     /// Returns the GTIDs of a server that neither the stored binlog nor the source's history explains.
     pub(crate) fn errant(&self, server: &Server, seen: &Observation) -> GtidSet {
         let mut errant = seen.executed.minus(&self.view.applied.executed);
+        errant.extend(
+            self.overtaken(seen)
+                .filter(|gtid| !self.is_before_binlog(*gtid)),
+        );
         errant.subtract(&self.ahead(seen));
         match self.servers.get(server) {
             // What it has committed since its promotion is the new history.
             Some(watch) if self.was_promoted(server, seen) => errant.intersection(&watch.errant),
             Some(_) | None => errant,
         }
+    }
+
+    /// Returns the GTIDs that a MariaDB server has logged, and that its position hides because it has since
+    /// replicated higher sequence numbers.
+    pub(crate) fn overtaken(&self, seen: &Observation) -> impl Iterator<Item = Gtid> {
+        let state = seen.binlog_state.state().into_iter();
+        state.filter(|gtid| !seen.executed.contains(gtid))
+    }
+
+    /// Whether a GTID of MariaDB precedes the retained binlog, so that its true server ID may be unknown.
+    pub(crate) fn is_before_binlog(&self, gtid: Gtid) -> bool {
+        let ends = self.view.applied.purged.domain_ends();
+        let end = gtid.tsid.domain().and_then(|domain| ends.get(&domain));
+        end.is_some_and(|end| gtid.gno <= end.gno)
     }
 
     /// Whether somebody else has made this server the successor of the source: it is writable, does

@@ -312,14 +312,14 @@ fn counter(answer: &Answer) -> Option<u64> {
         .ok()
 }
 
-/// Whether a row of SHOW VARIABLES says that this one is on.
 fn is_named(row: &[Value], name: &str) -> bool {
     matches!(row, [Some(variable), _] if variable == name.as_bytes())
 }
 
+/// Whether a row of SHOW VARIABLES says that this one is on. MariaDB 12 has several levels of `read_only`.
 fn is_on(row: &[Value], name: &str) -> bool {
     let is = |value: &Value, text: &str| value.as_deref() == Some(text.as_bytes());
-    matches!(row, [variable, value] if is(variable, name) && is(value, "ON"))
+    matches!(row, [variable, value] if is(variable, name) && value.is_some() && !is(value, "OFF"))
 }
 
 /// Returns whether commits wait for semi-sync replicas, or `None` without the plugin.

@@ -210,6 +210,14 @@ impl ReplicaSet {
         });
     }
 
+    /// Waits until a candidate has this code among its `blockers` or its `warnings`.
+    pub fn wait_check(&self, at: usize, list: &str, code: &str) {
+        self.wait_status(&format!("{code} is among the {list}"), |status| {
+            let checks = self.candidate_in(status, at)?[list].as_array()?;
+            checks.iter().find(|check| check["code"] == code).map(drop)
+        });
+    }
+
     /// Waits for an alert whose text contains `part`, and returns that text.
     pub fn wait_alert(&self, name: &str, part: &str) -> String {
         self.wait_status(&format!("the alert {name} says: {part}"), |status| {

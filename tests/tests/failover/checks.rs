@@ -96,7 +96,7 @@ fn check_and_force(versions: Versions) {
         &text,
         &[
             &errant,
-            "SOURCE_DELAY = 60",
+            &candidate.version().translate("SOURCE_DELAY = 60"),
             "--force",
             "Nothing was changed",
         ],

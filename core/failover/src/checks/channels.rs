@@ -31,7 +31,11 @@ impl Checker<'_> {
                 checks.block(CheckCode::Filter, text);
             }
             if channel.delay_s > 0 {
-                let text = format!("Is a delayed replica (SOURCE_DELAY = {}).", channel.delay_s);
+                let (_, source) = seen.release().change_source();
+                let text = format!(
+                    "Is a delayed replica ({source}_DELAY = {}).",
+                    channel.delay_s
+                );
                 checks.block(CheckCode::Delayed, text);
             }
             if let Some(error) = channel.applier_error.as_ref().filter(|_| !channel.applier) {

@@ -3,6 +3,7 @@
 use kingbus_api::failover::CheckCode;
 use kingbus_base::injected::{Bug, injected};
 
+use super::mariadb::can_refetch_own;
 use super::{Checker, gtids};
 
 const SALVAGE: &str = "It may have the only copy of some transactions, so keep its data until you have \
@@ -28,7 +29,10 @@ impl Checker<'_> {
         let missing = topology.missing(seen);
         let lost = missing.of_uuid(seen.uuid);
         // A commit that waits for semi-sync is in the binlog, but is not executed yet.
-        if !lost.is_empty() && seen.waiting_commits() == 0 {
+        if !lost.is_empty()
+            && seen.waiting_commits() == 0
+            && !(errant.is_empty() && can_refetch_own(seen))
+        {
             let text = format!("Has lost its own transactions {}. {remedy}", gtids(&lost));
             self.checks.forbid(CheckCode::LostGtids, text);
         }

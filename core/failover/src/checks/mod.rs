@@ -3,6 +3,7 @@
 
 mod channels;
 mod history;
+mod mariadb;
 
 use kingbus_api::failover::{Check, CheckCode};
 use kingbus_binlog::Flavor;
@@ -10,7 +11,8 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 
 pub(crate) use self::channels::obstacle_to_connect;
-use crate::mysql::{Lock, Observation, Privilege, printable};
+pub(crate) use self::mariadb::unfenced_events;
+use crate::mysql::{ENABLED, Lock, Observation, Privilege, printable};
 use crate::topology::Topology;
 
 /// The privileges without which a server cannot be checked and replicated from.
@@ -142,6 +144,9 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
     }
     checker.history();
     checker.binlog();
+    if seen.is_mariadb() {
+        checker.mariadb();
+    }
     if topology.source_group().is_some() || seen.group.is_some() {
         checker.group();
     }
@@ -322,6 +327,18 @@ impl Checker<'_> {
             );
             checks.block(CheckCode::SkipsErrors, text);
         }
+        for (setting, value) in [
+            ("exec_mode", "IDEMPOTENT"),
+            ("type_conversions", "ALL_LOSSY"),
+        ] {
+            if seen.variable(&format!("replica_{setting}")).contains(value) {
+                let replica = seen.dialect().replica().to_lowercase();
+                let text = format!(
+                    "{replica}_{setting} has {value}, which hides differences from the source's data."
+                );
+                checks.warn(CheckCode::SkipsErrors, text);
+            }
+        }
     }
 
     fn locks(&mut self) {
@@ -366,6 +383,20 @@ impl Checker<'_> {
     }
 
     fn semi_sync(&mut self) {
+        let has_applier = self
+            .seen
+            .channels
+            .iter()
+            .flatten()
+            .any(|channel| channel.applier);
+        if has_applier && self.seen.blocks_applier() {
+            let text = format!(
+                "Its applier waits for semi-sync acknowledgements that nobody sends. Set {} = OFF there; a \
+                 promotion enables it.",
+                self.seen.dialect().spelled(ENABLED)
+            );
+            self.checks.warn(CheckCode::SemiSync, text);
+        }
         let is_used = self.topology.view.intents.source.semi_sync.is_some();
         let count = self.seen.acknowledgements();
         if count > 1 && (is_used || self.seen.semi_sync().is_some()) {

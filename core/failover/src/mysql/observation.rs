@@ -52,6 +52,8 @@ pub struct Observation {
     pub purged: GtidSet,
     /// MariaDB's `gtid_slave_pos`.
     pub replicated: GtidSet,
+    /// MariaDB's `gtid_binlog_state`: the last logged GTID of each server in each domain.
+    pub binlog_state: GtidSet,
     /// `None` if the account may not see them.
     pub channels: Option<Vec<Channel>>,
     /// `binlog-do-db` and `binlog-ignore-db`, if they were read.
@@ -62,6 +64,8 @@ pub struct Observation {
     pub privileges: BTreeSet<String>,
     /// Some of the events that are disabled because they were replicated.
     pub disabled_events: Vec<String>,
+    /// Some of the events that MariaDB's scheduler runs.
+    pub enabled_events: Vec<String>,
     pub group: Option<Group>,
     /// The client sessions, oldest work first, if they were requested and the account may see them.
     pub sessions: Option<Vec<Session>>,
@@ -131,6 +135,8 @@ pub struct Channel {
     pub receiver_error: Option<String>,
     pub applier_error: Option<String>,
     pub delay_s: u64,
+    /// The number of events that MariaDB is about to skip. MySQL cannot do that with GTIDs.
+    pub skip_counter: u64,
     /// The replication filters, or an empty string.
     pub filters: String,
     /// Whether it verifies its source's certificate, and whether it presents one of its own.
@@ -182,6 +188,7 @@ impl Observation {
     /// Translates MariaDB's GTID positions into sets that can be compared with the stored one.
     pub fn resolve(&mut self, stored: &GtidSet) {
         if self.is_mariadb() {
+            self.binlog_state = self.executed.clone();
             self.executed = stored.executed_by_replica(&self.executed, &self.replicated);
             self.purged = stored.through(&self.purged);
             for channel in self.channels.iter_mut().flatten() {
@@ -215,7 +222,8 @@ impl Observation {
     }
 
     pub fn is_writable(&self) -> bool {
-        !self.is_on("read_only")
+        // MariaDB 12 also has the stricter levels NO_LOCK and NO_LOCK_NO_ADMIN.
+        matches!(self.variable("read_only"), "OFF" | "")
     }
 
     /// Whether nobody can write, not even after a restart if the server can persist variables.
@@ -280,6 +288,11 @@ impl Observation {
             && self
                 .semi_sync()
                 .is_some_and(|semi_sync| semi_sync.waits_without_replica)
+    }
+
+    /// Whether source-side semi-sync makes an applier wait for acknowledgements that nobody sends.
+    pub fn blocks_applier(&self) -> bool {
+        self.blocks_without_replica() && self.semi_sync_clients() == 0 && !self.is_writable()
     }
 
     pub fn semi_sync_clients(&self) -> u64 {

@@ -46,7 +46,8 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_sem
     IN ('read_only', 'super_read_only', 'offline_mode', 'server_id', 'gtid_mode', 'log_bin', \
     'log_replica_updates', 'log_slave_updates', 'binlog_format', 'binlog_row_image', 'binlog_row_metadata', \
     'replica_skip_errors', 'slave_skip_errors', 'tls_version', 'persisted_globals_load', \
-    'group_replication_group_name', 'master_info_repository', 'relay_log_info_repository')";
+    'group_replication_group_name', 'master_info_repository', 'relay_log_info_repository', \
+    'replica_exec_mode', 'slave_exec_mode', 'replica_type_conversions', 'slave_type_conversions')";
 
 const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('sync_binlog', \
     'innodb_flush_log_at_trx_commit', 'binlog_expire_logs_seconds', 'binlog_expire_logs_auto_purge', \
@@ -67,9 +68,13 @@ const MISDATED: &str = "SELECT VARIABLE_NAME FROM performance_schema.variables_i
 const OR_SET_BY_KINGBUS: &str = " OR SET_USER = SUBSTRING_INDEX(CURRENT_USER(), '@', 1)";
 
 const MARIADB_SET_AT_RUNTIME: &str = "SELECT VARIABLE_NAME FROM information_schema.system_variables \
-    WHERE VARIABLE_NAME LIKE 'RPL_SEMI_SYNC_%' AND GLOBAL_VALUE_ORIGIN = 'SQL'";
+    WHERE (VARIABLE_NAME LIKE 'RPL_SEMI_SYNC_%' OR VARIABLE_NAME = 'READ_ONLY') \
+    AND GLOBAL_VALUE_ORIGIN = 'SQL'";
 const MARIADB_VARIABLES: &str = " OR Variable_name IN ('gtid_strict_mode', 'wsrep_on', \
-    'encrypt_binlog', 'binlog_storage_engine')";
+    'encrypt_binlog', 'binlog_storage_engine', 'event_scheduler', 'slave_run_triggers_for_rbr', \
+    'secure_timestamp') OR Variable_name LIKE 'replicate_%'";
+const ENABLED_EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
+    WHERE STATUS = 'ENABLED' LIMIT 5";
 const EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
     WHERE STATUS IN ('SLAVESIDE_DISABLED', 'REPLICA_SIDE_DISABLED') LIMIT 5";
 
@@ -128,6 +133,7 @@ pub enum Question {
     Gtids,
     Grants,
     Events,
+    EnabledEvents,
     Membership,
     Sessions,
     LockBinlogStatus,
@@ -156,7 +162,7 @@ impl Question {
     ];
 
     /// The other queries of an observation, in order.
-    pub(super) const STATE: [Question; 18] = [
+    pub(super) const STATE: [Question; 19] = [
         Question::Variables,
         Question::Persisted,
         Question::SetAtRuntime,
@@ -166,6 +172,7 @@ impl Question {
         Question::OpenWrites,
         Question::Gtids,
         Question::Events,
+        Question::EnabledEvents,
         Question::Membership,
         Question::Sessions,
         Question::LockBinlogStatus,
@@ -207,9 +214,7 @@ impl Question {
             Question::Variables if seen.is_mariadb() => {
                 return Some([VARIABLES, MARIADB_VARIABLES].concat());
             }
-            Question::SetAtRuntime if seen.is_mariadb() && seen.semi_sync().is_some() => {
-                MARIADB_SET_AT_RUNTIME
-            }
+            Question::SetAtRuntime if seen.is_mariadb() => MARIADB_SET_AT_RUNTIME,
             Question::Channels if seen.is_mariadb() => "SHOW ALL SLAVES STATUS",
             Question::Gtids if seen.is_mariadb() => {
                 "SELECT @@GLOBAL.gtid_binlog_state, BINLOG_GTID_POS('', 4), @@GLOBAL.gtid_slave_pos"
@@ -227,6 +232,7 @@ impl Question {
             Question::Gtids => "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged",
             Question::Grants => "SHOW GRANTS",
             Question::Events => EVENTS,
+            Question::EnabledEvents if seen.is_on("event_scheduler") => ENABLED_EVENTS,
             // Unlike the group's tables in the Performance Schema, this needs no privilege.
             Question::Membership if seen.group.is_some() => {
                 "SELECT group_replication_get_write_concurrency()"
@@ -268,6 +274,7 @@ impl Question {
             | Question::SetAtRuntime
             | Question::Misdated
             | Question::MariadbBoot
+            | Question::EnabledEvents
             | Question::Membership
             | Question::Sessions => {
                 return None;
@@ -330,7 +337,7 @@ impl Question {
     fn optional_subject(self) -> Option<Subject> {
         Some(match self {
             Question::Persisted | Question::Misdated => Subject::PersistedVariables,
-            Question::Events => Subject::Events,
+            Question::Events | Question::EnabledEvents => Subject::Events,
             Question::Membership => Subject::Membership,
             Question::Sessions | Question::OpenWrites => Subject::Transactions,
             Question::BackupLock | Question::XaStart | Question::XaEnd | Question::XaRollback => {
@@ -416,6 +423,9 @@ impl Question {
             }
             Question::Events => {
                 seen.disabled_events = firsts().map(|name| printable(name)).collect()
+            }
+            Question::EnabledEvents => {
+                seen.enabled_events = firsts().map(|name| printable(name)).collect()
             }
             Question::Membership => seen.group.as_mut()?.is_online = Some(true),
             Question::Sessions => {

@@ -91,6 +91,7 @@ pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         receiver_error: error("last_io_errno", "last_io_error"),
         applier_error: error("last_sql_errno", "last_sql_error"),
         delay_s: text("sql_delay").parse().unwrap_or(0),
+        skip_counter: 0,
         filters: options(row, &FILTERS),
         verifies_source: !options(row, &["source_ssl_ca_file", "source_ssl_ca_path"]).is_empty()
             || text("source_ssl_verify_server_cert") == "Yes",
@@ -107,6 +108,7 @@ pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
             (*name).to_owned(),
             Uuid::of_identity(text("source_server_id")),
         );
+        channel.skip_counter = text("skip_counter").parse().unwrap_or(0);
         // It discards the relay log of a stopped channel.
         if channel.is_running() {
             channel.retrieved = text("gtid_io_pos").parse().ok()?;

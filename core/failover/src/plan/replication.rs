@@ -162,9 +162,7 @@ fn towards(goal: ChannelGoal, seen: &Observation, channel: Option<&Channel>) -> 
 
 /// With source-side semi-sync, an applier waits for acknowledgements that nobody sends.
 pub(super) fn unblock_applier(seen: &Observation) -> Vec<Action> {
-    let is_blocked =
-        seen.blocks_without_replica() && seen.semi_sync_clients() == 0 && !seen.is_writable();
-    is_blocked
+    seen.blocks_applier()
         .then_some(Action::DisableSemiSync { persist: true })
         .into_iter()
         .collect()

@@ -1,7 +1,7 @@
 //! Checks the settings of the source and the candidates, and whether a failover would be safe.
 
 use kingbus_api::doctor::Verdict;
-use kingbus_api::failover::{CandidateStatus, FailoverStatus, Fence};
+use kingbus_api::failover::{CandidateStatus, CheckCode, FailoverStatus, Fence};
 use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
 use kingbus_failover::mysql::{FOREVER_MS, Observation};
@@ -206,7 +206,13 @@ pub(super) fn check_failover(
     );
 
     for blocker in &status.source_blockers {
-        report.fail("switchover", &blocker.text, "");
+        // A source is meant to run its events until just before a switchover.
+        let verdict = if blocker.code == CheckCode::Events {
+            Verdict::Warning
+        } else {
+            Verdict::Failed
+        };
+        report.add("switchover", verdict, &blocker.text, "");
     }
     report.otherwise_ok("switchover", "Nothing on the source blocks a switchover.");
 }

@@ -13,7 +13,7 @@ pub(super) const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
 pub(super) const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
 pub(super) const WAIT_COUNT: &str = "rpl_semi_sync_source_wait_for_replica_count";
 
-const DEFAULTS: [(&str, &str); 10] = [
+const DEFAULTS: [(&str, &str); 12] = [
     ("read_only", "OFF"),
     ("super_read_only", "OFF"),
     ("offline_mode", "OFF"),
@@ -23,6 +23,8 @@ const DEFAULTS: [(&str, &str); 10] = [
     ("binlog_format", "ROW"),
     ("binlog_row_image", "FULL"),
     ("replica_skip_errors", "OFF"),
+    ("replica_exec_mode", "STRICT"),
+    ("replica_type_conversions", ""),
     ("tls_version", "TLSv1.2,TLSv1.3"),
 ];
 const DEFAULTS_8: [(&str, &str); 2] = [
