@@ -45,21 +45,71 @@ fn scenarios_pass() {
     }
 }
 
-fn story_of_failing_hook() -> Vec<String> {
+/// Runs a scenario, and returns the times of the events that contain `text`.
+fn times_ms(scenario: &str, text: &str) -> Vec<u64> {
+    let file = format!(
+        "{}/../scenarios/failover/{scenario}.json",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    let plan = serde_json::from_str(&fs::read_to_string(file).unwrap()).unwrap();
+    let story = run(plan, true).story;
+    let lines = story.iter().filter(|line| line.contains(text));
+    lines
+        .filter_map(|line| line.split_whitespace().next()?.parse().ok())
+        .collect()
+}
+
+/// The oracles also accept a failover that waits for the source or for the operator.
+#[test]
+fn failover_happens_as_soon_as_it_is_safe() {
+    for (scenario, expected_ms) in [
+        ("acknowledged-write-is-only-in-a-relay-log", 20_000..25_000),
+        ("fenced-source-dies-during-a-login-pause", 58_000..65_000),
+        ("source-hangs-in-the-first-second", 6_600..25_000),
+        ("fenced-source-fills-its-disk", 36_000..60_000),
+        // The operator forces this one.
+        (
+            "fenced-source-is-unreadable-under-two-leaders",
+            100_000..110_000,
+        ),
+    ] {
+        let promoted = times_ms(scenario, " is the primary");
+        assert!(
+            matches!(promoted[..], [ms] if expected_ms.contains(&ms)),
+            "{scenario}: {promoted:?}"
+        );
+    }
+    assert!(times_ms("unfenced-source-fills-its-disk", " is the primary").is_empty());
+}
+
+#[test]
+fn attached_source_moves_once_when_its_node_dies() {
+    let pointed = times_ms("attached-source-loses-its-node", "point channel");
+    assert!(
+        matches!(pointed[..], [..12_000, 12_000..22_000]),
+        "{pointed:?}"
+    );
+}
+
+fn plan_with_failing_hook() -> Plan {
     let plan = include_str!("../../scenarios/failover/promote-hook-fails-under-a-new-leader.json");
-    run(serde_json::from_str(plan).unwrap(), true).story
+    serde_json::from_str(plan).unwrap()
 }
 
 #[test]
 fn promote_hook_runs_once_if_it_succeeds() {
-    let story = story_of_failing_hook();
+    let plan = Plan {
+        hook_trouble_ppm: 0,
+        ..plan_with_failing_hook()
+    };
+    let story = run(plan, true).story;
     let is_success = |line: &&String| line.contains("hook promote") && line.ends_with("true");
     assert_eq!(story.iter().filter(is_success).count(), 1, "{story:#?}");
 }
 
 #[test]
 fn new_leader_falls_back_at_once_and_keeps_semi_sync() {
-    let story = story_of_failing_hook();
+    let story = run(plan_with_failing_hook(), true).story;
     let at_ms = |text: &str| -> Option<u64> {
         let line = story.iter().find(|line| line.contains(text))?;
         line.split_whitespace().next()?.parse().ok()

@@ -100,3 +100,17 @@ pub fn fill(file: &Path, left: u64) {
     let len = ballast.metadata().expect("just written").len();
     ballast.set_len(len - left).expect("a shorter file");
 }
+
+/// Returns the command that gives a process mounts of its own, or reports the test as skipped.
+pub fn private_mounts() -> Option<[&'static str; 3]> {
+    let unshare = ["unshare", "--mount", "--map-root-user"];
+    let possible = std::process::Command::new(unshare[0])
+        .args(&unshare[1..])
+        .args(["mount", "-t", "tmpfs", "tmpfs", "/mnt"])
+        .status();
+    if !possible.is_ok_and(|status| status.success()) {
+        crate::report::skipped("cannot mount a tmpfs with `unshare --mount`");
+        return None;
+    }
+    Some(unshare)
+}

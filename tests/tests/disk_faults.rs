@@ -9,7 +9,6 @@ use kingbus_tests::check::{
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::Server;
-use kingbus_tests::report;
 use kingbus_tests::scratch::{Scratch, copy_directory};
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
@@ -99,15 +98,7 @@ fn start_on_small_disk(cluster: &mut Cluster) -> Option<PathBuf> {
         "mkdir -p {0} && mount -t tmpfs -o size=700m tmpfs {0} && exec \"$@\"",
         data.display()
     );
-    let unshare = ["unshare", "--mount", "--map-root-user"];
-    let possible = std::process::Command::new(unshare[0])
-        .args(&unshare[1..])
-        .args(["mount", "-t", "tmpfs", "tmpfs", "/mnt"])
-        .status();
-    if !possible.is_ok_and(|status| status.success()) {
-        report::skipped("cannot mount a tmpfs with `unshare --mount`");
-        return None;
-    }
+    let unshare = disk::private_mounts()?;
     let config = std::fs::read_to_string(node.config()).expect("just written");
     std::fs::write(node.config(), format!("segment_mib = 16\n{config}")).expect("written");
     node.wrap(&[&unshare[..], &["sh", "-c", &mount, "sh"]].concat());

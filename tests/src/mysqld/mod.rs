@@ -14,7 +14,7 @@ use mysql::{Conn, Error, OptsBuilder, Row};
 pub use self::version::Version;
 use crate::process::{Process, tail};
 use crate::scratch::{Scratch, copy_directory};
-use crate::{binaries, ports, report, wait};
+use crate::{binaries, disk, ports, report, wait};
 
 /// The account that kingbus and replicas use, and its password.
 pub const REPL: &str = "repl";
@@ -66,6 +66,8 @@ pub struct Server {
     directory: PathBuf,
     port: u16,
     flags: Vec<String>,
+    /// A command that must `exec` its trailing arguments.
+    wrapper: Vec<String>,
     process: Option<Process>,
 }
 
@@ -115,6 +117,7 @@ impl Server {
             directory,
             port: ports::free(),
             flags,
+            wrapper: vec!["env".to_owned()],
             process: None,
         };
         server.resume();
@@ -125,7 +128,10 @@ impl Server {
     /// Variables set with `SET PERSIST` take precedence over its flags.
     pub fn resume(&mut self) {
         assert!(self.process.is_none(), "{} is running", self.name);
-        let mut command = Command::new(binaries::mysqld(self.version));
+        let mut command = Command::new(&self.wrapper[0]);
+        command
+            .args(&self.wrapper[1..])
+            .arg(binaries::mysqld(self.version));
         let directory = self.directory.display();
         // With `--no-defaults`, the server would also ignore its persisted variables.
         command.arg("--defaults-file=/dev/null").args(FLAGS);
@@ -217,6 +223,24 @@ impl Server {
     /// Returns its directory, which contains `data` and `error.log`.
     pub fn directory(&self) -> &Path {
         &self.directory
+    }
+
+    /// Restarts the server with its binlog on a small file system of its own. Returns the path of that for
+    /// other processes, or `None` if this machine does not allow the mount.
+    pub fn restart_on_small_disk(&mut self) -> Option<PathBuf> {
+        let unshare = disk::private_mounts()?;
+        let directory = self.directory.display();
+        let small = format!("{directory}/small");
+        let script = format!(
+            "mkdir {small} && mount -t tmpfs -o size=4m tmpfs {small} && \
+             cp {directory}/data/binlog.0* {small} && ls {small}/binlog.0* >{small}/binlog.index && \
+             exec \"$@\" --user=root --log-bin={small}/binlog"
+        );
+        self.stop();
+        let words = unshare.into_iter().chain(["sh", "-c", &script, "sh"]);
+        self.wrapper = words.map(str::to_owned).collect();
+        self.resume();
+        Some(format!("/proc/{}/root{small}", self.process().id()).into())
     }
 
     /// Sets the flags for the next start.

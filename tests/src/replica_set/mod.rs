@@ -14,7 +14,7 @@ use serde_json::Value;
 pub use self::clients::{APP, Clients, Workload, connect_as_app};
 pub use self::haproxy::HaProxy;
 pub use self::history::History;
-use crate::check::{follow, wait_same_executed};
+use crate::check::{connected_port, follow, wait_same_executed};
 use crate::kingbus::{Cluster, Node};
 use crate::matrix::Versions;
 use crate::mysqld::{REPL, SEMI_SYNC, Server, Version};
@@ -253,6 +253,16 @@ impl ReplicaSet {
             );
             wait::timed_out(what)
         })
+    }
+
+    /// Kills the node from which a server replicates.
+    pub fn kill_node_of(&mut self, server: usize) {
+        let port = wait::until("it replicates", || connected_port(&self.servers[server]));
+        let mut nodes = self.cluster.nodes.iter_mut();
+        nodes
+            .find(|node| node.port() == port)
+            .expect("a node")
+            .kill();
     }
 
     /// Adds top-level keys and further sections to the configuration of every node, and reloads it.

@@ -120,6 +120,10 @@ fn episodes(rng: &mut Rng) -> Vec<Vec<Step>> {
     use Step::{Change, ChangeWithout, Send};
     let name = channel(rng);
     let connect = || vec![Connect(name.clone()), Start(name.clone(), Threads::Both)];
+    let redirect = |keeps_account| Redirect {
+        channel: name.clone(),
+        keeps_account,
+    };
     let remove = || vec![Stop(name.clone(), Threads::Both), Remove(name.clone())];
     let fence = || vec![Fence, Persist(Persisted::both(true))];
     let semi_sync = EnableSemiSync(SemiSyncSettings {
@@ -148,6 +152,11 @@ fn episodes(rng: &mut Rng) -> Vec<Vec<Step>> {
                 Remove(name.clone()),
             ]),
             Change(connect()),
+            Change(vec![
+                redirect(false),
+                Start(name.clone(), Threads::Receiver),
+                redirect(true),
+            ]),
             Change(vec![
                 Stop(name.clone(), Threads::Applier),
                 Connect(name.clone()),

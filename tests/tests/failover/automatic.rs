@@ -100,7 +100,9 @@ fn full_source_is_kept_and_a_blind_time_needs_an_operator() {
         ..Layout::PAIR
     };
     let mut set = ReplicaSet::start("blind", layout);
-    set.source(&["failover", "--after", "1s", "--promote"]);
+    let text = set.source(&["failover", "--after", "1s", "--promote"]);
+    assert_contains(&text, &["no fence", "would lose"]);
+    set.wait_alert("source-misconfigured", "no fence");
     set.wait_ready(1);
     wait_fence(&set, "failover_fence", "none");
     let keeps_source = |set: &ReplicaSet| {
@@ -125,6 +127,7 @@ fn full_source_is_kept_and_a_blind_time_needs_an_operator() {
     ]);
     kill_dump_threads(&mut set.servers[0].connect());
     keeps_source(&set);
+    set.wait_alert("no-usable-candidate", "would wait for an operator");
     write(&set.servers[0]);
     set.servers[0].kill();
     set.wait_alert("no-successor", "--force");

@@ -6,6 +6,7 @@ mod checks;
 mod discovery;
 mod group;
 mod hooks;
+mod impaired;
 mod operator_safety;
 mod ordinary_servers;
 mod randomized;

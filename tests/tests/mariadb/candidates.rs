@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use kingbus_tests::check::{connected_port, follow, wait_same_executed};
+use kingbus_tests::check::{follow, wait_same_executed};
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::{Server, Version};
 use kingbus_tests::replica_set::{Layout, ReplicaSet, connect_as_app};
@@ -82,13 +82,9 @@ pub fn trimmed_source_is_attached_and_outlives_its_node(version: Version) {
     set.servers[0].resume();
     wait_rows(&set.servers[0], 2);
 
-    let port = wait::until("it is connected", || connected_port(&set.servers[0]));
-    let mut nodes = set.cluster.nodes.iter_mut();
-    nodes
-        .find(|node| node.port() == port)
-        .expect("a node")
-        .kill();
+    set.kill_node_of(0);
     set.servers[1].run(&[INSERT]);
+    wait_rows(&set.servers[0], 3);
     assert_replicates(&set.servers[1], &set.servers[0]);
 }
 
