@@ -122,12 +122,12 @@ pub fn create_accounts(source: &Server) {
     ]);
 }
 
-/// Sets the query server, and waits until changes have column names.
-pub fn set_query_server(node: &Node, server: &[&str]) {
+/// Sets the query server, and waits until changes have column names. Returns the command's output.
+pub fn set_query_server(node: &Node, server: &[&str]) -> String {
     node.wait_ready();
     let file = node.config().with_extension("password");
     fs::write(&file, READER).expect("written");
-    node.succeeds(
+    let output = node.succeeds(
         &[
             &[
                 "query-server",
@@ -144,6 +144,7 @@ pub fn set_query_server(node: &Node, server: &[&str]) {
     wait::until("column names are known", || {
         node.text("/schema/names").filter(|origin| origin != "none")
     });
+    output
 }
 
 /// Returns the options of a connection by an account whose password is its name.

@@ -7,7 +7,7 @@ use kingbus_core::api::cdc::{QueryServerHealth, QueryServerStatus};
 use kingbus_core::base::text::printable;
 use serde_json::json;
 
-use super::client::Method;
+use super::client::{Method, note};
 use super::node_args::NodeArgs;
 use super::option_files::{optional_text, secret};
 use super::output::{message, response};
@@ -97,7 +97,10 @@ impl SetArgs {
             "public_key": optional_text(&self.public_key, "--public-key")?,
             "get_public_key": tls.get_public_key,
         });
-        self.node.client()?.ask(Method::Put(body), PATH)?;
+        let answer = self.node.client()?.ask(Method::Put(body), PATH)?;
+        if let Some(warning) = answer["warning"].as_str() {
+            note(&format!("warning: {}", printable(warning)));
+        }
         message("Set the query server. `kingbus query-server` shows its health and lag.")
     }
 }

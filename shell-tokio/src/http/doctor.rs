@@ -13,6 +13,7 @@ use super::{Port, cross_site};
 use crate::config::Config;
 use crate::node::logins::Logins;
 use crate::os;
+use crate::query::QuerySession;
 use crate::source::{Identity, check, inspect};
 use crate::tls::Validity;
 
@@ -47,7 +48,14 @@ pub(super) async fn doctor(
         .map(|candidate| &candidate.definition)
         .filter(|one| !one.server().is_service() && Some(one.server()) != current)
         .map(|one| async { (one.server(), inspect(&identity, &config, one).await) });
-    let (source, candidates) = tokio::join!(source, join_all(candidates.collect::<Vec<_>>()));
+    // An alert reports a query server that cannot be reached.
+    let password_warning = async {
+        let server = catalog.query_server()?;
+        let session = QuerySession::open(server, &port.keys, &identity.logins, None).await;
+        session.ok()?.password_warning().await.ok()?
+    };
+    let candidates = join_all(candidates.collect::<Vec<_>>());
+    let (source, candidates, password_warning) = tokio::join!(source, candidates, password_warning);
     let status = port.status().await?;
     let archive_error = port.dumps.archive().list(&status).await.err();
     Ok(Json(diagnose(&Evidence {
@@ -56,6 +64,7 @@ pub(super) async fn doctor(
         settings: node_settings(&config, &catalog, archive_error),
         source,
         candidates,
+        password_warning,
         skips_streams: port.is_about_all(&named),
     })))
 }

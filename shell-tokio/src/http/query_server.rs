@@ -5,7 +5,7 @@ use axum::response::Response;
 use kingbus_core::api::cdc::QueryServerStatus;
 use kingbus_core::log::state::catalog::Catalog;
 use kingbus_core::log::state::cdc::{CdcChange, QueryServer};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::errors::Failure;
 use super::signature::JsonBody;
@@ -45,19 +45,35 @@ pub struct NewQueryServer {
     get_public_key: Option<bool>,
 }
 
+/// Confirms a new query server.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct QueryServerSet {
+    #[serde(flatten)]
+    done: Done,
+    /// Present if its account can read passwords.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
+}
+
 pub(super) async fn get(port: Port) -> Result<Json<Option<QueryServerStatus>>, Response> {
     Ok(Json(port.status().await?.query_server))
 }
 
-pub(super) async fn put(port: Port, body: JsonBody<NewQueryServer>) -> Result<Json<Done>, Failure> {
+pub(super) async fn put(
+    port: Port,
+    body: JsonBody<NewQueryServer>,
+) -> Result<Json<QueryServerSet>, Failure> {
     let mut catalog = port.node().await?.catalog().await?;
     catalog.cdc.query_server = Some(body.parse_redacted()?.define(&catalog, &port.keys)?);
     let server = catalog
         .query_server()
         .ok_or("No source is configured. Run `kingbus source set` first.")?;
-    QuerySession::open(server, &port.keys, &Logins::default(), None).await?;
-    port.change_cdc(CdcChange::SetQueryServer(catalog.cdc.query_server))
-        .await
+    let mut session = QuerySession::open(server, &port.keys, &Logins::default(), None).await?;
+    let warning = session.password_warning().await?;
+    let change = CdcChange::SetQueryServer(catalog.cdc.query_server);
+    let Json(done) = port.change_cdc(change).await?;
+    Ok(Json(QueryServerSet { done, warning }))
 }
 
 pub(super) async fn delete(port: Port) -> Result<Json<Done>, Failure> {

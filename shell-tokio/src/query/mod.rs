@@ -11,7 +11,8 @@ use std::time::Duration;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::server::UpstreamLogin;
+use kingbus_core::server::{UpstreamLogin, password_probes};
+use kingbus_core::source::Reply;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
@@ -115,6 +116,16 @@ impl QuerySession {
             }
             sleep(POLL_INTERVAL_MAX.min(began.elapsed() / 4)).await;
         }
+    }
+
+    /// Returns a warning if the account can read the server's passwords.
+    pub async fn password_warning(&mut self) -> Result<Option<String>, Refusal> {
+        for (query, warning) in password_probes() {
+            if let Reply::Rows { .. } = in_time(self.query(&query)).await? {
+                return Ok(Some(warning));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns a task that interrupts the running statement from another connection.

@@ -8,6 +8,7 @@ use kingbus_tests::{kafka, ports, wait};
 use serde_json::json;
 
 use crate::sinks::{compacted, words};
+use crate::snapshot::passthrough;
 use crate::undo::undo;
 
 const UUID: &str = "123e4567-e89b-12d3-a456-426655440000";
@@ -54,7 +55,17 @@ pub fn snapshot_sink_and_undo_are_exact(version: Version) {
     );
 
     cdc::create_tables(source, 600);
+    passthrough::grant_by_database(&stage, "k");
     stage.catch_up();
+    let account = json!({
+        "name": "reader", "password": "reader", "plugin": "mysql_native_password",
+        "rights": ["replicate", "monitor", "query"],
+    });
+    assert_eq!(
+        node.call("POST", "/v1/users", &account.to_string()).code,
+        200
+    );
+    passthrough::assert_harmless(node, source, "k");
     assert_eq!(
         Copy::of(&changes("--snapshot --tables k.*")).differences(source),
         [""; 0]

@@ -1,6 +1,6 @@
 //! Tests snapshots against real servers.
 
-mod passthrough;
+pub mod passthrough;
 mod tools;
 mod values;
 

@@ -7,7 +7,7 @@ use kingbus_tests::check::{follow, wait_same_executed};
 use kingbus_tests::dump::{Dump, Event};
 use kingbus_tests::kingbus::{Node, SERVER_UUID};
 use kingbus_tests::matrix::Versions;
-use kingbus_tests::mysqld::{REPL, Version};
+use kingbus_tests::mysqld::{REPL, Server, Version};
 use kingbus_tests::process::Process;
 use kingbus_tests::{binaries, http, tree, wait};
 use mysql::prelude::Queryable;
@@ -28,6 +28,61 @@ pub(super) fn add_account(node: &Node) {
             .code,
         200
     );
+}
+
+/// Reduces the query server's account to the privileges in the manual.
+pub fn grant_by_database(stage: &Stage, database: &str) {
+    stage.run(&[
+        "REVOKE SELECT, LOCK TABLES, TRIGGER ON *.* FROM reader",
+        &format!("GRANT SELECT, LOCK TABLES, SHOW VIEW ON {database}.* TO reader"),
+    ]);
+}
+
+/// Checks that mysqldump works, and that no statement changes the binlog or shows a password.
+pub fn assert_harmless(node: &Node, server: &Server, database: &str) {
+    let before = (server.binlog_end(), server.executed());
+    let mut sql = Conn::new(login(node.port(), READER).db_name(Some(database))).expect("a login");
+    for allowed in [
+        "FLUSH PRIVILEGES",
+        "FLUSH TABLES",
+        "DO 1; FLUSH STATUS, PRIVILEGES",
+        "PREPARE s FROM 'SELECT 1'",
+    ] {
+        sql.query_drop(allowed).expect(allowed);
+    }
+    sql.exec_drop("FLUSH TABLES", ()).expect("flushed");
+    for refused in [
+        "FLUSH LOCAL BINARY LOGS",
+        "COMMIT; FLUSH LOGS",
+        "SET TRANSACTION READ WRITE; FLUSH LOGS",
+        "/*!999999 DO */ FLUSH LOGS",
+        "PREPARE s FROM 'FLUSH TABLES'",
+        "BEGIN NOT ATOMIC RESET MASTER; END",
+        "SET STATEMENT sql_mode = '' FOR RESET MASTER",
+        "DROP TRIGGER IF EXISTS none",
+    ] {
+        for result in [sql.query_drop(refused), sql.exec_drop(refused, ())] {
+            let error = result.expect_err(refused).to_string();
+            assert!(error.contains("1235"), "{refused}: {error}");
+        }
+    }
+    assert!(sql.query_drop("SELECT * FROM mysql.user").is_err());
+    // The tools of 5.7 cannot log in to this account.
+    let (tools, option) = match server.version() {
+        Version::V5_7 => (Version::V8_0, Some("--column-statistics=0")),
+        version => (version, None),
+    };
+    for locking in ["--single-transaction", "--lock-tables", "--lock-all-tables"] {
+        let dump = Command::new(binaries::mysql_tool_of(tools, "mysqldump"))
+            .args(["--no-defaults", "-h127.0.0.1", "-ureader", "-preader"])
+            .arg(format!("-P{}", node.port()))
+            .args(option)
+            .args(["--no-tablespaces", locking, database])
+            .output()
+            .expect("it runs");
+        assert!(dump.status.success(), "{}", dump.stderr.escape_ascii());
+    }
+    assert_eq!((server.binlog_end(), server.executed()), before);
 }
 
 fn value(connection: &mut Conn, query: &str) -> String {
@@ -57,11 +112,20 @@ fn session_reads_from_a_replica_with_the_coordinates_of_the_node() {
         wait_same_executed(&stage.source, &replica);
     };
     replicate(&ORDERS);
-    cdc::set_query_server(
-        node,
-        &["--host", "127.0.0.1", "--port", &replica.port().to_string()],
-    );
+    let port = replica.port().to_string();
+    let warns = || {
+        let outputs = [
+            cdc::set_query_server(node, &["--host", "127.0.0.1", "--port", &port]),
+            node.command(&["doctor"], None).0,
+        ];
+        outputs.map(|text| text.contains("mysql.slave_master_info"))
+    };
+    assert_eq!(warns(), [true; 2]);
+    grant_by_database(&stage, "shop");
+    replicate(&[]);
+    assert_eq!(warns(), [false; 2]);
     add_account(node);
+    assert_harmless(node, &replica, "shop");
     let connect =
         |user| Conn::new(login(node.port(), user).db_name(Some("shop"))).expect("a login");
     let error =

@@ -25,6 +25,7 @@ fn debezium_and_zongji_end_with_the_rows_of_the_source() {
         "CREATE TABLE k.stops (id INT PRIMARY KEY)",
         "FLUSH BINARY LOGS",
     ]);
+    super::passthrough::grant_by_database(&stage, "k");
     wait_same_executed(&stage.source, &replica);
     cdc::set_query_server(node, &["--host", &format!("127.0.0.1:{}", replica.port())]);
     super::passthrough::add_account(node);

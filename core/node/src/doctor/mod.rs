@@ -21,6 +21,8 @@ pub struct Evidence<'a> {
     pub source: Option<SourceEvidence>,
     /// The candidates other than the source, or why they could not be observed.
     pub candidates: Vec<(Server, Result<Observation, String>)>,
+    /// Set if the query server's account can read passwords. It includes the remedy.
+    pub password_warning: Option<String>,
     /// Whether the cluster has other streams, although the operator has named none.
     pub skips_streams: bool,
 }
@@ -55,6 +57,9 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
     let mut report = Report::default();
     report.subject("cluster");
     cluster::check_cluster(&mut report, evidence.status, &evidence.settings);
+    if let Some(text) = &evidence.password_warning {
+        report.warn("query-server", text, "");
+    }
     if evidence.skips_streams {
         let text = "Only the stream 'default' is checked. Run `kingbus doctor --stream NAME` for each of \
                     the others.";

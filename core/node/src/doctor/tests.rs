@@ -119,6 +119,7 @@ impl Setup {
                 observed: Ok(self.source),
             }),
             candidates: vec![(Server { host, port }, Ok(self.candidate))],
+            password_warning: None,
             skips_streams: false,
         });
         all.retain(|one| one.verdict != Verdict::Ok);

@@ -4,6 +4,9 @@
 //! the client's capabilities, so that responses can be relayed unchanged.
 
 mod execute;
+mod exposure;
+mod guard;
+mod readings;
 mod response;
 mod route;
 
@@ -12,6 +15,8 @@ use std::collections::BTreeMap;
 use kingbus_api::status::Status;
 
 pub(crate) use self::execute::without_attributes;
+pub use self::exposure::password_probes;
+pub(crate) use self::guard::vet;
 pub(crate) use self::response::{Expected, ResponseReader};
 pub(crate) use self::route::{Route, locks, route};
 

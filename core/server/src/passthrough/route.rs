@@ -6,7 +6,7 @@ use crate::variables::{Origin, Variable};
 
 /// Statements that start like this are meant for the node, even in a form that it does not support.
 /// They must not act on another server, or show it a password.
-const ADMINISTRATIVE: &[&str] = &[
+pub(super) const ADMINISTRATIVE: &[&str] = &[
     "alter user",
     "change",
     "create role",
@@ -66,6 +66,8 @@ pub(crate) fn route(text: &str, statement: Option<&Statement>, upstream: &Upstre
         return server_if(!sql::keywords(text).any(is_administrative));
     };
     match statement {
+        // FLUSH PRIVILEGES, which is about the node's accounts.
+        Statement::Set(assignments) if assignments.is_empty() => Route::Node,
         Statement::Set(_) => Route::Both,
         Statement::Transaction(true)
             if sql::keywords(text).any(|words| words.contains("consistent snapshot"))

@@ -94,12 +94,23 @@ impl Session {
         }
     }
 
-    /// Starts a command if it needs the query server, and otherwise returns false.
+    /// Starts or refuses a command if it needs the query server, and otherwise returns false.
     pub(super) fn divert(&mut self, payload: &[u8]) -> bool {
         let mut statement = None;
-        let request = self.upstream_request(payload, &mut statement);
-        self.upstream.answered_last = matches!(request, Some(UpstreamRequest::Forward(_)));
-        let Some(request) = request else { return false };
+        let request = match payload.split_first() {
+            Some((&number::QUERY, _)) => self.query_request(payload, &mut statement),
+            Some((&number::STMT_PREPARE, text)) => self.prepare_request(text),
+            _ => Ok(self.upstream_request(payload, &mut statement)),
+        };
+        self.upstream.answered_last = matches!(request, Ok(Some(UpstreamRequest::Forward(_))));
+        let request = match request {
+            Ok(Some(request)) => request,
+            Ok(None) => return false,
+            Err(error) => {
+                self.write(|writer| writer.error(&error));
+                return true;
+            }
+        };
         let diverted = Diverted {
             payload: payload.to_vec(),
             statement,
@@ -118,19 +129,6 @@ impl Session {
         let (&code, body) = payload.split_first()?;
         let id = Reader::new(body).u32().unwrap_or(0);
         let expected = match (code, self.upstream.parameters.get(&id).copied()) {
-            (number::QUERY, _) => {
-                let Ok(Command::Query(text)) = command::parse(payload, has_attributes) else {
-                    return None;
-                };
-                return self.query_request(text, statement);
-            }
-            (number::STMT_PREPARE, _) => {
-                let text = String::from_utf8_lossy(body);
-                match passthrough::route(&text, sql::parse(&text).ok().as_ref(), &self.upstream) {
-                    Route::Node | Route::Position => return None,
-                    Route::Server | Route::Both | Route::BeginSnapshot => Expected::Prepared,
-                }
-            }
             (number::STMT_EXECUTE, None) => {
                 let bound = self.prepared.execute(body, has_attributes).ok()?;
                 (passthrough::route("", Some(&bound), &self.upstream) == Route::Position)
@@ -164,27 +162,54 @@ impl Session {
         Some(self.forward(payload.to_vec(), expected))
     }
 
+    fn prepare_request(&mut self, bytes: &[u8]) -> Result<Option<UpstreamRequest>, SqlError> {
+        let text = String::from_utf8_lossy(bytes);
+        match passthrough::route(&text, sql::parse(&text).ok().as_ref(), &self.upstream) {
+            Route::Node | Route::Position => Ok(None),
+            Route::Server | Route::Both | Route::BeginSnapshot => {
+                let command = self.vetted(number::STMT_PREPARE, bytes)?;
+                Ok(Some(self.forward(command, Expected::Prepared)))
+            }
+        }
+    }
+
     fn query_request(
         &mut self,
-        text: &[u8],
+        payload: &[u8],
         statement: &mut Option<(Statement, bool)>,
-    ) -> Option<UpstreamRequest> {
-        let command = [&[number::QUERY], text].concat();
-        let text = String::from_utf8_lossy(text);
+    ) -> Result<Option<UpstreamRequest>, SqlError> {
+        let has_attributes = self.agreed & capability::QUERY_ATTRIBUTES != 0;
+        let Ok(Command::Query(bytes)) = command::parse(payload, has_attributes) else {
+            return Ok(None);
+        };
+        let text = String::from_utf8_lossy(bytes);
         *statement = sql::parse(&text).ok().map(|parsed| (parsed, false));
         let parsed = statement.as_ref().map(|(parsed, _)| parsed);
-        match passthrough::route(&text, parsed, &self.upstream) {
+        Ok(match passthrough::route(&text, parsed, &self.upstream) {
             Route::Node => None,
-            Route::Both if self.upstream.defer(&command) => None,
-            Route::Both | Route::Server => {
+            route @ (Route::Both | Route::Server) => {
+                let command = self.vetted(number::QUERY, bytes)?;
+                if route == Route::Both && self.upstream.defer(&command) {
+                    return Ok(None);
+                }
                 self.upstream.holds_locks =
                     passthrough::locks(&text).unwrap_or(self.upstream.holds_locks);
                 self.upstream.in_snapshot &= parsed != Some(&Statement::Transaction(true));
                 Some(self.forward(command, Expected::Result))
             }
-            Route::BeginSnapshot => Some(UpstreamRequest::BeginSnapshot(text.into_owned())),
-            Route::Position => self.position_request(parsed?),
-        }
+            Route::BeginSnapshot => {
+                self.vetted(number::QUERY, text.as_bytes())?;
+                Some(UpstreamRequest::BeginSnapshot(text.into_owned()))
+            }
+            Route::Position => parsed.and_then(|parsed| self.position_request(parsed)),
+        })
+    }
+
+    /// Builds a command for the query server, unless its SQL must not be forwarded.
+    fn vetted(&self, code: u8, text: &[u8]) -> Result<Vec<u8>, SqlError> {
+        let mut command = passthrough::vet(text, self.conversation.is_before_8_0())?;
+        command.insert(0, code);
+        Ok(command)
     }
 
     /// Returns `None` if the account may not execute the statement.

@@ -14,8 +14,8 @@ pub(super) use self::statement::{
     AccountStatement, Assignment, Condition, Expression, Function, Identified, Item, Operation,
     Show, ShowKind, Statement,
 };
-pub(super) use self::token::keywords;
 use self::token::{Kind, Token, tokens};
+pub(super) use self::token::{keywords, with_local_flushes};
 use super::result::SqlError;
 
 /// First keywords of MySQL statements, used to tell unsupported statements from syntax errors.

@@ -87,6 +87,33 @@ pub(crate) fn keywords(sql: &str) -> impl Iterator<Item = String> {
     })
 }
 
+/// Adds `LOCAL` to each `FLUSH` statement of a request, which keeps it out of the binlog.
+pub(crate) fn with_local_flushes(sql: &str) -> String {
+    let mut lexer = Lexer {
+        sql,
+        at: 0,
+        executable_comment: false,
+    };
+    let mut out = String::new();
+    let mut copied = 0;
+    let mut is_first = true;
+    let mut flush_end = None;
+    loop {
+        lexer.skip_blank();
+        let Ok(Some(kind)) = lexer.token() else {
+            return out + &sql[copied..];
+        };
+        let is = |keyword| matches!(&kind, Kind::Word(word) if word.eq_ignore_ascii_case(keyword));
+        if let Some(end) = flush_end.filter(|_| !is("local") && !is("no_write_to_binlog")) {
+            out += &sql[copied..end];
+            out += " LOCAL";
+            copied = end;
+        }
+        flush_end = (is_first && is("flush")).then_some(lexer.at);
+        is_first = kind == Kind::Symbol(';');
+    }
+}
+
 struct Lexer<'a> {
     sql: &'a str,
     /// Offset of the next character.
