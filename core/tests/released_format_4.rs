@@ -234,6 +234,7 @@ fn progress() -> Progress {
         last_request: 32,
         jobs: [job()].into(),
         cursor: Some(cursor),
+        xa_at_commit: None,
     }
 }
 

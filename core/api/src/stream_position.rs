@@ -3,7 +3,7 @@
 //! ```text
 //! 1207            after a transaction
 //! 1208/50         after line 50 of a transaction
-//! 1207~AQABAA     either of them, with snapshot progress
+//! 1207~AQABAA     either of them, with snapshot progress and the XA mode
 //! ```
 
 use std::collections::VecDeque;
@@ -35,6 +35,10 @@ pub struct Progress {
     pub jobs: VecDeque<Job>,
     /// How far the first job has come. It reads its tables in the order of their names.
     pub cursor: Option<Cursor>,
+    /// The XA mode of the stream that wrote the position. It is a last byte of the text, which
+    /// older nodes ignore. Their positions and the stored ones do not have it.
+    #[serde(skip)]
+    pub xa_at_commit: Option<bool>,
 }
 
 /// The rows that one snapshot reads.
@@ -124,9 +128,25 @@ impl Progress {
         }
     }
 
+    /// Decides whether a stream that resumes here delivers XA transactions at their commit.
+    ///
+    /// A change to that mode can repeat a transaction, but a change from it would lose those that
+    /// were prepared at the position. So it is also the mode of a position that records none.
+    pub fn resumed_xa_at_commit(&self, requested: Option<bool>) -> Result<bool, &'static str> {
+        match (requested, self.xa_at_commit) {
+            (Some(false), Some(true)) => Err(
+                "xa: this position is from a stream with xa=committed, so xa=prepared would lose \
+                 the transactions that were prepared there. Leave out xa (--xa)",
+            ),
+            (Some(requested), _) => Ok(requested),
+            (None, recorded) => Ok(recorded != Some(false) || !self.jobs.is_empty()),
+        }
+    }
+
     /// Returns what follows the SCN in a position.
     pub fn suffix(&self) -> String {
         let mut bytes = postcard::to_extend(self, vec![FORMAT]).expect("it can be encoded");
+        bytes.extend(self.xa_at_commit.map(u8::from));
         bytes.extend(kingbus_base::checksum::crc32c(&bytes).to_le_bytes());
         format!("~{}", URL_SAFE_NO_PAD.encode(bytes))
     }
@@ -135,7 +155,11 @@ impl Progress {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
         let (bytes, crc) = bytes.split_last_chunk()?;
         (kingbus_base::checksum::crc32c(bytes).to_le_bytes() == *crc).then_some(())?;
-        postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()
+        let (progress, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()?;
+        Some(Progress {
+            xa_at_commit: rest.first().map(|mode| *mode != 0),
+            ..progress
+        })
     }
 }
 
@@ -163,6 +187,33 @@ impl fmt::Display for Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn position_keeps_its_xa_mode() {
+        for (recorded, by_default, as_prepared) in [
+            (None, true, Some(false)),
+            (Some(true), true, None),
+            (Some(false), false, Some(false)),
+        ] {
+            let written = Progress {
+                xa_at_commit: recorded,
+                ..Progress::default()
+            };
+            let text = written.suffix();
+            let read = Progress::decode(&text[1..]).expect("valid");
+            assert_eq!(read.resumed_xa_at_commit(None), Ok(by_default));
+            assert_eq!(read.resumed_xa_at_commit(Some(false)).ok(), as_prepared);
+            assert_eq!(read.resumed_xa_at_commit(Some(true)), Ok(true));
+
+            // As an older node reads it.
+            let bytes = URL_SAFE_NO_PAD.decode(&text[1..]).expect("base64");
+            assert_eq!(bytes[0], 1);
+            assert_eq!(
+                postcard::from_bytes(&bytes[1..bytes.len() - 4]),
+                Ok(Progress::default())
+            );
+        }
+    }
 
     #[test]
     fn position_survives_as_text_and_a_truncated_one_is_refused() {

@@ -125,6 +125,7 @@ impl Consumer {
         let snapshot = SnapshotOptions {
             executed: gtids(after),
             progress: self.position.progress.clone(),
+            xa_at_commit: None,
             rows_per_s_max: Some(16),
             extends_until: false,
         };

@@ -71,7 +71,8 @@ pub struct WantedChanges {
     #[serde(default)]
     schema: bool,
     /// When the rows of an XA transaction are sent: `prepared` or `committed`.
-    /// Default: `committed` with `lines=rows` or a snapshot, otherwise `prepared`
+    /// Default: `committed` with `lines=rows` or a snapshot, otherwise that of the `position`,
+    /// or `prepared`
     xa: Option<String>,
     /// Also send the existing rows, unless the position shows that they have been sent.
     #[serde(default)]
@@ -168,16 +169,25 @@ async fn begin(
             .await?;
         position.progress = Some(Progress::initial());
     }
-    wanted.xa_at_commit |= asked.xa.is_none()
-        && position
-            .progress
-            .as_ref()
-            .is_some_and(|progress| !progress.jobs.is_empty());
+    // A named consumer may give only an SCN, although it has had a snapshot.
+    let stored = asked
+        .consumer
+        .as_ref()
+        .and_then(|name| catalog.position(name)?.progress);
+    if let Some(progress) = position.progress.as_ref().or(stored.as_ref()) {
+        let is_requested = asked.xa.is_some() || wanted.xa_at_commit;
+        let requested = is_requested.then_some(wanted.xa_at_commit);
+        wanted.xa_at_commit = progress.resumed_xa_at_commit(requested)?;
+    }
+    if let Some(progress) = &mut position.progress {
+        progress.xa_at_commit = Some(wanted.xa_at_commit);
+    }
     let mut ends = asked.until.is_some() && wanted.until.is_none();
     if position.progress.is_some() || asked.consumer.is_some() {
         let rows_per_s_max = asked.snapshot_rate.filter(|rate| *rate > 0);
         wanted.snapshot = Some(SnapshotOptions {
             progress: position.progress.clone(),
+            xa_at_commit: Some(wanted.xa_at_commit),
             rows_per_s_max,
             extends_until: ends,
             ..SnapshotOptions::default()

@@ -232,6 +232,36 @@ fn consumer_adds_and_rereads_tables_and_follows_ddl() {
 }
 
 #[test]
+fn xa_transaction_that_spans_a_position_arrives() {
+    let stage = Stage::start("snapshot-xa", 1, Versions::all(Version::V8_0), &[]);
+    stage.run(&[
+        "CREATE DATABASE k",
+        "CREATE TABLE k.t (id INT PRIMARY KEY)",
+        "XA START 'x'",
+        "INSERT INTO k.t VALUES (1)",
+        "XA END 'x'",
+        "XA PREPARE 'x'",
+    ]);
+    let node = stage.node();
+    let first = lines(&node.succeeds(&[&SNAPSHOT[..], &["k.t", "--consumer", "c"]].concat()));
+    let position = first
+        .iter()
+        .rev()
+        .find_map(|line| line["position"].as_str())
+        .expect("a position");
+    stage.run(&["XA COMMIT 'x'"]);
+    let resume = ["changes", "--until", "latest"];
+    for start in [["--after", position], ["--consumer", "c"]] {
+        let rest = node.succeeds(&[&resume[..], &start].concat());
+        assert!(rest.contains(r#""after":{"id":1}"#), "{rest}");
+    }
+    node.refuses(
+        &[&resume[..], &["--after", position, "--xa", "prepared"]].concat(),
+        "xa=committed",
+    );
+}
+
+#[test]
 fn incomplete_table_is_refused_and_a_lagging_server_is_awaited() {
     let versions = Versions::all(Version::V8_4);
     let stage = Stage::start("snapshot-refusals", 1, versions, &[]);

@@ -56,6 +56,8 @@ pub struct SnapshotOptions {
     pub executed: GtidSet,
     /// `None` until a snapshot is requested.
     pub progress: Option<Progress>,
+    /// The XA mode to record in positions, unless it can never change.
+    pub xa_at_commit: Option<bool>,
     pub rows_per_s_max: Option<u64>,
     /// Continue past `until` while there are rows to read.
     pub extends_until: bool,
@@ -134,7 +136,10 @@ struct Reading {
 impl Snapshot {
     pub(crate) fn new(options: SnapshotOptions) -> Snapshot {
         Snapshot {
-            progress: options.progress.unwrap_or_default(),
+            progress: Progress {
+                xa_at_commit: options.xa_at_commit,
+                ..options.progress.unwrap_or_default()
+            },
             requests: VecDeque::new(),
             window: Window::new(options.executed),
             target: None,

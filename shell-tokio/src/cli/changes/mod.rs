@@ -75,7 +75,8 @@ pub(super) struct ChangesArgs {
     /// Add the Kafka Connect schema to the Debezium format
     #[arg(long)]
     schema: bool,
-    /// When to print an XA transaction: prepared or committed [default: committed if only rows are printed]
+    /// When to print an XA transaction: prepared or committed [default: committed with or after a
+    /// snapshot, or if only rows are printed]
     #[arg(long, value_name = "WHEN")]
     xa: Option<String>,
     /// Print an `unreadable` line for a change that cannot be decoded, instead of stopping
