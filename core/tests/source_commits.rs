@@ -150,3 +150,26 @@ fn replicating_without_the_lease_raises_an_alert() {
         assert_eq!(alerts(&mut alone), expected);
     }
 }
+
+#[test]
+fn alert_says_how_to_stop_acknowledging_in_place_of_a_standby() {
+    let mut alone = streaming(source(Some(true)));
+    let epoch = alone.epoch;
+    let facts = SourceFacts {
+        has_spare_acknowledgements: true,
+        ..source(Some(true))
+    };
+    for _ in 0..4 {
+        assert_eq!(
+            probe(&mut alone, epoch, facts.clone()),
+            Commits::OtherReplicas
+        );
+    }
+    let alerts = alone.full_status().alerts;
+    assert!(
+        alerts
+            .iter()
+            .any(|alert| alert.text.contains("--no-semi-sync")),
+        "{alerts:?}"
+    );
+}

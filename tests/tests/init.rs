@@ -6,8 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use kingbus_tests::check::{assert_same_data, wait_same_executed};
-use kingbus_tests::mysqld::{REPL, Server};
+use kingbus_tests::check::{assert_same_data, follow, wait_same_executed};
+use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::mysqld::{REPL, Server, Version};
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::terminal::Terminal;
@@ -404,4 +405,39 @@ fn converted_configuration_starts_a_node() {
     let _node = serve(&place.config);
     let statements = ended.out.replace("'PASSWORD'", "'kb'");
     assert_connects(&scratch, &statements, &source);
+}
+
+#[test]
+fn semi_sync_of_a_standby_is_not_weakened_in_silence() {
+    let scratch = Scratch::new("init-standby");
+    let start = |name, flag| Server::start_version(&scratch, name, Version::Maria11_8, &[flag]);
+    let source = start("source", "--rpl-semi-sync-master-enabled");
+    let standby = start("standby", "--rpl-semi-sync-slave-enabled");
+    let address = format!("127.0.0.1:{}", source.port());
+    let init_acknowledges = || {
+        let place = NodeLayout::new(&scratch);
+        let arguments = ["init", "--source", &address, "--source-user", REPL];
+        let ended = run(&[&arguments[..], &place.arguments()].concat(), REPL);
+        assert!(ended.ok, "{}", ended.err);
+        let config = fs::read_to_string(&place.config).expect("written");
+        fs::remove_file(&place.config).expect("removed");
+        !config.contains("semi_sync = false")
+    };
+    assert!(init_acknowledges());
+    follow(&standby, &[source.port()]);
+    source.run(&["CREATE DATABASE shop"]);
+    wait_same_executed(&source, &standby);
+    assert!(!init_acknowledges());
+
+    let cluster = Cluster::start(&scratch, 1);
+    let node = &cluster.nodes[0];
+    let (output, _) = node.command(
+        &["source", "set", "--host", &address, "--user", REPL],
+        Some(REPL),
+    );
+    assert!(output.contains("--no-semi-sync"), "{output}");
+    node.wait_output(&["status"], "either kingbus or");
+    node.succeeds(&["source", "set", "--no-semi-sync"]);
+    let (output, _) = node.command(&["doctor"], None);
+    assert!(!output.contains("-semi-sync`"), "{output}");
 }

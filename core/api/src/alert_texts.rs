@@ -201,7 +201,8 @@ impl Kind {
                 Warning,
                 "Commits return before kingbus has stored them, so they can be lost if the source dies.",
                 "Check `SHOW VARIABLES LIKE 'rpl_semi_sync%'` on the source. After a semi-sync timeout, \
-                 MySQL replicates asynchronously until kingbus has caught up.",
+                 MySQL replicates asynchronously until kingbus has caught up. If another tool \
+                 relies on a semi-sync standby for its failover, kingbus must not acknowledge.",
             ),
             Kind::NotAMember => (
                 "not-a-member",

@@ -6,15 +6,17 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use kingbus_core::api::alert::Severity;
+use kingbus_core::api::doctor::Diagnosis;
+use kingbus_core::api::standby;
 use kingbus_core::api::states::SourceState;
 use serde_json::json;
 
 use super::archive_status;
 use super::client::{Client, Method, note};
 use super::node_args::NodeArgs;
-use super::output::{is_json, json_only, parse, pretty, response, say};
+use super::output::{in_own_stream, is_json, json_only, parse, pretty, response, say};
 use super::{status_text, stream_text};
-use crate::http::source::source_after;
+use crate::http::source::{leaders_source, source_after};
 use crate::http::status::NodeStatus;
 
 /// Refresh interval of `--watch`.
@@ -119,6 +121,9 @@ pub(super) fn wait_until_streaming(client: &Client) -> String {
         let state = source.map(|source| source.state);
         match (state, source.and_then(|source| source.error.as_ref())) {
             (Some(SourceState::Streaming), None) => {
+                if let Some(warning) = standby_warning(client) {
+                    note(&in_own_stream(&warning));
+                }
                 return "Replicating from the source.\n".to_owned();
             }
             (Some(SourceState::Failed), Some(error)) => {
@@ -141,6 +146,20 @@ pub(super) fn wait_until_streaming(client: &Client) -> String {
             (_, _) => sleep(STREAMING_POLL_INTERVAL),
         }
     }
+}
+
+/// Warns if kingbus has just joined the semi-sync of another replica. The alert takes longer.
+pub(super) fn standby_warning(client: &Client) -> Option<String> {
+    let acknowledges = fetch_status(client).is_ok_and(|now| {
+        let source = leaders_source(&now.status);
+        source.semi_sync && source.semi_sync_enabled == Some(true)
+    });
+    if !acknowledges {
+        return None;
+    }
+    let results: Vec<Diagnosis> = client.get("/v1/doctor").unwrap_or_default();
+    let has_standby = results.iter().any(|result| result.check == standby::CHECK);
+    has_standby.then(|| format!("warning: {} {}", standby::RISK, standby::REMEDY))
 }
 
 /// Checks that the node serves replicas. The error gives the reason if it does not.

@@ -6,7 +6,7 @@ use kingbus_core::api::alert::{AlertStatus, Severity};
 use kingbus_core::api::failover::CheckCode;
 use kingbus_core::api::report::Report;
 use kingbus_core::api::states::{Commits, DiskState, NodeRole, SourceState};
-use kingbus_core::api::status::{DiskStatus, ReplicaStatus, Status};
+use kingbus_core::api::status::{DiskStatus, ReplicaStatus, SourceStatus, Status};
 use kingbus_core::base::text::printable;
 
 use crate::config::units::{bytes, span};
@@ -65,10 +65,7 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     );
     line("source", source(status));
     if leaders_source(status).host.is_some() {
-        line(
-            "commits",
-            commits(leaders_source(status).commits).to_owned(),
-        );
+        line("commits", commits(leaders_source(status)).to_owned());
     }
     line(
         "binlog",
@@ -311,14 +308,15 @@ pub(crate) fn retention(status: &Status) -> String {
 }
 
 /// Says what commits on the source wait for.
-fn commits(commits: Commits) -> &'static str {
-    match commits {
+fn commits(source: &SourceStatus) -> &'static str {
+    match source.commits {
         Commits::Unknown => "unknown, because kingbus is not connected to the source",
         Commits::Quorum => "wait until a quorum has them on disk",
         Commits::Asynchronous => "do not wait for kingbus",
-        Commits::OtherReplicas => {
-            "wait for other semi-sync replicas, and not for kingbus. See `kingbus doctor`"
+        Commits::OtherReplicas if source.semi_sync => {
+            "wait for either kingbus or another semi-sync replica, so each can be missing some"
         }
+        Commits::OtherReplicas => "wait for other semi-sync replicas, and not for kingbus",
         Commits::Blocked => "blocked, waiting for a semi-sync acknowledgement",
         Commits::MayBeBlocked => "blocked if the source is running with semi-sync",
     }

@@ -8,7 +8,9 @@ use kingbus_core::api::alert::Severity;
 use kingbus_core::api::input::{is_unlimited, size};
 use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::Status;
-use kingbus_core::api::streams::{DEFAULT, Overview, StreamOverview, StreamState, parse_name};
+use kingbus_core::api::streams::{
+    DEFAULT, Overview, StreamOverview, StreamState, parse_name, with_stream_option,
+};
 use kingbus_core::base::types::NodeId;
 use kingbus_core::log::members::configured;
 use serde_json::json;
@@ -18,6 +20,7 @@ use super::confirm::ConfirmArgs;
 use super::node_args::ClusterArgs;
 use super::output::{done, message, response};
 use super::source::SourceArgs;
+use super::status::standby_warning;
 use super::stream_text::{self, joined};
 use crate::config::units;
 use crate::http::dispatch::in_stream;
@@ -204,6 +207,9 @@ impl Target {
             let outcome = match (stream.source_state, failure) {
                 _ if place.no_wait => String::new(),
                 (Some(SourceState::Streaming), _) if is_served => {
+                    if let Some(warning) = standby_warning(&client.in_stream(Some(name.clone()))) {
+                        note(&with_stream_option(&warning, name));
+                    }
                     format!("Replicating from the source. Replicas log in as USER@{name}.")
                 }
                 (Some(_), _) if source.is_none() && stream.state != StreamState::Creating => {

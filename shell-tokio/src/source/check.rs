@@ -3,8 +3,10 @@
 
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::node::doctor;
 use kingbus_core::source::{Failure, Misconfiguration, Release, mariadb};
 
+use crate::config::Config;
 use crate::secret::Keys;
 use crate::source;
 
@@ -19,6 +21,16 @@ pub async fn check(
         Ok(facts) => Ok((found(source, &facts), facts)),
         Err(failure) => Err(with_remedy(failure, &source.user)),
     }
+}
+
+/// Whether other semi-sync replicas acknowledge the commits of a source that has no node yet.
+pub async fn has_standby(
+    source: &SourceDefinition,
+    keys: &Keys,
+    config: &Config,
+) -> Result<bool, String> {
+    let seen = source::inspect(&source::Identity::anonymous(keys), config, source).await?;
+    Ok(doctor::has_standby(&seen, false))
 }
 
 fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {

@@ -10,6 +10,8 @@ use kingbus_failover::mysql::Observation;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
 
+pub use self::servers::has_standby;
+
 /// Everything that the checks look at.
 #[derive(Debug)]
 pub struct Evidence<'a> {
@@ -74,7 +76,12 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
         return report.all;
     };
     report.subject(format!("source {}", source.definition.server()));
-    servers::check_source(&mut report, source, evidence.replication);
+    servers::check_source(
+        &mut report,
+        source,
+        evidence.replication,
+        !evidence.candidates.is_empty(),
+    );
     report.subject("failover");
     let failover = evidence.replication.failover_state.as_ref();
     servers::check_failover(&mut report, failover, evidence.candidates.len());

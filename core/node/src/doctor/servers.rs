@@ -2,6 +2,7 @@
 
 use kingbus_api::doctor::Verdict;
 use kingbus_api::failover::{CandidateStatus, CheckCode, FailoverStatus, Fence};
+use kingbus_api::standby;
 use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
 use kingbus_failover::mysql::{FOREVER_MS, Observation};
@@ -16,7 +17,12 @@ const BINLOG_DAYS_MIN: u64 = 3;
 
 const NO_LEADER: &str = "Only the leader checks the candidates, and it has not reported.";
 
-pub(super) fn check_source(report: &mut Report, source: &SourceEvidence, status: &SourceStatus) {
+pub(super) fn check_source(
+    report: &mut Report,
+    source: &SourceEvidence,
+    status: &SourceStatus,
+    has_candidates: bool,
+) {
     if let Err(error) = &source.connection {
         report.fail("connection", error, "");
     }
@@ -48,6 +54,13 @@ pub(super) fn check_source(report: &mut Report, source: &SourceEvidence, status:
             "See the alerts.",
         );
     }
+    if !has_candidates && has_standby(seen, status.semi_sync) {
+        if !source.definition.semi_sync {
+            let text = "Commits wait for another semi-sync replica. kingbus does not acknowledge.";
+            return report.otherwise_ok("semi-sync", text);
+        }
+        report.warn(standby::CHECK, standby::RISK, standby::REMEDY);
+    }
     match source.definition.semi_sync {
         true => semi_sync(report, seen, status),
         false => report.warn(
@@ -57,6 +70,14 @@ pub(super) fn check_source(report: &mut Report, source: &SourceEvidence, status:
         ),
     }
     report.otherwise_ok("semi-sync", "Commits wait until a quorum has them on disk.");
+}
+
+/// Whether the semi-sync replicas other than kingbus are enough for a commit.
+pub fn has_standby(seen: &Observation, kingbus_acknowledges: bool) -> bool {
+    let others = seen
+        .semi_sync_clients()
+        .saturating_sub(kingbus_acknowledges.into());
+    seen.semi_sync().is_some() && others >= seen.acknowledgements()
 }
 
 fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {
@@ -103,12 +124,10 @@ fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {
         report.warn("semi-sync", text, &change("wait_point", "'AFTER_SYNC'"));
     }
 
-    let others = seen
-        .semi_sync_clients()
-        .saturating_sub(status.semi_sync.into());
-    if others >= seen.acknowledgements() {
+    if has_standby(seen, status.semi_sync) {
         let text = "Other semi-sync replicas can acknowledge a commit before kingbus has it.";
-        let fix = "Disable semi-sync on them, or let them replicate from kingbus.";
+        let fix = "Unless another tool may promote them, disable semi-sync on them, or let them \
+            replicate from kingbus.";
         report.warn("semi-sync", text, fix);
     }
     if seen.shows_origins() && !seen.semi_sync_survives_restart() {

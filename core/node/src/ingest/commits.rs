@@ -117,8 +117,9 @@ impl Ingest {
             (Commits::Blocked, SourceState::Paused) => "replication is paused. Run `kingbus source \
                 resume`".to_owned(),
             (Commits::Blocked, SourceState::Streaming) if !self.semi_sync => {
-                "semi-sync is enabled there, but kingbus is configured not to acknowledge. Run `kingbus \
-                 source set --semi-sync`".to_owned()
+                "semi-sync is enabled there, but kingbus is configured not to acknowledge. \
+                 Reconnect its semi-sync standby, or run `kingbus source set --semi-sync`"
+                    .to_owned()
             }
             (Commits::Blocked, SourceState::Streaming) => {
                 "a commit has been waiting for several seconds. A quorum has not stored it, the source's \

@@ -5,6 +5,7 @@
 //! is lagging until it has all of them.
 
 use kingbus_api::alert::Kind;
+use kingbus_api::standby::{REMEDY, RISK};
 use kingbus_base::types::Tick;
 use kingbus_source::mariadb;
 
@@ -104,6 +105,9 @@ impl Ingest {
                                 acknowledgements"
             );
             all.push((Kind::SourceDoesNotWait, text));
+        } else if self.semi_sync && self.watch.has_rivals && !has_candidates(node) {
+            let text = format!("Source {address}: {RISK} {}", REMEDY.trim_end_matches('.'));
+            all.push((Kind::SourceDoesNotWait, text));
         } else if self.semi_sync && self.watch.has_rivals {
             let text = format!(
                 "Another semi-sync replica of {address} can acknowledge a commit before kingbus has it. \
@@ -133,4 +137,12 @@ impl Ingest {
         }
         all
     }
+}
+
+/// Whether there is a failover candidate other than the source itself.
+fn has_candidates(node: &NodeState) -> bool {
+    let catalog = &node.applied.catalog;
+    let source = catalog.source.as_ref().map(|source| source.server());
+    let mut candidates = catalog.failover_state.candidates.iter();
+    candidates.any(|candidate| Some(candidate.definition.server()) != source)
 }

@@ -52,6 +52,7 @@ impl ConvertArgs {
     /// user.
     pub fn run(self) -> Result<(), String> {
         let mut init = self.init;
+        init.source.replaces_0_8 = true;
         let text = text_of(&self.old, "OLD.YAML")?;
         let keys = legacy_config::parse(&text)
             .map_err(|text| format!("{}: {text}", self.old.display()))?;

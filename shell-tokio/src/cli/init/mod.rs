@@ -170,7 +170,7 @@ impl Outcome {
             .map_err(|error| format!("cannot start the async runtime: {error}"))?;
         loop {
             let config = self.read()?;
-            let Some(source) = config.source.filter(|_| !args.no_check) else {
+            let Some(source) = config.source.as_ref().filter(|_| !args.no_check) else {
                 return Ok(None);
             };
             let keys = Keys::new(&Secret::new(""));
@@ -178,6 +178,10 @@ impl Outcome {
             let text = match runtime.block_on(check::check(&definition, &keys)) {
                 Ok((found, facts)) => {
                     note(&format!("\n{found}"));
+                    if facts.semi_sync_enabled == Some(true) && !args.replaces_0_8 {
+                        let has_standby = check::has_standby(&definition, &keys, &config);
+                        self.choose_semi_sync(runtime.block_on(has_standby));
+                    }
                     return Ok(Some(facts.version));
                 }
                 Err(text) => text,
@@ -202,6 +206,25 @@ impl Outcome {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// Leaves the acknowledgements to the source's standby, if it has one.
+    fn choose_semi_sync(&mut self, has_standby: Result<bool, String>) {
+        match (has_standby, &mut self.answers.source) {
+            (Ok(true), Some(source)) => {
+                source.more.push(("semi_sync", "false".to_owned()));
+                note(
+                    "  It already has a semi-sync replica, so kingbus will not acknowledge \
+                     (semi_sync = false). Otherwise a failover to that replica could lose commits. \
+                     If kingbus is to replace it, run `kingbus source set --semi-sync` first.\n",
+                );
+            }
+            (Err(error), _) => note(&format!(
+                "  Cannot check for other semi-sync replicas: {error}. If it has a standby, add \
+                 semi_sync = false to [source].\n"
+            )),
+            (Ok(_), _) => {}
         }
     }
 }

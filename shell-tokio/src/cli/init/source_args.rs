@@ -54,6 +54,9 @@ pub struct SourceArgs {
     /// The kingbus 0.8 node's password, used if no other is given.
     #[arg(skip)]
     pub known_password: Option<Secret>,
+    /// Whether the node takes over from kingbus 0.8, which may still be acknowledging.
+    #[arg(skip)]
+    pub replaces_0_8: bool,
 }
 
 impl SourceArgs {

@@ -20,7 +20,7 @@ const REPLICA_LAG_MS = 10_000;
 const COMMITS = {
   quorum: ['ok', 'Semi-sync', 'Commits wait for a quorum'],
   asynchronous: ['notice', 'Asynchronous', 'Commits do not wait for kingbus'],
-  other_replicas: ['warning', 'Other replicas', 'Commits wait for other semi-sync replicas'],
+  other_replicas: ['warning', 'Other replicas', 'Other semi-sync replicas can acknowledge'],
   blocked: ['critical', 'Blocked', 'Commits wait, and nothing acknowledges them'],
   may_be_blocked: ['critical', 'May be blocked', 'kingbus is not acknowledging commits'],
 };
