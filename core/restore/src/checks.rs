@@ -4,7 +4,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::mysql::{Observation, Privilege, printable};
 
 use crate::server::{Server, is_of_restore, name_in};
-use crate::{Target, series};
+use crate::{Target, mariadb, series};
 
 const PRIVILEGES: [Privilege; 5] = [
     Privilege::ReplicationClient,
@@ -42,7 +42,16 @@ pub(crate) fn blockers(
         )];
     }
     let mut all = backup_blockers(server, target, allows_local_changes);
+    // The applier of an interrupted restore logs a transaction before it advances its position.
+    if !server.channel().is_some_and(|channel| channel.applier) {
+        all.extend(mariadb::binlog_blocker(
+            &server.logged,
+            &seen.replicated,
+            target,
+        ));
+    }
     if !seen.executed.contains_set(&target.expected) {
+        all.extend(mariadb::setting_blockers(seen));
         all.extend(server_blockers(seen, target));
         all.extend(server.enabled_event.iter().map(|event| {
             format!(

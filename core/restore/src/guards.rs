@@ -9,7 +9,7 @@ use kingbus_source::Release;
 
 use crate::Settings;
 use crate::server::name_in;
-use crate::{Target, series};
+use crate::{Target, mariadb, series};
 
 const EXECUTED: &str = "@@GLOBAL.gtid_executed";
 
@@ -19,6 +19,12 @@ const EVENTS: &str = "information_schema.events WHERE STATUS = 'ENABLED'";
 
 const SEMI_SYNC: &str = "performance_schema.global_variables WHERE VARIABLE_VALUE = 'ON' AND\n    \
     VARIABLE_NAME IN ('rpl_semi_sync_source_enabled', 'rpl_semi_sync_master_enabled')";
+
+const MARIADB_FILTERS: &str = "information_schema.global_variables WHERE VARIABLE_VALUE <> '' \
+    AND\n    VARIABLE_NAME RLIKE '^REPLICATE_.*_(DB|TABLE)$'";
+
+/// Whether MariaDB has logged a transaction with its own server ID.
+const HAS_LOCAL_GTIDS: &str = "@@gtid_binlog_state LIKE CONCAT('%-', @@GLOBAL.server_id, '-%')";
 
 /// Returns statements that fail unless a server of this release can be brought to the target.
 pub fn guards(target: &Target, release: Release) -> String {
@@ -70,6 +76,10 @@ pub fn guards(target: &Target, release: Release) -> String {
             "Scheduled events would change data: turn event_scheduler off",
         ),
     ];
+    all.push(conversion_guard(&name_in(
+        release,
+        "replica_type_conversions",
+    )));
     all.push(match series(release) >= (8, 0) {
         true => guard(
             &format!("NOT EXISTS (SELECT * FROM {FILTERS})"),
@@ -82,6 +92,13 @@ pub fn guards(target: &Target, release: Release) -> String {
 
 fn mariadb_guards(target: &Target) -> String {
     let ids = [0].iter().chain(&target.server_ids).map(u32::to_string);
+    let (major, minor) = target.release.map_or((10, 0), series);
+    let settings = mariadb::SETTINGS.map(|(name, harmful, _, safe)| {
+        guard(
+            &format!("@@{name} NOT IN ('{}')", harmful.join("', '")),
+            &format!("Set {name} to {safe}"),
+        )
+    });
     [
         guard(
             &format!("@@server_id NOT IN ({})", list(ids)),
@@ -111,9 +128,44 @@ fn mariadb_guards(target: &Target) -> String {
             "@@event_scheduler <> 'ON'",
             "Scheduled events could change data: turn event_scheduler off",
         ),
-        "-- Check gtid_slave_pos and the replicate-* options by hand.\n".to_owned(),
+        guard(
+            &format!("NOT ({HAS_LOCAL_GTIDS})"),
+            "This server has logged transactions of its own",
+        ),
+        guard(
+            "MASTER_GTID_WAIT(@@gtid_binlog_pos, 0) = 0",
+            "This server has logged transactions after its gtid_slave_pos",
+        ),
+        guard(
+            &format!("FALSE /*!{major}{minor:02}00 OR TRUE */"),
+            &format!("The binlog needs MariaDB {major}.{minor} or later"),
+        ),
+        guard(
+            &format!("NOT EXISTS (SELECT * FROM {MARIADB_FILTERS})"),
+            "Replication filters would leave out changes: remove them",
+        ),
+        guard(
+            "@@sql_slave_skip_counter = 0",
+            "Set sql_slave_skip_counter to 0",
+        ),
+        guard(
+            "NOT @@gtid_ignore_duplicates",
+            "Set gtid_ignore_duplicates to OFF",
+        ),
+        conversion_guard("slave_type_conversions"),
+        settings.concat(),
+        "-- Check that gtid_slave_pos is the position of the backup, and that SHOW ALL SLAVES \
+         STATUS is empty.\n"
+            .to_owned(),
     ]
     .concat()
+}
+
+fn conversion_guard(name: &str) -> String {
+    guard(
+        &format!("NOT FIND_IN_SET('ALL_LOSSY', @@{name})"),
+        &format!("{name} would truncate values: clear it"),
+    )
 }
 
 /// Returns the condition that a MariaDB replica has applied these transactions.
@@ -140,7 +192,7 @@ pub fn arrival_guard(target: &Target) -> String {
     if target.known.flavor() == Some(Flavor::MariaDb) {
         return guard(
             &format!(
-                "{} AND {}",
+                "{} AND {} AND\n    NOT ({HAS_LOCAL_GTIDS})",
                 has_reached(&target.expected),
                 is_not_past(target)
             ),

@@ -14,6 +14,7 @@
 
 mod checks;
 mod guards;
+mod mariadb;
 mod run;
 mod server;
 mod watch;

@@ -36,6 +36,8 @@ pub struct Server<'a> {
     /// Whether this session keeps other restores out.
     is_locked: bool,
     pub(crate) seen: Observation,
+    /// The GTIDs of other servers in MariaDB's `gtid_binlog_state`.
+    pub(crate) logged: GtidSet,
     pub(crate) has_databases: bool,
     /// A scheduled event that can run.
     pub(crate) enabled_event: Option<String>,
@@ -49,6 +51,7 @@ impl<'a> Server<'a> {
             stored,
             is_locked: false,
             seen: Observation::default(),
+            logged: GtidSet::new(),
             has_databases: false,
             enabled_event: None,
         };
@@ -63,6 +66,11 @@ impl<'a> Server<'a> {
         }
         let variables = server.execute("SHOW GLOBAL VARIABLES")?;
         Question::Variables.record(&mut server.seen, variables)?;
+        if own.is_mariadb() && !server.seen.is_on("log_bin") {
+            let text = "The server to restore has no binlog, without which MariaDB keeps no record \
+                of local writes. Restart it with log_bin.";
+            return Err(text.to_owned());
+        }
         server.ask(Question::Grants)?;
         server.refresh()?;
         server.has_databases = server.value(ANY_SCHEMA)?.is_some();
@@ -83,7 +91,9 @@ impl<'a> Server<'a> {
         self.ask(Question::Gtids)?;
         if self.seen.is_mariadb() {
             // Replication resumes at `gtid_slave_pos`, whatever the server's own binlog has.
-            let local = std::mem::take(&mut self.seen.executed).of_uuid(self.seen.uuid);
+            let state = std::mem::take(&mut self.seen.executed);
+            let local = state.of_uuid(self.seen.uuid);
+            self.logged = state.minus(&local);
             self.seen.resolve(self.stored);
             self.seen.executed.union(&local);
         }

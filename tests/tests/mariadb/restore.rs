@@ -9,7 +9,7 @@ use kingbus_tests::scratch::Scratch;
 
 use super::assert_replicates;
 use crate::archive::in_directory;
-use crate::restore::{add_account, assert_fails, restore};
+use crate::restore::{add_account, assert_fails, by_hand, restore};
 
 const INSERT: &str = "INSERT INTO shop.t (n) VALUES (RAND())";
 
@@ -62,12 +62,45 @@ pub fn archive_restores_a_backup(version: Version) {
         &["from after the target"],
     );
     let mistake = format!("0-{}-7", source.port());
+    let steps = node.succeeds(&["restore-point", &mistake]);
+    let guards = &steps[..steps.find("-- 2.").expect("a second step")];
+    let attempt = || restore(node, &server, &["--before", &mistake]);
+    for (name, harmful, harmless, cause) in [
+        (
+            "replicate_events_marked_for_skip",
+            "FILTER_ON_SLAVE",
+            "DEFAULT",
+            "marked_for_skip",
+        ),
+        ("slave_run_triggers_for_rbr", "ENFORCE", "NO", "triggers"),
+        ("slave_exec_mode", "IDEMPOTENT", "STRICT", "slave_exec_mode"),
+        ("slave_type_conversions", "ALL_LOSSY", "''", "truncate"),
+        ("gtid_ignore_duplicates", "ON", "OFF", "to OFF"),
+        ("sql_slave_skip_counter", "1", "0", "skip_counter"),
+        ("replicate_wild_ignore_table", "'shop.%'", "''", "filters"),
+        ("replicate_rewrite_db", "'shop->other'", "''", "filters"),
+    ] {
+        server.run(&[&format!("SET GLOBAL {name} = {harmful}")]);
+        assert_fails(by_hand::execute(&server, guards), &[cause]);
+        assert_fails(attempt(), &[cause]);
+        server.run(&[&format!("SET GLOBAL {name} = {harmless}")]);
+    }
+    for option in ["IGNORE_SERVER_IDS", "DO_DOMAIN_IDS", "IGNORE_DOMAIN_IDS"] {
+        server.run(&[&format!("CHANGE MASTER TO {option} = (4)")]);
+        assert_fails(attempt(), &["filters"]);
+    }
+    server.run(&["SET server_id = 9", "DROP TABLE IF EXISTS shop.none"]);
+    assert_fails(attempt(), &["errant", "0-9-"]);
+    server.run(&["RESET MASTER"]);
+    by_hand::execute(&server, guards).expect("passed");
     assert!(
         restore(node, &server, &["--before", &mistake])
             .expect("restored")
             .contains("with 1 worker")
     );
     assert_eq!(checksums(&server), expected);
+    let end = &steps[steps.find("-- 4.").expect("a last step")..];
+    by_hand::execute(&server, end).expect("at the target");
     assert!(
         server
             .rows::<mysql::Row>("SHOW ALL SLAVES STATUS")

@@ -1,7 +1,7 @@
 //! Tests point-in-time recovery against real servers.
 
 mod bounds;
-mod by_hand;
+pub mod by_hand;
 mod drill;
 
 use std::fs;
