@@ -88,6 +88,13 @@ impl Access {
         })
     }
 
+    pub(super) fn flavor(&self) -> Flavor {
+        match self.server_uuid.as_mariadb() {
+            Some(_) => Flavor::MariaDb,
+            None => Flavor::MySql,
+        }
+    }
+
     pub(super) fn sees_all(&self) -> bool {
         self.grants.as_ref().is_none_or(|lines| {
             self.databases().any(|name| name == "*")

@@ -7,7 +7,7 @@ use super::charsets::is_same_name;
 use super::column::{Column, Family, StringType, position};
 use super::foreign_keys::ForeignKeys;
 use super::grammar::{Alteration, ColumnClause, Position, ROW_END};
-use super::indexes::Indexes;
+use super::indexes::{Indexes, Rebuild};
 use super::statement::sql_mode::ANSI;
 use super::statement::{Author, Statement};
 
@@ -78,12 +78,15 @@ impl Definition {
     }
 
     /// Returns the result of `CREATE TABLE ... LIKE`.
-    pub(super) fn like(&self) -> Option<Definition> {
+    pub(super) fn like(&self, statement: &Statement<'_>) -> Option<Definition> {
         let mut new = Definition {
             foreign_keys: ForeignKeys::default(),
             ..self.clone()
         };
-        new.indexes.doubt_hashed();
+        if statement.flavor.is_mariadb() {
+            new.indexes
+                .copy_as_mariadb(&new.columns, new.has_other_engine);
+        }
         new.known_key()?;
         Some(new)
     }
@@ -144,12 +147,10 @@ impl Definition {
         }
         let origins: Vec<&str>;
         (origins, new.columns) = slots.into_iter().unzip();
-        new.indexes.alter(
-            alteration,
-            &origins,
-            &mut new.columns,
-            scope.statement.flavor,
-        )?;
+        let is_mariadb = scope.statement.flavor.is_mariadb();
+        let rebuild = is_mariadb.then(|| self.rebuild(alteration, &origins, &new, scope));
+        new.indexes
+            .alter(alteration, &origins, &mut new.columns, rebuild)?;
         // Other engines parse foreign keys and ignore them.
         if !new.has_other_engine {
             new.foreign_keys.alter(alteration, scope.table)?;
@@ -158,6 +159,36 @@ impl Definition {
         (1..=COLUMNS_MAX)
             .contains(&new.columns.len())
             .then_some(new)
+    }
+
+    /// Works out what MariaDB does with the indexes when this table becomes `new`.
+    fn rebuild(
+        &self,
+        alteration: &Alteration<'_>,
+        origins: &[&str],
+        new: &Definition,
+        scope: &Scope<'_>,
+    ) -> Rebuild {
+        if self.columns.is_empty() {
+            let is_memory = alteration
+                .engine
+                .is_some_and(|name| is_same_name(name, "MEMORY"));
+            return match scope.statement.author {
+                Author::Server => Rebuild::of_shown(is_memory),
+                Author::Client | Author::Either => Rebuild::of_create(new.has_other_engine),
+            };
+        }
+        let is_declared = self.indexes.declared_key(&self.columns).is_some();
+        let breaks_key = self.key().into_iter().any(|old| {
+            let name = &self.columns[old].name;
+            let at = origins.iter().position(|origin| is_same_name(origin, name));
+            at.is_none_or(|at| !is_declared && new.columns[at].nullable != Some(false))
+        });
+        // That does not count if the key itself is dropped.
+        let keeps_indexes =
+            alteration.dropped_indexes.is_empty() && alteration.dropped_constraints.is_empty();
+        let breaks_key = (keeps_indexes || !breaks_key).then_some(breaks_key);
+        Rebuild::of_alter(alteration, breaks_key, new.has_other_engine)
     }
 
     /// Existing columns are dropped or changed in place. Then new and moved columns are positioned

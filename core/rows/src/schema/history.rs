@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kingbus_binlog::Flavor;
 use serde::{Deserialize, Serialize};
 
 use super::charsets::fold_case;
@@ -75,6 +76,7 @@ impl History {
     /// tables with their `SHOW CREATE TABLE`.
     pub fn read(
         &mut self,
+        flavor: Flavor,
         folds_case: bool,
         databases: &[(String, String)],
         tables: &[(Name, String)],
@@ -104,6 +106,7 @@ impl History {
             let statement = Statement {
                 text: text.into(),
                 author: Author::Server,
+                flavor,
                 ..Statement::default()
             };
             let definition = match Ddl::parse(&statement.tokens(), &name.0) {
@@ -193,7 +196,7 @@ impl History {
                 table, like, body, ..
             } => {
                 let created = match like {
-                    Some(like) => self.now(like).known().and_then(Definition::like),
+                    Some(like) => self.now(like).known().and_then(|old| old.like(statement)),
                     None => self.created(table, *body, statement),
                 };
                 self.set(number, table, State::of(created));
@@ -452,7 +455,12 @@ mod tests {
         )];
         tables.extend(sees_all.then(|| table("mysql", "user", "a INT")));
         let mut history = History::default();
-        history.read(true, &[("D".to_owned(), "latin1".to_owned())], &tables);
+        history.read(
+            Flavor::MySql,
+            true,
+            &[("D".to_owned(), "latin1".to_owned())],
+            &tables,
+        );
         for (number, text) in (2..).zip(texts) {
             let statement = Statement {
                 database: "d".into(),

@@ -46,7 +46,13 @@ impl History {
             return snapshot.listed.iter().cloned().collect();
         }
         let mut shown = History::default();
-        shown.read(self.folds_case, &snapshot.databases, &snapshot.tables);
+        let flavor = snapshot.access.flavor();
+        shown.read(
+            flavor,
+            self.folds_case,
+            &snapshot.databases,
+            &snapshot.tables,
+        );
         self.merge_databases(&shown, began);
         let mut again = BTreeSet::new();
         for name in &snapshot.listed {

@@ -2,8 +2,9 @@
 
 use kingbus_base::version::Version;
 use kingbus_binlog::Flavor;
+use kingbus_binlog::gtid::Uuid;
 
-use super::{Author, Ddl, Definition, History, Name, Statement};
+use super::{Author, Ddl, Definition, History, Name, Scope, Statement};
 
 fn statement(text: &str) -> Statement<'_> {
     Statement {
@@ -182,20 +183,20 @@ fn mariadb_promotes_other_unique_indexes_than_mysql() {
             format!(
                 "CREATE TABLE t ({blob}, UNIQUE (a(255)) USING HASH); CREATE UNIQUE INDEX k ON t (b)"
             ),
-            "unknown",
+            "a b (a)",
         ),
         (
             format!("CREATE TABLE t ({blob}, UNIQUE (a(255)), UNIQUE (b))"),
-            "unknown",
+            "a b (a)",
         ),
         (
             format!("CREATE TABLE u ({ints}, UNIQUE (b) USING HASH); CREATE TABLE t LIKE u"),
-            "unknown",
+            "a b (b)",
         ),
         (
             "CREATE TABLE t (a INT UNIQUE, b INT UNIQUE); ALTER TABLE t MODIFY b INT NOT NULL"
                 .to_owned(),
-            "unknown",
+            "a b ()",
         ),
         (
             "CREATE TABLE t (a INT UNIQUE PRIMARY KEY); ALTER TABLE t DROP PRIMARY KEY".to_owned(),
@@ -407,4 +408,90 @@ fn first_form_is_written_below_cluster_version_3_and_can_be_continued() {
     follow(&mut history, "ALTER TABLE t ADD b INT FIRST");
     assert_eq!(outline(table(&history)), "b a (a)");
     assert_eq!(table(&history).expect("known").columns[1].column_type, None);
+}
+
+#[test]
+fn mariadb_measures_indexes_at_each_alter_but_seldom_sorts_them() {
+    for (elements, changes, key) in [
+        (
+            "a INT UNIQUE, b INT NOT NULL UNIQUE, PRIMARY KEY (a)",
+            "DROP PRIMARY KEY",
+            "b",
+        ),
+        (
+            "a INT PRIMARY KEY, b INT NOT NULL, UNIQUE (a), UNIQUE (b)",
+            "DROP PRIMARY KEY",
+            "a",
+        ),
+        ("a BLOB NOT NULL UNIQUE, b INT NOT NULL UNIQUE", "", "b"),
+        (
+            "a BLOB NOT NULL UNIQUE, b INT",
+            "MODIFY a INT NOT NULL",
+            "a",
+        ),
+        (
+            "a BLOB NOT NULL UNIQUE, b INT UNIQUE",
+            "MODIFY a INT NOT NULL",
+            "",
+        ),
+        (
+            "a INT NOT NULL UNIQUE, b INT NOT NULL UNIQUE",
+            "MODIFY a BLOB NOT NULL",
+            "",
+        ),
+        (
+            "a INT NOT NULL UNIQUE, b INT NOT NULL UNIQUE",
+            "MODIFY a INT",
+            "b",
+        ),
+        (
+            "a INT UNIQUE, b INT UNIQUE",
+            "MODIFY b INT NOT NULL; ADD UNIQUE (a, b)",
+            "b",
+        ),
+        (
+            "a INT NOT NULL, b INT, UNIQUE (a) USING HASH",
+            "MODIFY b DATE",
+            "a",
+        ),
+        (
+            "a VARBINARY(3000) NOT NULL, b BINARY(99) NOT NULL, UNIQUE (a, b)",
+            "",
+            "",
+        ),
+    ] {
+        let alters = changes
+            .split_terminator("; ")
+            .map(|change| format!("ALTER TABLE t {change}"));
+        let mut history = History::default();
+        for text in std::iter::once(format!("CREATE TABLE t ({elements})")).chain(alters) {
+            history.until += 1;
+            let statement = Statement {
+                flavor: Flavor::MariaDb,
+                ..statement(&text)
+            };
+            history.follow(history.until, &statement);
+        }
+        assert_eq!(
+            outline(table(&history)),
+            format!("a b ({key})"),
+            "{elements}; {changes}"
+        );
+    }
+}
+
+#[test]
+fn snapshot_of_mariadb_keeps_its_hashes_and_its_order() {
+    for (indexes, key) in [
+        ("UNIQUE (b)", "b"),
+        ("UNIQUE (b) USING HASH", ""),
+        ("UNIQUE (a), UNIQUE (b)", ""),
+    ] {
+        let elements = format!("a INT, b INT NOT NULL, {indexes}");
+        let mut snapshot = super::snapshot::tests::read("*.*", Scope::All, &[("t", &elements)]);
+        snapshot.access.server_uuid = Uuid::of_identity("7").expect("a server ID");
+        let mut history = History::default();
+        history.merge(&snapshot, 0);
+        assert_eq!(outline(table(&history)), format!("a b ({key})"));
+    }
 }

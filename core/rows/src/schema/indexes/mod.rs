@@ -1,9 +1,11 @@
 //! Tracks a table's indexes far enough to know its primary key. Without a declared one, the server
 //! uses the first unique index on whole NOT NULL columns. These types are [stored](super::stored).
 
-use kingbus_binlog::Flavor;
+mod mariadb;
+
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::mariadb::Rebuild;
 use super::charsets::is_same_name;
 use super::column::{Column, Family, StringType, position, text_bytes_max};
 use super::grammar::{Alteration, IndexClause};
@@ -35,7 +37,8 @@ pub(crate) enum IndexKind {
     /// Records only that the name may be taken. The server adds and drops indexes for foreign keys
     /// on its own.
     Other,
-    /// A unique index with `USING HASH`, which MariaDB does not promote. The next ALTER may make it a B-tree.
+    /// A unique index that MariaDB does not promote, because it is a hash or is not the first. The
+    /// next ALTER decides that again.
     Hashed,
 }
 
@@ -48,15 +51,18 @@ pub(crate) struct KeyPart {
 
 impl Indexes {
     /// Applies an alteration, and makes the columns of the primary key NOT NULL. `origins` has the
-    /// name by which the existing indexes refer to each of the new `columns`.
+    /// name by which the existing indexes refer to each of the new `columns`. Only MariaDB has
+    /// a `rebuild`.
     pub(super) fn alter(
         &mut self,
         alteration: &Alteration<'_>,
         origins: &[&str],
         columns: &mut [Column],
-        flavor: Flavor,
+        rebuild: Option<Rebuild>,
     ) -> Option<()> {
-        self.doubt_hashed();
+        if rebuild.is_some_and(|rebuild| rebuild.is_certain) {
+            self.forget_hashes();
+        }
         // `IF NOT EXISTS` sees the indexes that the same statement drops.
         let is_conditional = alteration
             .indexes
@@ -83,45 +89,42 @@ impl Indexes {
             });
             index.kind == IndexKind::Other || !index.parts.is_empty()
         });
-        let unique = self.0.iter().filter(|index| index.kind != IndexKind::Other);
-        let later: Vec<Index> = unique.skip(1).cloned().collect();
         for clause in alteration.indexes.iter().take(INDEXES_MAX) {
             self.add(clause);
         }
         (self.0.len().max(alteration.indexes.len()) < INDEXES_MAX).then_some(())?;
-        let has_rivals = self.unique_count() > 1;
-        for index in &mut self.0 {
-            index.kind = match (flavor, index.kind) {
-                (Flavor::MySql, IndexKind::Hashed) => IndexKind::Unique,
-                (Flavor::MariaDb, IndexKind::Unique)
-                    if has_rivals && index.covers_blob(columns) =>
-                {
-                    IndexKind::Doubtful
-                }
-                (_, kind) => kind,
-            };
-        }
-        self.sort(columns)?;
-        // MariaDB promotes only the first one, and does not always sort the existing ones again.
-        if let Some(first) = self
-            .0
-            .iter_mut()
-            .find(|index| index.kind != IndexKind::Other)
-            && flavor.is_mariadb()
-            && first.kind == IndexKind::Unique
-            && later.iter().any(|index| index.name == first.name)
-        {
-            first.kind = IndexKind::Doubtful;
+        let nullable = self.nullable_before_primary(columns);
+        self.normalize(columns)?;
+        match rebuild {
+            Some(rebuild) => self.arrange_as_mariadb(columns, rebuild, &nullable),
+            None => {
+                self.forget_hashes();
+                // MySQL sorts after each statement, so the order depends on the table's past.
+                self.0.sort_by_cached_key(|index| {
+                    let has_prefix = index.parts.iter().any(|part| part.prefix.is_some());
+                    (
+                        index.is_nullable(columns),
+                        index.kind != IndexKind::Primary,
+                        has_prefix,
+                    )
+                });
+            }
         }
         Some(())
     }
 
-    /// Marks the hashed indexes, which MariaDB may turn into B-trees whenever it defines them again.
-    pub(super) fn doubt_hashed(&mut self) {
-        self.0
-            .iter_mut()
-            .filter(|index| index.kind == IndexKind::Hashed)
-            .for_each(|index| index.kind = IndexKind::Doubtful);
+    /// Applies MariaDB's `CREATE TABLE ... LIKE`.
+    pub(super) fn copy_as_mariadb(&mut self, columns: &[Column], has_other_engine: bool) {
+        self.forget_hashes();
+        self.arrange_as_mariadb(columns, Rebuild::of_create(has_other_engine), &[]);
+    }
+
+    fn forget_hashes(&mut self) {
+        for index in &mut self.0 {
+            if index.kind == IndexKind::Hashed {
+                index.kind = IndexKind::Unique;
+            }
+        }
     }
 
     pub(super) fn add(&mut self, clause: &IndexClause<'_>) {
@@ -175,7 +178,7 @@ impl Indexes {
     pub(super) fn promoted_key(&self, columns: &[Column]) -> Option<Vec<usize>> {
         let all = self.0.iter();
         let all = all.filter(|index| !matches!(index.kind, IndexKind::Other | IndexKind::Hashed));
-        // MariaDB does not rank a formerly hashed index by its prefixes.
+        // A prefix that covers a whole BLOB may rank higher on the server than here.
         let may_be_first = |index: &Index| {
             let mut parts = index.parts.iter();
             index.kind == IndexKind::Doubtful
@@ -205,7 +208,7 @@ impl Indexes {
     /// Marks the unique indexes on a column.
     pub(super) fn doubt_column(&mut self, name: &str) {
         for index in &mut self.0 {
-            if index.kind == IndexKind::Unique
+            if matches!(index.kind, IndexKind::Unique | IndexKind::Hashed)
                 && index
                     .parts
                     .iter()
@@ -226,7 +229,7 @@ impl Indexes {
             return;
         }
         for index in &mut self.0 {
-            if index.kind == IndexKind::Unique
+            if matches!(index.kind, IndexKind::Unique | IndexKind::Hashed)
                 && index.may_have_suffix
                 && may_collide(&index.name, name)
             {
@@ -251,11 +254,9 @@ impl Indexes {
         }
     }
 
-    /// Sorts as the server does after each statement, so the order depends on the table's past.
-    fn sort(&mut self, columns: &mut [Column]) -> Option<()> {
-        let mut ranked = Vec::new();
-        for mut index in self.0.drain(..) {
-            let (mut is_nullable, mut has_prefix) = (false, false);
+    /// Makes the columns of the primary key NOT NULL, and removes prefixes that have no effect.
+    fn normalize(&mut self, columns: &mut [Column]) -> Option<()> {
+        for index in &mut self.0 {
             for part in &mut index.parts {
                 let column = &mut columns[position(columns, &part.column)?];
                 if index.kind == IndexKind::Primary {
@@ -265,16 +266,8 @@ impl Indexes {
                     Some(StringType::Char(chars) | StringType::Varchar(chars)) => *prefix >= chars,
                     Some(StringType::Text(_)) | None => column.family != Family::Text,
                 });
-                is_nullable |= column.nullable == Some(true);
-                has_prefix |= part.prefix.is_some();
             }
-            ranked.push((
-                (is_nullable, index.kind != IndexKind::Primary, has_prefix),
-                index,
-            ));
         }
-        ranked.sort_by_key(|(rank, _)| *rank);
-        self.0.extend(ranked.into_iter().map(|(_, index)| index));
         Some(())
     }
 }
@@ -284,21 +277,18 @@ impl Index {
         !self.may_have_suffix && is_same_name(&self.name, name)
     }
 
-    /// Whether it covers all of a BLOB or TEXT column. MariaDB ranks such an index in its own way, and
-    /// may keep it hashed after the column has changed.
-    fn covers_blob(&self, columns: &[Column]) -> bool {
-        self.parts.iter().any(|part| {
-            let column = position(columns, &part.column).map(|at| &columns[at]);
-            column.is_some_and(|column| match column.string_type {
-                Some(StringType::Text(size)) => {
-                    let prefix = part.prefix.zip(column.char_bytes_max());
-                    prefix.is_none_or(|(chars, bytes)| {
-                        chars.saturating_mul(bytes) >= text_bytes_max(size)
-                    })
-                }
-                Some(StringType::Char(_) | StringType::Varchar(_)) | None => false,
-            })
-        })
+    fn is_nullable(&self, columns: &[Column]) -> bool {
+        self.parts_in(columns)
+            .any(|(_, column)| column.nullable == Some(true))
+    }
+
+    fn parts_in<'a>(
+        &'a self,
+        columns: &'a [Column],
+    ) -> impl Iterator<Item = (&'a KeyPart, &'a Column)> {
+        self.parts
+            .iter()
+            .filter_map(|part| Some((part, &columns[position(columns, &part.column)?])))
     }
 
     fn positions(&self, columns: &[Column]) -> Option<Vec<usize>> {
