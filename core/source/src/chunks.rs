@@ -203,7 +203,13 @@ impl Chunks {
 
     /// Whether more bytes are accepted. If not, more chunks must be committed first.
     pub(super) fn wants_input(&self) -> bool {
-        self.uncommitted <= self.uncommitted_max
+        self.uncommitted <= self.uncommitted_max || self.has_single_part_in_flight()
+    }
+
+    /// Whatever the limit, a part must arrive while the one before it is being replicated. The link
+    /// from the source and those to the followers would otherwise take turns.
+    fn has_single_part_in_flight(&self) -> bool {
+        self.open.is_some_and(|open| open.parted) && self.ready.len() + self.in_flight.len() == 1
     }
 
     /// Returns the sequence number of the chunk with the last event. No transaction may be open.
@@ -345,6 +351,26 @@ impl Open {
             offset: from,
             len: to - from,
             commit_timestamp,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_binlog::gtid::{Tsid, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn two_parts_fit_into_the_smallest_window() {
+        let mut chunks = Chunks::new(Epoch(1));
+        chunks.share_memory(&Buffers::default(), FEW_BYTES);
+        chunks.file("binlog.000001", 1, true);
+        let tsid = Tsid::untagged(Uuid([1; 16]));
+        chunks.begin_event(4, Some((Gtid { tsid, gno: 1 }, 0)));
+        for wants_more in [true, false] {
+            chunks.append(&vec![0; CHUNK_BYTES_MAX + 1]);
+            assert_eq!(chunks.wants_input(), wants_more);
         }
     }
 }

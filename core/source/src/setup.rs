@@ -18,6 +18,10 @@ const COM_REGISTER_SLAVE: u8 = 0x15;
 
 const UNKNOWN_SYSTEM_VARIABLE: u16 = 1193;
 
+/// The leader stops reading while its followers catch up. If the source closed the connection
+/// meanwhile, a large transaction would start again.
+const WRITE_TIMEOUT_S: u32 = 3_600;
+
 /// `gtid_owned` is read first, so a GTID that commits in between appears in both sets.
 const FACTS: &str = "SELECT VERSION(), @@GLOBAL.SERVER_ID, @@GLOBAL.SERVER_UUID, @@GLOBAL.GTID_MODE, \
                      @@GLOBAL.BINLOG_CHECKSUM, @@GLOBAL.GTID_OWNED, @@GLOBAL.GTID_EXECUTED, \
@@ -171,7 +175,10 @@ impl Setup {
                 let version = self.facts.as_ref().map_or("", |facts| &facts.version);
                 let ms = Release::of(version).heartbeat_ms(settings);
                 let ns = ms.saturating_mul(1_000_000);
-                format!("SET @master_heartbeat_period = {ns}, @source_heartbeat_period = {ns}")
+                format!(
+                    "SET @master_heartbeat_period = {ns}, @source_heartbeat_period = {ns}, \
+                     @@session.net_write_timeout = {WRITE_TIMEOUT_S}"
+                )
             }
             Step::Checksum => "SET @master_binlog_checksum = @@global.binlog_checksum, \
                                @source_binlog_checksum = @@global.binlog_checksum"

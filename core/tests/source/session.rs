@@ -35,7 +35,8 @@ fn what_is_said_is_what_a_replica_says() {
     );
     assert_eq!(
         said[1],
-        "\u{3}SET @master_heartbeat_period = 1000000000, @source_heartbeat_period = 1000000000"
+        "\u{3}SET @master_heartbeat_period = 1000000000, @source_heartbeat_period = 1000000000, \
+         @@session.net_write_timeout = 3600"
     );
     assert_eq!(
         said[2],
