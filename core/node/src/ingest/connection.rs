@@ -21,11 +21,16 @@ use crate::consensus::Confirmation;
 use crate::io::{Effect, SourceEffect, StoredFile};
 use crate::state::NodeState;
 
+/// An older request for confirmation says too little about the present.
+const CONFIRMATION_AGE_MS_MAX: u64 = 3_000;
+
 impl Ingest {
     /// Handles a quorum's confirmation that this node was the leader at the time of the request.
     pub(crate) fn leadership_confirmed(&mut self, node: &NodeState, asked: Tick) {
-        if let State::Confirming(since) = self.state
-            && asked == since
+        // A round trip may take longer than the interval between two requests.
+        if matches!(self.state, State::Confirming(_))
+            && asked >= self.confirming_since
+            && node.ms_since(asked) <= CONFIRMATION_AGE_MS_MAX
         {
             self.state = State::Confirmed(node.now);
         }
@@ -37,7 +42,8 @@ impl Ingest {
         if has_asked {
             // No request was sent at that tick, so no response matches until the request is
             // repeated.
-            self.state = State::Confirming(node.now.after_ms(1));
+            self.confirming_since = node.now.after_ms(1);
+            self.state = State::Confirming(self.confirming_since);
         }
     }
 }
@@ -110,6 +116,9 @@ impl IngestHandler<'_> {
     /// that it is the leader, and would displace the new leader's connection, so a quorum must
     /// confirm leadership first.
     fn confirm_leadership(&mut self) {
+        if !matches!(self.ingest.state, State::Confirming(_)) {
+            self.ingest.confirming_since = self.node.now;
+        }
         self.ingest.state = State::Confirming(self.node.now);
         self.consensus
             .confirm_leadership(Confirmation::Connect(self.node.now));

@@ -35,6 +35,8 @@ use crate::state::{Effects, NodeState};
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Ingest {
     state: State,
+    /// Confirmations of leadership that were requested before this do not count.
+    confirming_since: Tick,
     /// Identifies the current or most recent connection.
     epoch: Epoch,
     /// Chunks not yet proposed, in order; bounded by the session's credit.
