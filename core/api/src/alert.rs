@@ -128,6 +128,8 @@ pub enum Kind {
     ReplicaIdConflict,
     /// A candidate's replication channel fails.
     CandidateNotReplicating,
+    /// The network link to another node is slow or congested.
+    SlowLink,
 }
 
 impl Kind {
@@ -181,12 +183,13 @@ impl Kind {
             | Kind::MalformedMessage
             | Kind::DuplicateNode
             | Kind::StreamFailed
+            | Kind::SlowLink
             | Kind::NotAMember => false,
         }
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 48] = [
+    pub const ALL: [Kind; 49] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -235,11 +238,14 @@ impl Kind {
         Kind::SourceMisconfigured,
         Kind::ReplicaIdConflict,
         Kind::CandidateNotReplicating,
+        Kind::SlowLink,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
     pub fn version(self) -> Version {
-        if self > Kind::ArchiveCorrupt {
+        if self > Kind::CandidateNotReplicating {
+            Version::FOURTH.next()
+        } else if self > Kind::ArchiveCorrupt {
             Version::FOURTH
         } else if self > Kind::DataLost {
             Version::THIRD
@@ -340,7 +346,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::CandidateNotReplicating as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::SlowLink as usize + 1, Kind::ALL.len());
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

@@ -343,6 +343,14 @@ impl Kind {
                  stream rebuild STREAM --node ID`. If the port is in use, choose another with `kingbus \
                  stream set`.",
             ),
+            Kind::SlowLink => (
+                "slow-link",
+                Warning,
+                "Binlog crosses this link slowly. Semi-sync commits are slow if the quorum \
+                 depends on it, and otherwise the receiving node lags.",
+                "Check the link's bandwidth, and what else uses it: replicas, consumers, a \
+                 joining node or the archive.",
+            ),
             Kind::QuorumInOneZone => (
                 "quorum-in-one-zone",
                 Warning,

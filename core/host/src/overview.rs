@@ -255,6 +255,10 @@ impl View {
                 alerts.extend(copy.alerts.iter().find(is_its_corruption).cloned());
             }
         }
+        // Only this node's own copy has this alert, because it is not sent to other nodes.
+        alerts.retain(|alert| alert.kind != Kind::SlowLink);
+        let all = self.copies(id).flat_map(|(_, copy)| &copy.alerts);
+        alerts.extend(all.filter(|alert| alert.kind == Kind::SlowLink).cloned());
         alerts.retain_mut(|one| {
             one.node = configured(NodeId(one.node)).0;
             match one.kind {

@@ -219,3 +219,29 @@ fn busy_streams_share_bounded_memory_and_all_keep_room_for_a_purge() {
         assert_eq!(divided[0].free_bytes + others, 99 << 30);
     }
 }
+
+#[test]
+fn report_leaves_out_the_alerts_that_version_4_cannot_decode() {
+    let alert = |kind| Alert {
+        kind,
+        node: 1,
+        for_ms: 0,
+        text: String::new(),
+    };
+    let with = |alerts| Report {
+        copies: [(
+            StreamId(1),
+            CopySummary {
+                alerts,
+                ..CopySummary::default()
+            },
+        )]
+        .into(),
+        ..Report::default()
+    };
+    let sent = with(vec![alert(Kind::SlowLink), alert(Kind::DiskFull)]);
+    assert_eq!(
+        Report::decode(&sent.encode()),
+        Some(with(vec![alert(Kind::DiskFull)]))
+    );
+}

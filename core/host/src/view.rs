@@ -6,6 +6,7 @@ use kingbus_api::alert::Kind;
 use kingbus_api::streams::{CopySummary, DEFAULT};
 use kingbus_base::checksum::crc32c;
 use kingbus_base::types::{NodeId, StreamId};
+use kingbus_base::version::Version;
 use kingbus_log::members::configured;
 use kingbus_log::state::streams::{Addresses, Registry};
 use serde::{Deserialize, Serialize};
@@ -73,8 +74,14 @@ impl Saved {
 }
 
 impl Report {
+    /// Encodes it without the alerts that would make a node of cluster version 4 drop it.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("a report can be encoded")
+        let mut report = self.clone();
+        for copy in report.copies.values_mut() {
+            copy.alerts
+                .retain(|alert| alert.kind.version() <= Version::FOURTH);
+        }
+        postcard::to_stdvec(&report).expect("a report can be encoded")
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Report> {
