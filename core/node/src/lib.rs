@@ -22,6 +22,7 @@ mod health;
 mod ingest;
 pub mod io;
 mod leader_transfer;
+pub mod links;
 mod maintenance;
 pub mod members;
 mod node;

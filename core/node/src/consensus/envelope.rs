@@ -27,6 +27,8 @@ use raft::eraftpb::Message;
 use raft::eraftpb::{Entry, MessageType};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::links::SHORT_FRAME_BYTES_MAX;
+
 /// The type of a message in which only the envelope matters. From a leader it announces the durable
 /// index; from a follower it is a keepalive. With a context, it is a [control
 /// message](Envelope::is_control_message). Raft never sends this type to other nodes.
@@ -78,6 +80,21 @@ impl Envelope {
     /// Whether the message is an append, which Raft rejects if it overtakes an earlier one.
     pub fn is_append(&self) -> bool {
         self.message.msg_type == MessageType::MsgAppend
+    }
+
+    /// Whether the message belongs on a data connection. All others are short, and must not wait
+    /// for it.
+    pub fn is_data(&self) -> bool {
+        matches!(
+            self.message.msg_type,
+            MessageType::MsgAppend | MessageType::MsgSnapshot | MessageType::MsgPropose
+        ) || self.message.context.len() > SHORT_FRAME_BYTES_MAX
+    }
+
+    /// Returns the index of the last entry, if the message is an append that has entries.
+    pub fn last_appended(&self) -> Option<Index> {
+        let last = self.message.entries.last().filter(|_| self.is_append());
+        last.map(|entry| Index(entry.index))
     }
 
     /// Wraps an encoded control message from a node that has no log.
