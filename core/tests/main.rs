@@ -36,6 +36,7 @@ mod retention;
 mod rows;
 mod sinks;
 mod slow_leader_disk;
+mod slow_links;
 mod source;
 mod source_commits;
 mod source_retry;

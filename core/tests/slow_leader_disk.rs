@@ -22,9 +22,9 @@ use crate::support::upstream;
 const EPOCH: Epoch = Epoch(1);
 
 /// Three nodes that replicate from a source.
-struct Following {
-    cluster: Cluster,
-    leader: u64,
+pub(crate) struct Following {
+    pub(crate) cluster: Cluster,
+    pub(crate) leader: u64,
     position: u64,
     chunks: u64,
 }
@@ -36,7 +36,7 @@ pub(crate) fn serving_cluster() -> Cluster {
 
 impl Following {
     /// Creates a cluster that has stored the header of the first file.
-    fn new() -> Following {
+    pub(crate) fn new() -> Following {
         let mut cluster = Cluster::founded();
         let (leader, _) = cluster.roles();
         let (token, definition) = (1, Some(upstream::definition("db1", Start::Earliest)));
@@ -148,7 +148,11 @@ impl Following {
             .expect("it runs")
     }
 
-    fn commit(&mut self, gno: u64, len: u32) {
+    pub(crate) fn commit(&mut self, gno: u64, len: u32) {
+        self.send(Part::Whole, gno, len);
+    }
+
+    pub(crate) fn send(&mut self, part: Part, gno: u64, len: u32) {
         let mut chunk = ChunkBuilder::new(EPOCH, "binlog.000001", 1, self.position, true);
         chunk.push(&vec![7; len as usize]);
         let tsid = Tsid::untagged(UUID);
@@ -161,7 +165,7 @@ impl Following {
         self.position += u64::from(len);
         self.chunks += 1;
         let (epoch, seq) = (EPOCH, self.chunks);
-        let body = chunk.finish(Part::Whole, self.position).into();
+        let body = chunk.finish(part, self.position).into();
         self.tell(Input::Source(SourceInput::Chunk { epoch, seq, body }));
     }
 

@@ -43,6 +43,11 @@ pub struct Cluster {
     /// destination.
     pub distance: u64,
     pub on_the_way: VecDeque<(u64, u64, Input)>,
+    /// The node whose data connections deliver nothing: all, or only that to `held_only_to`. `held`
+    /// has their messages.
+    pub held_from: Option<u64>,
+    pub held_only_to: Option<u64>,
+    pub held: Vec<Envelope>,
 }
 
 impl Cluster {
@@ -107,6 +112,13 @@ impl Cluster {
             machine.node.step(input);
             while let Some(effect) = machine.node.poll() {
                 match machine.carry_out(id, effect) {
+                    Some((to, Input::Peer(PeerInput::Message(envelope))))
+                        if self.held_from == Some(id)
+                            && self.held_only_to.is_none_or(|only| only == to)
+                            && envelope.is_data() =>
+                    {
+                        self.held.push(envelope);
+                    }
                     Some((to, input)) if to != id && self.distance > 0 => {
                         self.on_the_way
                             .push_back((self.ticks + self.distance, to, input));

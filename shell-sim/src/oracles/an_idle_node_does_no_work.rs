@@ -11,11 +11,12 @@ use super::{Violation, number};
 
 /// The bounds that stay in use as long as a node has a log, members and clients. All other bounds
 /// cover work in progress.
-const KEPT: [&str; 9] = [
+const KEPT: [&str; 10] = [
     "applied entries in memory",
     "terms",
     "reports of members",
     "members whose distance is known",
+    "followers whose appends are tracked",
     "watched MySQL servers",
     "known replicas",
     "dumps",

@@ -44,6 +44,11 @@ impl Consensus {
 }
 
 impl Replication {
+    /// Returns the durable index that a leader last announced.
+    pub(super) fn leader_durable(&self) -> Index {
+        self.notice.durable
+    }
+
     /// Records the durable index announced by the leader of the current term.
     pub(crate) fn record_leader_durable(&mut self, consensus: &Consensus, durable: Index) {
         let term = consensus.term();

@@ -47,7 +47,7 @@ impl LearnerThrottle {
 }
 
 /// Returns the total payload size of a message, whether the payloads are inline or in the log.
-fn payload_bytes(message: &Message) -> i64 {
+pub(super) fn payload_bytes(message: &Message) -> i64 {
     let lens = message.entries.iter().map(|entry| match entry_span(entry) {
         Some(span) => i64::from(span.len),
         None => entry.data.len() as i64,

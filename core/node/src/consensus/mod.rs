@@ -10,12 +10,14 @@ pub mod envelope;
 mod fingerprint;
 mod follower_commit;
 mod force_new_cluster;
+mod in_flight;
 mod learner_throttle;
 mod log_writes;
 mod proposals;
 mod receive;
 mod replication;
 mod send;
+mod slow_links;
 mod snapshot;
 mod storage;
 

@@ -9,7 +9,7 @@ use super::replication::ReplicationHandler;
 
 impl Consensus {
     /// Marks a follower as active, regardless of its disk's progress.
-    fn mark_active(&mut self, follower: NodeId) {
+    pub(super) fn mark_active(&mut self, follower: NodeId) {
         if let Some(progress) = self.raft.raft.mut_prs().get_mut(follower.0) {
             progress.recent_active = true;
         }
@@ -39,8 +39,14 @@ impl ReplicationHandler<'_> {
     /// matters.
     pub(crate) fn receive(&mut self, from: NodeId, message: Message) {
         let kind = message.msg_type;
+        let is_current = message.term == self.consensus.term();
+        let is_from_follower = is_current && self.consensus.is_leader();
+        if is_from_follower || is_current && kind == MessageType::MsgHeartbeat {
+            self.replication.links.heard(from, self.node.now);
+        }
         if kind == ENVELOPE_ONLY {
-            if self.consensus.is_leader() && message.term == self.consensus.term() {
+            if is_from_follower {
+                self.replication.in_flight.kept_alive(from, self.node.now);
                 self.consensus.mark_active(from);
             }
         } else if kind == MessageType::MsgHeartbeatResponse
@@ -48,6 +54,12 @@ impl ReplicationHandler<'_> {
         {
             self.consensus.mark_active(from);
         } else if !self.must_drop(&message) {
+            if is_from_follower && kind == MessageType::MsgHeartbeatResponse {
+                return self.heartbeat_answered(from, message);
+            }
+            if is_from_follower && kind == MessageType::MsgAppendResponse {
+                self.replication.in_flight.answered(from, &message);
+            }
             let append = kind == MessageType::MsgAppend;
             let empty = append && message.entries.is_empty();
             let commit = self.consensus.commit();
@@ -75,6 +87,7 @@ impl ReplicationHandler<'_> {
     /// Handles the shell's report that messages to a peer are being dropped.
     pub(crate) fn peer_unreachable(&mut self, peer: NodeId) {
         self.replication.throttle.drop_queued(peer);
+        self.replication.in_flight.dropped(peer, self.node.now);
         self.consensus.raft.report_unreachable(peer.0);
     }
 }

@@ -17,7 +17,9 @@ use serde::Serialize;
 
 use super::disk_stall::{Stall, take_heartbeats};
 use super::follower_commit::DurableNotice;
+use super::in_flight::InFlight;
 use super::learner_throttle::LearnerThrottle;
+use super::slow_links::SlowLinks;
 use super::snapshot::Snapshots;
 use super::{Consensus, fingerprint};
 use crate::config::{Config, DISK_STUCK_MS, PENDING_MAX};
@@ -40,6 +42,8 @@ pub(crate) struct Replication {
     pub(super) notice: DurableNotice,
     pub(super) throttle: LearnerThrottle,
     pub(super) snapshots: Snapshots,
+    pub(super) in_flight: InFlight,
+    pub(super) links: SlowLinks,
 }
 
 /// A write that is not durable yet.
@@ -115,6 +119,8 @@ impl Replication {
             notice: DurableNotice::default(),
             throttle: LearnerThrottle::default(),
             snapshots: Snapshots::default(),
+            in_flight: InFlight::default(),
+            links: SlowLinks::default(),
         }
     }
 
@@ -134,6 +140,20 @@ impl Replication {
     /// Returns the number of messages that are queued for learners.
     pub(crate) fn throttled_messages(&self) -> usize {
         self.throttle.waiting()
+    }
+
+    pub(crate) fn links(&self) -> &SlowLinks {
+        &self.links
+    }
+
+    /// Returns the number of followers whose appends in flight are tracked.
+    pub(crate) fn followers_tracked(&self) -> usize {
+        self.in_flight.tracked()
+    }
+
+    /// Drops the state of nodes that are no longer members.
+    pub(crate) fn forget_former_members(&mut self, node: &NodeState) {
+        self.in_flight.retain(|id| node.is_self_or_member(id));
     }
 
     /// Records that all writes up to `seq` are durable.

@@ -113,6 +113,9 @@ impl ReplicationHandler<'_> {
         if !self.strip_unsupported(&mut message) {
             return;
         }
+        if message.msg_type == MessageType::MsgAppend {
+            self.replication.in_flight.sent(&message);
+        }
         let mut next = Some(message);
         while let Some(mut message) = next {
             next = split_message(&mut message);

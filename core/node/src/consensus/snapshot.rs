@@ -19,6 +19,9 @@ use crate::config::SNAPSHOT_MS_MAX;
 use crate::io::Effect;
 use crate::state::NodeState;
 
+/// The timeout is extended once for this many bytes, which take half of it at 1 Mbit/s.
+const PERIOD_BYTES: u64 = 128 << 10;
+
 /// On the leader, since when each follower's snapshot has been unacknowledged.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Snapshots(BTreeMap<u64, Tick>);
@@ -104,7 +107,8 @@ impl ReplicationHandler<'_> {
         sent.retain(|id, _| waiting.contains(id));
         for id in waiting {
             let since = *sent.entry(id).or_insert(self.node.now);
-            if since.after_ms(SNAPSHOT_MS_MAX) < self.node.now {
+            let periods = 1 + self.consensus.log().snapshot_bytes() / PERIOD_BYTES;
+            if since.after_ms(periods * SNAPSHOT_MS_MAX) < self.node.now {
                 sent.remove(&id);
                 self.consensus
                     .raft

@@ -171,6 +171,11 @@ impl RaftLog {
         self.base = Some(base);
     }
 
+    /// Returns the size of the snapshot that the log starts from.
+    pub(super) fn snapshot_bytes(&self) -> u64 {
+        self.base.as_ref().map_or(0, |base| base.data.len() as u64)
+    }
+
     /// Returns the index of the log's first entry.
     fn begin(&self) -> u64 {
         let base = self.base.as_ref();

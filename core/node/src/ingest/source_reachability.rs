@@ -68,6 +68,12 @@ pub(super) struct SourceReachability {
 }
 
 impl Ingest {
+    /// Forgets the slow probes so far. On a saturated link, they measure its queue and not the
+    /// distance.
+    pub(crate) fn discard_slow_probes(&mut self) {
+        self.reachability.slow_probes = 0;
+    }
+
     /// Whether a voter that has just been offered leadership is close enough to the source to keep it.
     pub(crate) fn accepts_offer(&self, node: &NodeState, voter: NodeId, ms: u64) -> bool {
         let SourceReachability {
@@ -153,7 +159,8 @@ impl IngestHandler<'_> {
     pub(super) fn record_latency(&mut self, ms: u64) {
         let probes_min = self.slow_probes_min();
         let reach = &mut self.ingest.reachability;
-        let is_slow = ms >= HIGH_LATENCY_MS;
+        // A large transaction delays the probes, and another leader would have to start it again.
+        let is_slow = ms >= HIGH_LATENCY_MS && self.node.applied.open.is_none();
         reach.own_ms = ms;
         reach.slow_probes = if is_slow { reach.slow_probes + 1 } else { 0 };
         let asked_lately = |at: Tick| at.after_ms(MEASURE_INTERVAL_MS) > self.node.now;

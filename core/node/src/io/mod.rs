@@ -29,6 +29,7 @@ pub use self::admin::{AdminEffect, AdminInput};
 pub use self::audit::Action;
 use crate::consensus::envelope::Envelope;
 pub use crate::events::Event;
+use crate::links::LinkState;
 
 /// An input from the shell to the node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,6 +64,8 @@ pub enum PeerInput {
     /// A peer claimed to be a different node. The text says which peer and what the evidence is.
     /// Its message was dropped.
     IdentityMismatch(String),
+    /// The state of a busy or congested link, every [`LINK_TICKS`](crate::links::LINK_TICKS) ticks.
+    Link(LinkState),
 }
 
 impl PeerInput {

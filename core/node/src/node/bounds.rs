@@ -44,13 +44,13 @@ impl Bound {
 impl Node {
     /// Returns the usage of all queues and buffers. Call it right after an input, before polling
     /// the effects.
-    pub fn bounds(&self) -> [Bound; 31] {
+    pub fn bounds(&self) -> [Bound; 33] {
         let log = self.consensus.log();
         let (applied, last) = (self.state.applied.index.0, log.last().0);
 
         let dumps = self.readers.replicas.dumps();
         let usage = self.readers.replicas.usage();
-        let list: [(&'static str, usize, usize); 31] = [
+        let list: [(&'static str, usize, usize); 33] = [
             (
                 "effects of one input",
                 self.out.len(),
@@ -130,6 +130,16 @@ impl Node {
                 "members whose distance is known",
                 self.health.timings_tracked(),
                 MEMBERS_MAX,
+            ),
+            (
+                "busy links",
+                self.replication.links().tracked(),
+                MEMBERS_MAX,
+            ),
+            (
+                "followers whose appends are tracked",
+                self.replication.followers_tracked(),
+                2 * MEMBERS_MAX,
             ),
             (
                 "messages that learners wait for",

@@ -102,6 +102,7 @@ impl Node {
             Input::Peer(PeerInput::Unreachable(peer)) => {
                 self.replication_handler().peer_unreachable(peer)
             }
+            Input::Peer(PeerInput::Link(state)) => self.replication_handler().link_reported(state),
             Input::Peer(PeerInput::IdentityMismatch(what)) => {
                 self.peers.record_identity_mismatch(&self.state, what)
             }
@@ -150,6 +151,7 @@ impl Node {
     fn tick(&mut self) {
         // First, so that every deadline below is compared with the new time.
         self.state.now = Tick(self.state.now.0 + 1);
+        self.replication_handler().extend_timeouts();
         // Next, so that everything below acts on the role that a timeout may have changed. A node
         // that cannot write its vote must not start an election.
         if !self.state.is_withdrawn()
@@ -207,6 +209,9 @@ impl Node {
     fn health_tick(&mut self) {
         // The alerts depend on the lag, and the report contains the alerts.
         self.ingest.update_lag(&self.state);
+        if self.replication.links().is_any_saturated() {
+            self.ingest.discard_slow_probes();
+        }
         let conditions = self.reporter().alert_conditions();
         self.health.update_alerts(&self.state, conditions);
         let role = self.membership.role(&self.state, &self.consensus);
@@ -249,6 +254,7 @@ impl Node {
         if self.membership.publish_members(&self.state, &mut self.out) {
             self.state.forget_former_disks();
             self.peers.forget_former_members(&self.state);
+            self.replication.forget_former_members(&self.state);
         }
         self.membership_handler().advance();
         // Before `Serving` below, so that the shell has both when it admits the first client.

@@ -108,6 +108,11 @@ impl Node {
                     && self.consensus.leader() == Some(from)
                     && report.term == self.consensus.term()
                 {
+                    if self.replication.links().is_slow(from) {
+                        self.readers
+                            .freshness
+                            .record_leader_transactions(&self.state, report.transactions);
+                    }
                     self.ingest.leader_reported(source);
                     self.failover
                         .leader_reported(&self.state, &self.ingest, source);

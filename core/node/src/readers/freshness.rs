@@ -22,6 +22,8 @@ pub(crate) struct Freshness {
     caught_up: Option<Tick>,
     /// A time and the leader's commit index at that time, which this node has not reached yet.
     lagging: Option<(Tick, Index)>,
+    /// When this node last had all of the leader's transactions, although its link was slow.
+    complete: Option<Tick>,
     /// The state last reported to the shell.
     published: Option<Serving>,
 }
@@ -69,6 +71,14 @@ impl Freshness {
             self.lagging = Some((node.now, commit));
         }
         self.caught_up_to(node.applied.index);
+    }
+
+    /// Records how many transactions the leader has. A node that is missing only parts of an
+    /// unfinished one has everything that its replicas could be sent.
+    pub(crate) fn record_leader_transactions(&mut self, node: &NodeState, transactions: u64) {
+        if transactions <= node.applied.executed.count() {
+            self.complete = Some(node.now);
+        }
     }
 
     /// Marks the node as caught up if `applied` has reached the recorded commit index.
@@ -165,7 +175,10 @@ impl ServingHandler<'_> {
         if self.older_than(self.freshness.contact, CONTACT_LOST_MS) {
             return Some("this node cannot reach a leader".to_owned());
         }
-        if self.older_than(self.freshness.caught_up, LAG_MS_MAX) {
+        if self.older_than(
+            self.freshness.caught_up.max(self.freshness.complete),
+            LAG_MS_MAX,
+        ) {
             return Some("this node is lagging behind the leader".to_owned());
         }
         None

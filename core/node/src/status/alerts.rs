@@ -83,6 +83,9 @@ impl Reporter<'_> {
         if let Some(text) = self.peers.malformed_message(self.node) {
             add(Kind::MalformedMessage, text);
         }
+        if let Some(text) = self.replication.links().alert_text(self.node) {
+            add(Kind::SlowLink, text);
+        }
         if let Some(text) = self.health.archive_corruption() {
             add(Kind::ArchiveCorrupt, text.to_owned());
         }
