@@ -1,4 +1,5 @@
-//! Implements a TCP proxy that simulates network partitions, latency and lost replies.
+//! Implements a TCP proxy that simulates network partitions, latency, low bandwidth and lost
+//! replies.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -15,6 +16,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Maximum number of delayed buffers in flight, per connection and direction.
 const PIECES_MAX: usize = 1_024;
+/// Bytes delivered at a time if the rate is limited.
+const PACKET_BYTES: usize = 4_096;
+/// A read of this size is part of a long message.
+const LONG_BYTES: usize = 16_000;
 
 /// How the proxy treats traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +40,10 @@ struct Shared {
     bytes_left: AtomicU64,
     /// One-way delay in microseconds.
     delay_us: AtomicU64,
+    /// Bytes per second for each connection and direction, or 0 for no limit.
+    bytes_s: AtomicU64,
+    forwarded: AtomicU64,
+    stalls_long: AtomicBool,
     /// The reply to the next request that contains this text is lost.
     doomed_request: Mutex<Option<String>>,
     /// Requests that contain this text are not delivered.
@@ -48,6 +57,9 @@ impl Shared {
             mode: AtomicU8::new(Mode::Pass as u8),
             bytes_left: AtomicU64::new(u64::MAX),
             delay_us: AtomicU64::new(0),
+            bytes_s: AtomicU64::new(0),
+            forwarded: AtomicU64::new(0),
+            stalls_long: AtomicBool::new(false),
             doomed_request: Mutex::new(None),
             dropped_request: Mutex::new(None),
             end: AtomicBool::new(false),
@@ -117,6 +129,21 @@ impl Proxy {
     pub fn set_delay(&self, delay: Duration) {
         let delay_us = delay.as_micros() as u64;
         self.shared.delay_us.store(delay_us, Ordering::SeqCst);
+    }
+
+    /// Limits each connection to this many bytes per second.
+    pub fn set_rate(&self, bytes_s: u64) {
+        self.shared.bytes_s.store(bytes_s, Ordering::SeqCst);
+    }
+
+    /// Sets whether a connection stalls at its first long message, as on a path with a wrong MTU.
+    pub fn stall_long_messages(&self, stalls: bool) {
+        self.shared.stalls_long.store(stalls, Ordering::SeqCst);
+    }
+
+    /// Returns the number of bytes that have been accepted for delivery.
+    pub fn forwarded(&self) -> u64 {
+        self.shared.forwarded.load(Ordering::SeqCst)
     }
 
     /// Closes the connections once, after `bytes` more bytes from the target. Later connections are
@@ -250,6 +277,10 @@ fn pump(
         while shared.mode() == Mode::Blackhole && !shared.ended() {
             thread::sleep(POLL_INTERVAL);
         }
+        while read >= LONG_BYTES && shared.stalls_long.load(Ordering::SeqCst) && !shared.ended() {
+            thread::sleep(POLL_INTERVAL);
+        }
+        shared.forwarded.fetch_add(read as u64, Ordering::SeqCst);
         let delay = Duration::from_micros(shared.delay_us.load(Ordering::SeqCst));
         let piece = (Instant::now() + delay, buffer[..read].to_vec());
         if pieces.send(piece).is_err() {
@@ -268,10 +299,25 @@ fn arrive(pieces: &mpsc::Receiver<(Instant, Vec<u8>)>, mut to: TcpStream, shared
     for (due, bytes) in pieces {
         thread::sleep(due.saturating_duration_since(Instant::now()));
         // Bytes read after the cut must not be delivered either.
-        if shared.mode() == Mode::Closed || to.write_all(&bytes).is_err() {
+        if shared.mode() == Mode::Closed || deliver(&bytes, &mut to, shared).is_err() {
             return;
         }
     }
+}
+
+/// Writes a buffer at the configured rate.
+fn deliver(bytes: &[u8], to: &mut TcpStream, shared: &Shared) -> std::io::Result<()> {
+    let bytes_s = shared.bytes_s.load(Ordering::SeqCst);
+    if bytes_s == 0 {
+        return to.write_all(bytes);
+    }
+    for packet in bytes.chunks(PACKET_BYTES) {
+        thread::sleep(Duration::from_micros(
+            packet.len() as u64 * 1_000_000 / bytes_s,
+        ));
+        to.write_all(packet)?;
+    }
+    Ok(())
 }
 
 /// Counts down the remaining bytes. Returns false if the connection must be closed now.

@@ -49,6 +49,7 @@ mod restore;
 mod rolling_upgrade;
 mod semi_sync;
 mod sinks;
+mod slow_links;
 mod snapshot;
 mod source_faults;
 mod source_history;

@@ -42,7 +42,7 @@ pub(super) async fn run(directory: PathBuf) -> turmoil::Result {
         Arc::new(Cache::new(0)),
         answers,
     );
-    let mut peers = Peers::new(own, all.collect(), Arc::default(), reader);
+    let mut peers = Peers::new(own, all.collect(), Arc::default(), reader, Arc::default());
     peers.set(&Members::new(members.collect()));
     loop {
         for to in 1..=NODES as u64 {

@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::serve::Listener;
 use bytes::Bytes;
 use kingbus_core::base::buffers::BLOCK_BYTES;
+use kingbus_core::node::links::TcpSample;
 use rand::distr::{Distribution, StandardUniform};
 use rustix::fs::{FallocateFlags, Mode, OFlags};
 use rustix::io::Errno;
@@ -153,6 +154,32 @@ pub async fn sync_data(file: &File) -> io::Result<()> {
 /// Makes the kernel drop a connection whose data stays unacknowledged for `silence`.
 pub fn set_user_timeout(stream: &TcpStream, silence: Duration) -> io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_user_timeout(Some(silence))
+}
+
+/// Returns the kernel's statistics for a connection.
+#[allow(unsafe_code, reason = "no safe library has TCP_INFO")]
+pub fn tcp_sample(stream: &TcpStream) -> Option<TcpSample> {
+    let socket = std::os::fd::AsRawFd::as_raw_fd(stream);
+    let mut len = size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: the struct consists of integers, and the kernel writes at most `len` bytes of it.
+    let (result, info) = unsafe {
+        let mut info: libc::tcp_info = std::mem::zeroed();
+        let value = (&raw mut info).cast();
+        let result = libc::getsockopt(
+            socket,
+            libc::IPPROTO_TCP,
+            libc::TCP_INFO,
+            value,
+            &raw mut len,
+        );
+        (result, info)
+    };
+    (result == 0).then(|| TcpSample {
+        round_trip_ms: u64::from(info.tcpi_rtt / 1_000),
+        deviation_ms: u64::from(info.tcpi_rttvar / 1_000),
+        retransmitted: info.tcpi_total_retrans.into(),
+        unacknowledged_ms: (info.tcpi_retransmits > 0).then_some(info.tcpi_last_ack_recv.into()),
+    })
 }
 
 /// Enables TCP keepalive, to detect the loss of a client that only reads.

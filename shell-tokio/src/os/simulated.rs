@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::serve::Listener;
+use kingbus_core::node::links::TcpSample;
 use object_store::ObjectStore;
 use rand::distr::{Distribution, StandardUniform};
 use rand::rngs::StdRng;
@@ -183,6 +184,11 @@ fn became_durable(file: &File) {
 /// Does nothing. Simulated connections end only through their users' timeouts.
 pub fn set_user_timeout(_stream: &TcpStream, _silence: Duration) -> io::Result<()> {
     Ok(())
+}
+
+/// Simulated connections have no statistics.
+pub fn tcp_sample(_stream: &TcpStream) -> Option<TcpSample> {
+    None
 }
 
 /// Does nothing. Simulated connections have no keepalive.

@@ -18,10 +18,12 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kingbus_core::base::buffers::Buffers;
 use kingbus_core::base::checksum::crc32c_append;
 use kingbus_core::node::envelope::MESSAGE_ENTRIES_MAX;
+use kingbus_core::node::links::{Channel, SHORT_FRAME_BYTES_MAX, SILENT_MS};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::IDLE_TIMEOUT;
+use super::meters::Gauge;
+use super::streams::{BULK, CONTROL};
 use crate::disk::Stored;
 
 /// Maximum frame size. A message holds up to 1 MiB of entries, or a single larger entry.
@@ -115,28 +117,34 @@ pub struct Incoming {
     pub crcs: Vec<u32>,
 }
 
-/// Reads a frame. Fails with `TimedOut` if nothing arrives for [`IDLE_TIMEOUT`]. A long frame on a
-/// slow link may take longer than that in total.
-pub async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) -> io::Result<Incoming> {
-    read_within(IDLE_TIMEOUT, from, buffers).await
-}
-
-async fn read_within<R: AsyncRead + Unpin>(
-    silence_max: Duration,
+/// Reads a frame, and reports the progress of one with data. Fails with `TimedOut` if nothing
+/// arrives for the link's idle timeout. A long frame on a slow link may take longer than that in
+/// total.
+pub async fn read<R: AsyncRead + Unpin>(
     from: &mut R,
     buffers: &Buffers,
+    gauge: &Gauge,
 ) -> io::Result<Incoming> {
-    let (len, list) = within(silence_max, read_list(from)).await?;
+    let (len, list) = within(gauge, read_list(from)).await?;
+    let has_data = list.len() > PART_LEN || len > SHORT_FRAME_BYTES_MAX;
     // Align the first payload, because it is written to the log straight from this buffer.
     let mut bytes = buffers.take(len, head_len(&list));
     let mut parts = Parts::new(&list);
     while bytes.len() < len {
         let checked = bytes.len();
         let mut next = (&mut *from).take((len - checked).min(READ_BYTES_MAX) as u64);
-        if within(silence_max, next.read_buf(bytes.memory())).await? == 0 {
+        if within(gauge, next.read_buf(bytes.memory())).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         parts.check(&bytes[checked..])?;
+        let left = len - bytes.len();
+        match bytes[0] {
+            BULK => gauge.received(Channel::Bulk, left),
+            CONTROL if has_data => gauge.received(Channel::Short, left),
+            // The default stream sees a frame that arrives in one piece for itself.
+            _ if has_data && checked + left > 0 => gauge.received(Channel::Default, left),
+            _ => {}
+        }
     }
     Ok(Incoming {
         bytes: buffers.share(bytes),
@@ -176,11 +184,15 @@ fn head_len(mut list: &[u8]) -> usize {
 }
 
 /// Applies the idle timeout to a read.
-async fn within<T>(
-    silence_max: Duration,
-    reading: impl Future<Output = io::Result<T>>,
-) -> io::Result<T> {
-    let read = timeout(silence_max, reading).await;
+async fn within<T>(gauge: &Gauge, reading: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::pin!(reading);
+    if let Ok(read) = timeout(Duration::from_millis(SILENT_MS), &mut reading).await {
+        return read;
+    }
+    gauge.set_silent(true);
+    let rest = Duration::from_millis(gauge.idle_ms_max() - SILENT_MS);
+    let read = timeout(rest, reading).await;
+    gauge.set_silent(false);
     read.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
@@ -261,6 +273,10 @@ fn wrong(text: String) -> io::Error {
 mod tests {
     use super::*;
 
+    fn gauge() -> Gauge {
+        std::sync::Arc::new(crate::peers::Meters::default()).open(Default::default())
+    }
+
     async fn wire(frames: &[&[&'static [u8]]]) -> Vec<u8> {
         let mut out = Outgoing::default();
         for parts in frames {
@@ -288,12 +304,14 @@ mod tests {
         for (bytes, crcs) in [("headbody", crcs), ("", vec![]), ("next", vec![])] {
             let bytes = Bytes::from(bytes);
             assert_eq!(
-                read(&mut from, &Buffers::default()).await.expect("read"),
+                read(&mut from, &Buffers::default(), &gauge())
+                    .await
+                    .expect("read"),
                 Incoming { bytes, crcs }
             );
         }
         assert_eq!(
-            read(&mut from, &Buffers::default())
+            read(&mut from, &Buffers::default(), &gauge())
                 .await
                 .expect_err("end")
                 .kind(),
@@ -307,10 +325,10 @@ mod tests {
         static LONG: [u8; READ_BYTES_MAX * 3 / 2] = [7; READ_BYTES_MAX * 3 / 2];
         let mut sent = wire(&[&[b"head", &LONG, b"", &LONG]]).await;
         let crc = crc32c::crc32c(&LONG);
-        let frame = read(&mut &sent[..], &Buffers::default()).await;
+        let frame = read(&mut &sent[..], &Buffers::default(), &gauge()).await;
         assert_eq!(frame.expect("a frame").crcs, [crc, 0, crc]);
         *sent.last_mut().expect("bytes") ^= 1;
-        let frame = read(&mut &sent[..], &Buffers::default()).await;
+        let frame = read(&mut &sent[..], &Buffers::default(), &gauge()).await;
         assert_eq!(
             frame.expect_err("altered").kind(),
             io::ErrorKind::InvalidData
@@ -332,7 +350,7 @@ mod tests {
     #[tokio::test]
     async fn slow_frame_is_waited_for_and_a_silent_one_is_not() {
         let sent = wire(&[&[b"head", &[7; 64]]]).await;
-        let silence_max = Duration::from_secs(1);
+        let silence_max = Duration::from_millis(gauge().idle_ms_max());
         let pause = silence_max * 3 / 2 / sent.len() as u32;
         let (mut from, mut to) = tokio::io::duplex(8);
         tokio::spawn(async move {
@@ -343,9 +361,9 @@ mod tests {
             std::future::pending::<()>().await;
         });
         let buffers = Buffers::default();
-        let read = read_within(silence_max, &mut from, &buffers).await;
+        let read = super::read(&mut from, &buffers, &gauge()).await;
         assert_eq!(read.expect("a frame").bytes.len(), 68);
-        let read = read_within(silence_max, &mut from, &buffers).await;
+        let read = super::read(&mut from, &buffers, &gauge()).await;
         assert_eq!(read.expect_err("silence").kind(), io::ErrorKind::TimedOut);
     }
 
@@ -357,12 +375,12 @@ mod tests {
             bytes[at] ^= 1;
             // A corrupted length may make the reader wait for more bytes.
             bytes.extend_from_slice(&[0; 16 << 10]);
-            let error = read(&mut &bytes[..], &Buffers::default())
+            let error = read(&mut &bytes[..], &Buffers::default(), &gauge())
                 .await
                 .expect_err("refused");
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "byte {at}");
         }
-        let error = read(&mut &[0xff; 8][..], &Buffers::default())
+        let error = read(&mut &[0xff; 8][..], &Buffers::default(), &gauge())
             .await
             .expect_err("refused");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);

@@ -19,10 +19,11 @@ use tracing::{info, warn};
 
 use super::advertised_addresses::AdvertisedAddresses;
 use super::handshake::{self, Credentials};
+use super::meters::Gauge;
 use super::outgoing::why;
 use super::pending_handshakes::PendingHandshakes;
 use super::streams::{BULK, CONTROL, REPORT, Switchboard};
-use super::{CONNECT_TIMEOUT, frame};
+use super::{HANDSHAKE_TIMEOUT, frame};
 use crate::os::{self, TcpListener, TcpStream};
 use crate::tls::{HANDSHAKE, Stream};
 
@@ -95,7 +96,7 @@ impl ListenerState {
         address: SocketAddr,
         number: u64,
     ) -> Result<(), String> {
-        let known = timeout(CONNECT_TIMEOUT, self.authenticate(stream)).await;
+        let known = timeout(HANDSHAKE_TIMEOUT, self.authenticate(stream)).await;
         let (stream, peer) = known.map_err(|_| "the handshake timed out".to_owned())??;
         let place = self.places.try_acquire();
         let _place = place.map_err(|_| "too many peer connections".to_owned())?;
@@ -124,7 +125,8 @@ impl ListenerState {
     async fn receive(&self, stream: Stream, peer: NodeId, from: SocketAddr) -> io::Result<()> {
         let mut stream = BufReader::with_capacity(BUFFER_BYTES, stream);
         let buffers = Buffers::default();
-        let address = frame::read(&mut stream, &buffers).await?;
+        let gauge = self.switchboard.meters.open(peer);
+        let address = frame::read(&mut stream, &buffers, &gauge).await?;
         let address = std::str::from_utf8(&address.bytes).unwrap_or_default();
         let checked = self.own.encryption.check(stream.get_ref(), peer, address);
         if let Err(text) = checked {
@@ -142,6 +144,7 @@ impl ListenerState {
         let mut inbound = Inbound {
             stream,
             buffers,
+            gauge,
             peer,
             switchboard: self.switchboard.clone(),
         };
@@ -165,6 +168,7 @@ impl ListenerState {
 struct Inbound {
     stream: BufReader<Stream>,
     buffers: Buffers,
+    gauge: Gauge,
     peer: NodeId,
     switchboard: Switchboard,
 }
@@ -181,7 +185,7 @@ impl Inbound {
     /// Reads a frame, passes it to its stream if that is running, and returns its first byte.
     async fn deliver_next(&mut self) -> io::Result<Option<u8>> {
         let frame::Incoming { mut bytes, crcs } =
-            frame::read(&mut self.stream, &self.buffers).await?;
+            frame::read(&mut self.stream, &self.buffers, &self.gauge).await?;
         let Some(&tag) = bytes.first() else {
             return Ok(None);
         };

@@ -1,5 +1,6 @@
-//! Carries messages between nodes. Each pair has one connection per direction, authenticated with
-//! the cluster secret and re-established indefinitely. Further streams share two more: see `streams.rs`.
+//! Carries messages between nodes. Each pair has a data and a control connection per direction, so
+//! that heartbeats never wait for binlog. They are authenticated with the cluster secret and
+//! re-established indefinitely. Further streams share three more: see `streams.rs`.
 //!
 //! Sending never blocks: a message that does not fit in a peer's queue is dropped, and Raft is
 //! notified.
@@ -9,6 +10,7 @@ mod encryption;
 mod frame;
 mod handshake;
 mod incoming;
+mod meters;
 mod outgoing;
 mod pending_handshakes;
 mod streams;
@@ -24,13 +26,15 @@ use kingbus_core::base::version::Version;
 use kingbus_core::log::members::Members;
 use kingbus_core::node::envelope::{Envelope, Frame};
 use kingbus_core::node::members::rejoin::{REJOIN_STEP, configured};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 pub use self::advertised_addresses::AdvertisedAddresses;
 pub use self::encryption::Encryption;
 pub use self::handshake::Credentials;
 pub use self::incoming::listen;
+pub use self::meters::Meters;
 use self::outgoing::Queued;
 pub use self::streams::{StreamPeers, Switchboard};
 use crate::disk::Reader;
@@ -45,14 +49,18 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 /// Minimum interval between reports that a peer is unreachable.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Timeout for connecting and authenticating.
+/// Timeout for establishing a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Timeout for authenticating, which takes several round trips on a link that may be congested.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// An idle connection sends a keepalive after this long.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Either side drops a connection that transfers nothing for this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for a write to a peer whose host still responds. On a slow link, a full socket buffer
+/// accepts more only after megabytes have drained.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The outgoing peer connections. They run on the node's thread, so sending a message wakes no
 /// other thread. The default value is for a node without peers.
@@ -70,14 +78,21 @@ struct Dialer {
     nodes: BTreeMap<NodeId, String>,
     heard: Arc<AdvertisedAddresses>,
     reader: Reader,
+    meters: Arc<Meters>,
 }
 
 struct Peer {
     is_member: bool,
     address: String,
-    queue: mpsc::Sender<Queued>,
-    state: Arc<State>,
+    data: Queue,
+    control: Queue,
     reported: Option<Instant>,
+}
+
+/// The sending end of a connection.
+struct Queue {
+    frames: mpsc::Sender<Queued>,
+    state: Arc<State>,
 }
 
 /// State shared by a peer's queue and its connection.
@@ -98,6 +113,7 @@ impl Peers {
         nodes: BTreeMap<NodeId, String>,
         heard: Arc<AdvertisedAddresses>,
         reader: Reader,
+        meters: Arc<Meters>,
     ) -> Peers {
         Peers {
             peers: BTreeMap::new(),
@@ -106,6 +122,7 @@ impl Peers {
                 nodes,
                 heard,
                 reader,
+                meters,
             }),
         }
     }
@@ -156,18 +173,23 @@ impl Peers {
             self.peers.insert(id, caller.call(id, &address));
         }
         let Peer {
-            is_member, state, ..
+            is_member, data, ..
         } = &self.peers[&id];
-        if configured(id) != id && *is_member && state.connected.load(Ordering::Relaxed) {
+        if configured(id) != id && *is_member && data.is_connected() {
             self.drop_former_id(id);
         }
         let peer = self.peers.get_mut(&id)?;
         assert!(
-            !peer.queue.is_closed(),
+            !peer.data.frames.is_closed(),
             "a link runs until its queue is dropped"
         );
-        let dropped_before = peer.state.dropped.swap(false, Ordering::Relaxed);
-        let sent = peer.queue(envelope.into_frame(), &self.caller.as_ref()?.reader);
+        let dropped_before = peer.data.state.dropped.swap(false, Ordering::Relaxed);
+        let queue = if envelope.is_data() || !peer.control.is_connected() {
+            &peer.data
+        } else {
+            &peer.control
+        };
+        let sent = queue.push(envelope.into_frame(), &self.caller.as_ref()?.reader);
         let unreachable = (dropped_before || !sent)
             && peer
                 .reported
@@ -198,43 +220,55 @@ impl Dialer {
 
     fn call(&self, peer: NodeId, address: &str) -> Peer {
         let address = self.dial_address(peer, address);
-        let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
-        let state = Arc::new(State::default());
-        let link = outgoing::Link {
-            peer,
-            address: address.to_owned(),
-            own_address: self.nodes[&self.own.node].clone(),
-            own: self.own.clone(),
-
-            state: state.clone(),
+        let reachable = Arc::new(Notify::new());
+        let dial = |purpose| {
+            let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
+            let state = Arc::new(State::default());
+            let link = outgoing::Link {
+                peer,
+                address: address.to_owned(),
+                own_address: self.nodes[&self.own.node].clone(),
+                own: self.own.clone(),
+                meters: self.meters.clone(),
+                reachable: reachable.clone(),
+                state: state.clone(),
+            };
+            let span = tracing::info_span!("peers", connection = purpose);
+            tokio::spawn(link.run(frames).instrument(span));
+            Queue {
+                frames: queue,
+                state,
+            }
         };
-        tokio::spawn(link.run(frames));
         Peer {
             address: address.to_owned(),
-            queue,
-            state,
+            data: dial("data"),
+            control: dial("control"),
             reported: None,
             is_member: false,
         }
     }
 }
 
-impl Peer {
-    fn queue(&self, frame: Frame, reader: &Reader) -> bool {
+impl Queue {
+    fn is_connected(&self) -> bool {
+        self.state.connected.load(Ordering::Relaxed)
+    }
+
+    fn push(&self, frame: Frame, reader: &Reader) -> bool {
         let queued = Queued::new(frame.len(), frame, &self.state, QUEUE_BYTES_MAX);
         queued.is_some_and(|queued| {
-            self.queue
+            self.frames
                 .try_send(queued.with_log(reader, &self.state.dropped))
                 .is_ok()
         })
     }
 }
 
-/// Configures a peer socket: disables Nagle's algorithm and sets a short timeout for unacknowledged
-/// data.
+/// Configures a peer socket: disables Nagle's algorithm and sets a timeout for unsent data.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    os::set_user_timeout(stream, IDLE_TIMEOUT)
+    os::set_user_timeout(stream, WRITE_TIMEOUT)
 }
 
 #[cfg(test)]

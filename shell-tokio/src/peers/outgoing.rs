@@ -8,16 +8,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use kingbus_core::base::types::NodeId;
 use kingbus_core::node::envelope::{Body, Frame};
+use kingbus_core::node::links::IDLE_MS_MAX;
 use tokio::io::AsyncWriteExt;
-use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use super::frame::{FRAME_BYTES_MAX, Outgoing};
 use super::handshake::{self, Credentials};
-use super::{CONNECT_TIMEOUT, IDLE_TIMEOUT, KEEPALIVE_INTERVAL, State};
+use super::meters::{Gauge, Meters};
+use super::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, State, WRITE_TIMEOUT};
 use crate::disk::{Reader, Stored};
-use crate::os::TcpStream;
+use crate::os::{self, TcpStream};
 use crate::secret::DerivedKeys;
 use crate::tls::Stream;
 
@@ -31,13 +33,19 @@ const FRAMES_MAX: usize = 32;
 /// No more frames are added to a write once it reaches this size.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// The outgoing connection to one peer.
+/// Minimum interval between two samples of the kernel's statistics.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// An outgoing connection to a peer.
 pub(super) struct Link {
     pub(super) peer: NodeId,
     pub(super) address: String,
     pub(super) own_address: String,
     pub(super) own: Credentials,
-
+    pub(super) meters: Arc<Meters>,
+    /// Ends the backoff of the other connections to the peer. One that stayed down would look
+    /// stuck.
+    pub(super) reachable: Arc<Notify>,
     pub(super) state: Arc<State>,
 }
 
@@ -64,6 +72,7 @@ impl Link {
                     info!("connected to node {} at {} {how}", self.peer, self.address);
                     (pause, told) = (RETRY_MIN, None);
                     self.state.connected.store(true, Ordering::Relaxed);
+                    self.reachable.notify_waiters();
                     let ended = self.send(stream, &mut frames).await;
                     self.state.connected.store(false, Ordering::Relaxed);
                     match ended {
@@ -86,7 +95,7 @@ impl Link {
             if !self.empty(&mut frames) {
                 return;
             }
-            sleep(pause).await;
+            let _ = timeout(pause, self.reachable.notified()).await;
             pause = (pause * 2).min(RETRY_MAX);
         }
     }
@@ -95,7 +104,7 @@ impl Link {
     async fn connect(&self) -> Result<Stream, String> {
         let mut refused = None;
         for (secret, keys) in self.own.keys.each().enumerate() {
-            let called = timeout(CONNECT_TIMEOUT, self.call(secret, keys)).await;
+            let called = timeout(HANDSHAKE_TIMEOUT, self.call(secret, keys)).await;
             match called.unwrap_or_else(|_| Err("timed out".to_owned())) {
                 Ok(stream) => return Ok(stream),
                 Err(text) => refused = refused.or(Some(text)),
@@ -119,7 +128,8 @@ impl Link {
     }
 
     async fn reach(&self) -> Result<TcpStream, String> {
-        let stream = TcpStream::connect(&self.address).await;
+        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await;
+        let stream = stream.map_err(|_| "timed out")?;
         let stream = stream.map_err(|error| error.to_string())?;
         super::prepare(&stream).map_err(|error| error.to_string())?;
         Ok(stream)
@@ -138,11 +148,13 @@ impl Link {
     }
 
     /// Sends frames. Returns `Ok` when the queue is closed.
-    async fn send(
-        &self,
-        mut stream: Stream,
-        frames: &mut mpsc::Receiver<Queued>,
-    ) -> io::Result<()> {
+    async fn send(&self, stream: Stream, frames: &mut mpsc::Receiver<Queued>) -> io::Result<()> {
+        let mut socket = Socket {
+            stream,
+            gauge: self.meters.open(self.peer),
+            sampled: Instant::now(),
+            write_timeout: WRITE_TIMEOUT,
+        };
         let mut out = Outgoing::default();
         let address = Bytes::copy_from_slice(self.own_address.as_bytes());
         out.frame(address, Vec::new());
@@ -163,13 +175,62 @@ impl Link {
                     }
                 }
             }
-            while !out.is_empty() {
-                let written = timeout(IDLE_TIMEOUT, out.write_some(&mut stream)).await;
-                written.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-            }
-            let flushed = timeout(IDLE_TIMEOUT, stream.flush()).await;
-            flushed.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+            socket.write(&mut out).await?;
         }
+    }
+}
+
+/// An established connection.
+struct Socket {
+    stream: Stream,
+    gauge: Gauge,
+    sampled: Instant,
+    write_timeout: Duration,
+}
+
+impl Socket {
+    /// Writes and flushes a batch.
+    async fn write(&mut self, out: &mut Outgoing) -> io::Result<()> {
+        let mut blocked = Duration::ZERO;
+        while blocked < self.write_timeout {
+            let is_written = out.is_empty();
+            let step = async {
+                if is_written {
+                    self.stream.flush().await
+                } else {
+                    out.write_some(&mut self.stream).await
+                }
+            };
+            match timeout(KEEPALIVE_INTERVAL, step).await {
+                Ok(Err(error)) => return Err(error),
+                Ok(Ok(())) if is_written => return Ok(()),
+                Ok(Ok(())) => blocked = Duration::ZERO,
+                Err(_) => blocked += KEEPALIVE_INTERVAL,
+            }
+            self.sample()?;
+        }
+        Err(io::ErrorKind::TimedOut.into())
+    }
+
+    /// Reports the kernel's statistics, and fails if they show that the connection is broken.
+    fn sample(&mut self) -> io::Result<()> {
+        if self.sampled.elapsed() < SAMPLE_INTERVAL {
+            return Ok(());
+        }
+        self.sampled = Instant::now();
+        let sample = match &self.stream {
+            Stream::Plain(stream) => os::tcp_sample(stream),
+            Stream::Encrypted(stream) => os::tcp_sample(stream.get_ref().0),
+            Stream::Gone => None,
+        };
+        let Some(sample) = sample else {
+            self.write_timeout = Duration::from_millis(IDLE_MS_MAX);
+            return Ok(());
+        };
+        if !self.gauge.record(sample) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        Ok(())
     }
 }
 
@@ -199,6 +260,10 @@ impl Queued {
             log: None,
         };
         (fits && state.connected.load(Ordering::Relaxed)).then_some(queued)
+    }
+
+    pub(super) fn frame_bytes(&self) -> usize {
+        self.frame.len()
     }
 
     pub(super) fn with_log(mut self, reader: &Reader, dropped: &Arc<AtomicBool>) -> Queued {

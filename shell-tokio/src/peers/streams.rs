@@ -1,8 +1,10 @@
-//! Carries the messages of all streams but the default one, over two more connections to each node.
+//! Carries the messages of all streams but the default one, over three more connections to each
+//! node.
 //!
-//! The control connection has votes, heartbeats and short appends, and never waits for the disk. The
-//! bulk connection has everything else; streams take turns on it, and it has a thread of its own.
-//! A frame starts with `tag u8 | stream u64`. No envelope starts with one of these tags.
+//! The control connection has votes, heartbeats and responses. Short appends have their own, which
+//! uses the same tag and never waits for the disk. The bulk connection has everything else; streams
+//! take turns on it, and it has a thread of its own. A frame starts with `tag u8 | stream u64`. No
+//! envelope starts with one of these tags.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,11 +16,14 @@ use kingbus_core::base::types::{NodeId, StreamId};
 use kingbus_core::log::members::configured;
 use kingbus_core::log::state::streams::Addresses;
 use kingbus_core::node::envelope::{Body, Envelope, Frame};
-use tokio::sync::mpsc;
+use kingbus_core::node::links::{BulkOrder, SHORT_FRAME_BYTES_MAX};
+use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::time::Instant;
 
 use super::outgoing::{Link, Queued};
-use super::{Credentials, QUEUE_BYTES_MAX, QUEUE_FRAMES_MAX, State, UNREACHABLE_PAUSE};
+use super::{
+    Credentials, Meters, QUEUE_BYTES_MAX, QUEUE_FRAMES_MAX, Queue, State, UNREACHABLE_PAUSE,
+};
 use crate::disk::Reader;
 use crate::node::host::{HostHandle, SharedMap};
 use crate::node::inbox::Inbox;
@@ -28,14 +33,13 @@ pub(super) const CONTROL: u8 = 0x80;
 pub(super) const BULK: u8 = 0x81;
 pub(super) const REPORT: u8 = 0x82;
 
-const CONTROL_FRAME_BYTES_MAX: usize = 64 << 10;
+/// A stream's turn on the bulk connection ends once it has sent this much.
+const TURN_BYTES: usize = 64 << 10;
 
 /// Bounds what all streams keep in memory for one bulk connection. It exceeds their uncommitted binlog.
 const BULK_BYTES_MAX: usize = 96 << 20;
 
-const LANE_FRAMES_MAX: usize = 256;
-
-/// Short appends follow a long one on the bulk connection for this long, so as not to overtake it.
+/// Short appends follow a long one on the bulk connection for at least this long.
 const BULK_LINGER: Duration = Duration::from_millis(200);
 
 /// Where the messages of each stream go, in both directions. Cheap to clone.
@@ -43,6 +47,7 @@ const BULK_LINGER: Duration = Duration::from_millis(200);
 pub struct Switchboard {
     /// The running streams, including the default one.
     pub inboxes: SharedMap<StreamId, Inbox>,
+    pub meters: Arc<Meters>,
     pub(super) host: Arc<HostHandle>,
     /// By `cluster.id`.
     nodes: SharedMap<NodeId, Arc<Connections>>,
@@ -51,8 +56,11 @@ pub struct Switchboard {
 
 struct Connections {
     peer: (NodeId, String),
-    control: (mpsc::Sender<Queued>, Arc<State>),
-    bulk: (mpsc::Sender<Queued>, Arc<State>),
+    control: Queue,
+    short: Queue,
+    bulk: Queue,
+    /// Held by the stream whose turn it is on the bulk connection. Waiters are served in order.
+    turn: Mutex<()>,
 }
 
 /// Sends the messages of one stream.
@@ -71,6 +79,7 @@ struct Lane {
     /// Whether one of them was unreadable. Each holds a reference.
     dropped: Arc<AtomicBool>,
     last_long: Option<Instant>,
+    order: BulkOrder,
     reported: Option<Instant>,
 }
 
@@ -90,6 +99,7 @@ impl Switchboard {
             return;
         };
         for (peer, address) in nodes.iter().filter(|(peer, _)| **peer != own.node) {
+            let reachable = Arc::new(Notify::new());
             let dial = |thread: &Pool, frames_max, purpose| {
                 let ((queue, frames), state) = (mpsc::channel(frames_max), Arc::<State>::default());
                 let link = Link {
@@ -97,18 +107,24 @@ impl Switchboard {
                     address: address.clone(),
                     own_address: own_address.clone(),
                     own: own.clone(),
+                    meters: self.meters.clone(),
+                    reachable: reachable.clone(),
                     state: state.clone(),
                 };
                 tracing::info_span!("streams", connection = purpose)
                     .in_scope(|| thread.spawn(link.run(frames)));
-                (queue, state)
+                Queue {
+                    frames: queue,
+                    state,
+                }
             };
             all.entry(configured(*peer)).or_insert_with(|| {
                 Arc::new(Connections {
                     peer: (*peer, address.clone()),
                     control: dial(thread, QUEUE_FRAMES_MAX, "control"),
-                    // Senders that wait for a full channel are served in order.
+                    short: dial(thread, QUEUE_FRAMES_MAX, "short"),
                     bulk: dial(self.bulk_thread(), 1, "bulk"),
+                    turn: Mutex::default(),
                 })
             });
         }
@@ -124,7 +140,7 @@ impl Switchboard {
             },
         );
         for node in self.nodes.lock().values() {
-            node.send_control(frame.clone());
+            node.control().push_loaded(frame.clone());
         }
     }
 
@@ -144,10 +160,20 @@ impl Switchboard {
 }
 
 impl Connections {
-    fn send_control(&self, frame: Frame) -> bool {
-        let (queue, state) = &self.control;
-        let queued = Queued::new(frame.len(), frame, state, QUEUE_BYTES_MAX);
-        queued.is_some_and(|queued| queue.try_send(queued).is_ok())
+    fn control(&self) -> &Queue {
+        if self.control.is_connected() {
+            &self.control
+        } else {
+            &self.short
+        }
+    }
+}
+
+impl Queue {
+    /// Queues a frame whose payloads are in memory.
+    fn push_loaded(&self, frame: Frame) -> bool {
+        let queued = Queued::new(frame.len(), frame, &self.state, QUEUE_BYTES_MAX);
+        queued.is_some_and(|queued| self.frames.try_send(queued).is_ok())
     }
 }
 
@@ -173,11 +199,24 @@ impl StreamPeers {
 
     fn queue(&mut self, connections: &Connections, envelope: Envelope) -> bool {
         let (node, is_append) = (configured(envelope.to), envelope.is_append());
-        let (lane, mut frame) = (self.lanes.entry(node).or_default(), envelope.into_frame());
-        if frame.len() > CONTROL_FRAME_BYTES_MAX || !load_cached(&mut frame, &self.reader) {
+        let lane = self.lanes.entry(node).or_default();
+        lane.order.observe(&envelope);
+        if !envelope.is_data() {
+            let frame = tagged(CONTROL, self.id, envelope.into_frame());
+            return connections.control().push_loaded(frame);
+        }
+        let last = envelope.last_appended();
+        let mut frame = envelope.into_frame();
+        let is_long = frame.len() > SHORT_FRAME_BYTES_MAX || !load_cached(&mut frame, &self.reader);
+        if is_long {
             lane.last_long = Some(Instant::now());
         } else if !is_append || lane.is_idle() {
-            return connections.send_control(tagged(CONTROL, self.id, frame));
+            return connections
+                .short
+                .push_loaded(tagged(CONTROL, self.id, frame));
+        }
+        if let Some(last) = last {
+            lane.order.sent(last, is_long);
         }
         let in_memory = frame.bodies.iter().map(|body| match body {
             Body::Bytes(bytes, _) => bytes.len(),
@@ -187,11 +226,11 @@ impl StreamPeers {
         let queued = Queued::new(
             bytes,
             tagged(BULK, self.id, frame),
-            &connections.bulk.1,
+            &connections.bulk.state,
             BULK_BYTES_MAX,
         );
         let queue = lane.queue.get_or_insert_with(|| {
-            let (queue, frames) = mpsc::channel(LANE_FRAMES_MAX);
+            let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
             self.switchboard.bulk_thread().spawn(take_turns(
                 frames,
                 self.switchboard.nodes.clone(),
@@ -210,6 +249,7 @@ impl StreamPeers {
 impl Lane {
     fn is_idle(&self) -> bool {
         Arc::strong_count(&self.dropped) == 1
+            && self.order.is_clear()
             && self.last_long.is_none_or(|at| at.elapsed() >= BULK_LINGER)
     }
 }
@@ -220,9 +260,19 @@ async fn take_turns(
     node: NodeId,
 ) {
     while let Some(frame) = frames.recv().await {
-        if let Some(connections) = nodes.get(&node) {
+        let Some(connections) = nodes.get(&node) else {
+            continue;
+        };
+        let _turn = connections.turn.lock().await;
+        let mut bytes = 0;
+        let mut next = Some(frame);
+        while let Some(frame) = next.take() {
+            bytes += frame.frame_bytes();
             // Raft repeats what is lost.
-            let _ = connections.bulk.0.send(frame).await;
+            let _ = connections.bulk.frames.send(frame).await;
+            if bytes < TURN_BYTES {
+                next = frames.try_recv().ok();
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::io::{Effect, Event, Input, PeerInput};
+use kingbus_core::node::links::LINK_TICKS;
 use kingbus_core::node::{Node, Ticker};
 use kingbus_core::server::StoredAccounts;
 use tokio::sync::oneshot;
@@ -19,7 +20,7 @@ use crate::node::inbox::Inputs;
 use crate::node::recording::Recording;
 use crate::node::serving::ServingState;
 use crate::os;
-use crate::peers::{Peers, StreamPeers};
+use crate::peers::{Meters, Peers, StreamPeers};
 use crate::replicas::Registry;
 use crate::source::Connector;
 
@@ -42,6 +43,7 @@ pub enum Network {
 /// The destinations of the node's effects.
 pub struct EffectSinks {
     pub network: Network,
+    pub meters: Arc<Meters>,
     pub source: Connector,
     /// Client connections.
     pub replicas: Registry,
@@ -161,6 +163,12 @@ impl Driver {
             self.ticks += 1;
             if self.ticks % CLOCK_TICKS == 1 {
                 self.step(Input::Clock(os::unix_time()))?;
+            }
+            if self.ticks.is_multiple_of(LINK_TICKS) {
+                let is_default = matches!(self.outlets.network, Network::Own(_));
+                for state in self.outlets.meters.states(is_default) {
+                    self.step(Input::Peer(PeerInput::Link(state)))?;
+                }
             }
             if self.ticks % PUBLISH_TICKS == 1 {
                 self.outlets.requests.publish(self.node.copy_status());

@@ -247,6 +247,7 @@ impl Process {
             nodes.collect(),
             self.heard.clone(),
             reader.clone(),
+            self.switchboard.meters.clone(),
         )
     }
 }

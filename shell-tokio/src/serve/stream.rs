@@ -103,6 +103,7 @@ impl OpenStream {
         };
         let outlets = EffectSinks {
             network: self.network,
+            meters: process.switchboard.meters.clone(),
             source: source::Connector::new(replica, self.inbox.clone(), node.clone()),
             replicas: self.ports.mysql.registry.clone(),
             serving: self.ports.mysql.serving.clone(),

@@ -245,6 +245,11 @@ impl Cluster {
         }
     }
 
+    /// Returns the proxied links, each with the index of the node that sends over it.
+    pub fn links(&self) -> impl Iterator<Item = (usize, &Proxy)> {
+        self.links.iter().map(|(from, _, link)| (*from, link))
+    }
+
     /// Sets the one-way network delay between nodes.
     pub fn set_link_delay(&self, delay: Duration) {
         for (_, _, link) in &self.links {

@@ -45,6 +45,7 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
     };
     let requests = Arc::new(NodeHandle::new(inbox.clone()));
     let outlets = EffectSinks {
+        meters: Default::default(),
         network: crate::serve::driver::Network::Own(Box::<Peers>::default()),
         source: Connector::new(identity, inbox, requests.clone()),
         replicas: Registry::default(),

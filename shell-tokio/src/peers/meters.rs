@@ -1,0 +1,95 @@
+//! Collects what the connections observe of the link to each peer.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use kingbus_core::base::types::NodeId;
+use kingbus_core::log::members::configured;
+use kingbus_core::node::links::{Channel, LinkState, Meter, TcpSample};
+use tokio::time::Instant;
+
+/// The meters of the peers that have an open connection.
+pub struct Meters {
+    epoch: Instant,
+    /// The number of the next connection.
+    next: AtomicU64,
+    /// By `cluster.id`.
+    peers: Mutex<BTreeMap<NodeId, Meter>>,
+}
+
+impl Default for Meters {
+    fn default() -> Meters {
+        Meters {
+            epoch: Instant::now(),
+            next: AtomicU64::new(0),
+            peers: Mutex::default(),
+        }
+    }
+}
+
+impl Meters {
+    /// Returns what the default stream, or any other one, must know about the links.
+    pub fn states(&self, is_default: bool) -> Vec<LinkState> {
+        let now_ms = self.now_ms();
+        let state = |(peer, meter): (&NodeId, &Meter)| meter.state(*peer, now_ms, is_default);
+        self.lock().iter().filter_map(state).collect()
+    }
+
+    /// Starts observing a connection.
+    pub(super) fn open(self: &Arc<Self>, peer: NodeId) -> Gauge {
+        Gauge {
+            meters: self.clone(),
+            peer: configured(peer),
+            number: self.next.fetch_add(1, Ordering::Relaxed),
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.epoch.elapsed().as_millis() as u64
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Meter>> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One connection's part of a [`Meter`]. Its observations are forgotten when it is dropped.
+pub struct Gauge {
+    meters: Arc<Meters>,
+    peer: NodeId,
+    number: u64,
+}
+
+impl Gauge {
+    pub(super) fn received(&self, channel: Channel, bytes_left: usize) {
+        self.with(|meter| meter.received(self.number, self.meters.now_ms(), channel, bytes_left));
+    }
+
+    pub(super) fn set_silent(&self, is_silent: bool) {
+        self.with(|meter| meter.set_silent(self.number, is_silent));
+    }
+
+    pub(super) fn idle_ms_max(&self) -> u64 {
+        self.with(|meter| meter.idle_ms_max())
+    }
+
+    /// Returns false if the connection is broken.
+    pub(super) fn record(&self, sample: TcpSample) -> bool {
+        self.with(|meter| meter.tcp(self.number).record(self.meters.now_ms(), sample))
+    }
+
+    fn with<T>(&self, access: impl FnOnce(&mut Meter) -> T) -> T {
+        access(self.meters.lock().entry(self.peer).or_default())
+    }
+}
+
+impl Drop for Gauge {
+    fn drop(&mut self) {
+        let mut peers = self.meters.lock();
+        let was_last = peers.entry(self.peer).or_default().close(self.number);
+        if was_last {
+            peers.remove(&self.peer);
+        }
+    }
+}
