@@ -1,14 +1,17 @@
 //! Models the network between nodes: tail latency, loss, duplication, reordering, partitions,
 //! limited bandwidth and queue size, and broken connections.
 //!
-//! A shell keeps one connection per direction for each pair of nodes. Data arrives in order until
+//! A shell has a data connection per direction for each pair of nodes. Data arrives in order until
 //! the connection breaks; everything after that point is lost, including a partial frame. The
 //! sender notices immediately or after a delay. Until it notices, its messages are lost silently;
 //! after that they are dropped with an error until it reconnects. The receiver reads each
 //! connection independently, so messages on the new connection may overtake those still buffered
 //! from the old one.
+//!
+//! The control connection shares the data connection's faults. If the bandwidth is limited, it has
+//! a queue of its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::connection::{Connection, SendResult};
 use crate::rng::Rng;
@@ -33,14 +36,25 @@ struct Link {
     rng: Rng,
     /// The number of active faults that cut the link.
     cuts: u32,
-    /// The arrival time of the last in-order message.
-    last_us: u64,
     /// Bytes in flight.
     bytes: u64,
-    /// The time until which the link is busy transmitting earlier bytes.
-    busy_us: u64,
+    /// The queues of the data and the control connection.
+    queues: [Queue; 2],
+    /// The data frames that are not transmitted yet: their start and end times, and their lengths.
+    frames: VecDeque<(u64, u64, u64)>,
     connection: Connection,
 }
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// The arrival time of the last in-order message.
+    last_us: u64,
+    /// The time until which the connection is busy transmitting earlier bytes.
+    busy_us: u64,
+}
+
+const DATA: usize = 0;
+const CONTROL: usize = 1;
 
 /// The maximum number of times that a delay is doubled.
 const DOUBLINGS_MAX: u32 = 10;
@@ -73,9 +87,9 @@ impl Network {
         self.links.entry((from, to)).or_insert_with(|| Link {
             rng: Rng::new(seed, "link", (from * 1000 + to) as u64),
             cuts: 0,
-            last_us: 0,
             bytes: 0,
-            busy_us: 0,
+            queues: Default::default(),
+            frames: VecDeque::new(),
             connection: Connection::default(),
         })
     }
@@ -97,9 +111,12 @@ impl Network {
         for link in self.links.values_mut() {
             link.cuts = 0;
             link.connection.heal();
-            self.late_us = self.late_us.max(link.last_us).max(link.busy_us);
+            for queue in &link.queues {
+                self.late_us = self.late_us.max(queue.last_us).max(queue.busy_us);
+            }
             // Messages still queued on a slow link do not delay new ones.
-            (link.last_us, link.busy_us, link.bytes) = (0, 0, 0);
+            link.reset_queue();
+            link.bytes = 0;
         }
     }
 
@@ -138,11 +155,43 @@ impl Network {
         link.cuts == 0 && link.connection.delivers(now_us, connection)
     }
 
-    /// Sends a message of `len` bytes.
+    /// Returns when the data frame that is being transmitted started, its length, and how much is
+    /// left.
+    pub fn arriving(&self, now_us: u64, ends: Ends) -> Option<(u64, u64, u64)> {
+        let link = self.links.get(&ends).filter(|link| link.cuts == 0)?;
+        let &(start_us, end_us, len) =
+            link.frames.iter().find(|(_, end_us, _)| now_us < *end_us)?;
+        Some((start_us, len, len * (end_us - now_us) / (end_us - start_us)))
+    }
+
+    /// Sends a message of `len` bytes on the data connection.
     pub fn send(&mut self, now_us: u64, ends: Ends, len: u64, world: &Settings) -> Delivery {
+        self.send_on(DATA, now_us, ends, len, world)
+    }
+
+    /// Sends a message on the control connection.
+    pub fn send_control(
+        &mut self,
+        now_us: u64,
+        ends: Ends,
+        len: u64,
+        world: &Settings,
+    ) -> Delivery {
+        let queue = if world.link_kib_s == 0 { DATA } else { CONTROL };
+        self.send_on(queue, now_us, ends, len, world)
+    }
+
+    fn send_on(
+        &mut self,
+        queue: usize,
+        now_us: u64,
+        ends: Ends,
+        len: u64,
+        world: &Settings,
+    ) -> Delivery {
         let healed = self.healed;
         let link = self.link(ends);
-        let full = link.bytes > 0 && link.bytes + len > world.link_bytes_max;
+        let full = queue == DATA && link.bytes > 0 && link.bytes + len > world.link_bytes_max;
         if link.cuts > 0 || full {
             return Delivery::Lost {
                 noticed: full || link.rng.chance(300_000),
@@ -162,8 +211,8 @@ impl Network {
             };
         }
         link.bytes += len;
-        let sent_us = link.transmitted(now_us, len, world, healed);
-        let first = link.arrival(sent_us, world, healed);
+        let sent_us = link.transmitted(queue, now_us, len, world, healed);
+        let first = link.arrival(queue, sent_us, world, healed);
         let doubled = !healed && link.rng.chance(world.duplicate_ppm);
         let again = doubled.then(|| first + link.rng.range(0, 10 * world.delay_us_max));
         Delivery::Arrives(first, link.connection.number(), again)
@@ -179,20 +228,37 @@ impl Network {
 impl Link {
     /// Resets the link so that a new connection does not queue behind the old one's data.
     fn reset_queue(&mut self) {
-        (self.last_us, self.busy_us) = (0, 0);
+        self.queues = Default::default();
+        self.frames.clear();
     }
 
     /// Returns the time at which the last byte has been transmitted.
-    fn transmitted(&mut self, now_us: u64, len: u64, world: &Settings, healed: bool) -> u64 {
+    fn transmitted(
+        &mut self,
+        queue: usize,
+        now_us: u64,
+        len: u64,
+        world: &Settings,
+        healed: bool,
+    ) -> u64 {
         if world.link_kib_s == 0 || healed {
             return now_us;
         }
         let us = len * 1_000_000 / (world.link_kib_s << 10);
-        self.busy_us = self.busy_us.max(now_us) + us;
-        self.busy_us
+        let start_us = self.queues[queue].busy_us.max(now_us);
+        self.queues[queue].busy_us = start_us + us;
+        if queue == DATA {
+            while self
+                .frames
+                .pop_front_if(|(_, end_us, _)| *end_us <= now_us)
+                .is_some()
+            {}
+            self.frames.push_back((start_us, start_us + us, len));
+        }
+        start_us + us
     }
 
-    fn arrival(&mut self, now_us: u64, world: &Settings, healed: bool) -> u64 {
+    fn arrival(&mut self, queue: usize, now_us: u64, world: &Settings, healed: bool) -> u64 {
         let mut delay = self.rng.range(
             world.delay_us_min,
             world.delay_us_max.max(world.delay_us_min),
@@ -211,8 +277,9 @@ impl Link {
         if !healed && self.rng.chance(world.reorder_ppm) {
             return at;
         }
-        self.last_us = self.last_us.max(at);
-        self.last_us
+        let queue = &mut self.queues[queue];
+        queue.last_us = queue.last_us.max(at);
+        queue.last_us
     }
 }
 

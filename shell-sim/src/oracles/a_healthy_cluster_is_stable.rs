@@ -9,7 +9,7 @@ use super::{Violation, number};
 use crate::trace::Note;
 
 /// By this time the cluster is bootstrapped and its source and replicas are connected.
-const BEGUN_US: u64 = 8_000_000;
+pub(super) const BEGUN_US: u64 = 8_000_000;
 
 /// The maximum latency from a commit to a replica or to the acknowledgement, given that each hop
 /// and each sync takes under 3 ms.

@@ -24,6 +24,7 @@ mod a_membership_change_is_safe;
 mod a_node_serves_only_while_current;
 mod a_quorum_is_available;
 mod a_refused_source_is_reported;
+mod a_slow_link_only_slows_commits;
 mod a_stuck_leader_transfers_leadership;
 mod a_survivor_forms_a_new_cluster;
 mod a_transfer_changes_the_leader;
@@ -107,6 +108,7 @@ pub use self::a_refused_source_is_reported::{
     PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment,
     a_refused_source_is_reported, check_refusal_persists,
 };
+pub use self::a_slow_link_only_slows_commits::SlowCommits;
 pub use self::a_stuck_leader_transfers_leadership::{Backlog, check_stuck_leader_transfers};
 pub use self::a_survivor_forms_a_new_cluster::a_survivor_forms_a_new_cluster;
 pub use self::a_transfer_changes_the_leader::check_leadership_transferred;

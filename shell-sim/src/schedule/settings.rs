@@ -64,7 +64,8 @@ settings! {
     heal_ms_max = 60_000,
     /// 1: the run continues after convergence, to check that the nodes become idle.
     rests = 0,
-    /// 1: there are no faults and at most one slow disk, so nothing may change or stall.
+    /// 1: there are no faults and at most one slow disk, so nothing may change or stall. With
+    /// `link_kib_s`, commits may take the time that their bytes need.
     steady = 0,
     /// 1: source and replica connections carry the full protocol, byte by byte. 0: they carry only
     /// events.
@@ -92,7 +93,7 @@ settings! {
     duplicate_ppm = 0,
     /// The share of messages that may be reordered.
     reorder_ppm = 0,
-    /// Link bandwidth in KiB per second, or 0 for unlimited.
+    /// Each connection's bandwidth in KiB per second, or 0 for unlimited.
     link_kib_s = 0,
     /// The maximum number of bytes in flight on one link.
     link_bytes_max = 16 << 20,

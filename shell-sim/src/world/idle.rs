@@ -53,6 +53,8 @@ impl World {
                 && is_current
                 && !oracles.history.files.is_empty()
                 && !hosts[node].serves
+                // On a slow link, a node may rightly lag too much to serve.
+                && self.schedule.settings.link_kib_s == 0
                 && !oracles
                     .commands
                     .behind(Index(hosts[node].applied))
@@ -95,8 +97,7 @@ impl World {
                 && (known.is_empty() || known.is_quorum(&ids))
         };
         let settings = &self.schedule.settings;
-        let carries =
-            settings.loss_ppm <= LOSS_PPM_MAX && settings.link_kib_s == 0 && settings.tail_ppm == 0;
+        let carries = settings.loss_ppm <= LOSS_PPM_MAX && settings.tail_ppm == 0;
         let has_quorum = members.have_begun() && members.last().is_quorum(&ids);
         let catches_up = settings.read_us_max / settings.read_rows_max.max(1) <= ROW_US_MAX;
         (carries && catches_up && has_quorum && nodes.iter().all(is_healthy)).then_some(nodes)

@@ -65,7 +65,7 @@ use crate::model_bugs::ModelBug;
 use crate::network::Network;
 use crate::operator::{PendingMemberChanges, SourceSetup};
 use crate::oracles::{
-    Oracles, PurgeRequests, QuorumAvailability, Steady, Violation, memory_is_bounded,
+    Oracles, PurgeRequests, QuorumAvailability, SlowCommits, Steady, Violation, memory_is_bounded,
 };
 use crate::probe::Probes;
 use crate::replica::Replica;
@@ -110,6 +110,7 @@ pub struct World {
     timeline: Timeline,
     calm: QuorumAvailability,
     steady: Steady,
+    slow_commits: SlowCommits,
     rest: Option<idle::IdlePhase>,
     /// The number of events processed.
     pub steps: u64,
@@ -168,7 +169,8 @@ impl World {
             oracles,
             timeline: Timeline::default(),
             calm: QuorumAvailability::default(),
-            steady: Steady::new(world.steady > 0),
+            steady: Steady::new(world.steady > 0 && world.link_kib_s == 0),
+            slow_commits: SlowCommits::new(world.steady * world.link_kib_s),
             dba: Dba::new(seed),
             admin: Admin::new(seed),
             archive: ArchiveState::new(seed),
@@ -211,6 +213,7 @@ impl World {
 
     fn note(&mut self, note: Note) {
         self.steady.note(self.now_us, &note);
+        self.slow_commits.note(self.now_us, &note);
         self.trace.note(self.now_us, note);
     }
 
@@ -347,7 +350,8 @@ impl World {
                 return Ok(());
             }
         }
-        self.tick_and_check_health(node, life)
+        self.tick_and_check_health(node, life)?;
+        self.report_links(node, life)
     }
 
     fn synced(&mut self, node: usize, life: u64) -> Result<(), Violation> {

@@ -166,8 +166,8 @@ impl World {
         }
         let settings = &self.schedule.settings;
         let serves = host.serves && host.stopped == 0 && !alone && settings.serves_alone == 0;
-        // On a slow link, the leader's commit index is itself out of date when it arrives.
-        let must_be_current = serves && !host.leads && settings.link_kib_s + settings.tail_ppm == 0;
+        // After a long delay, the leader's commit index is itself out of date when it arrives.
+        let must_be_current = serves && !host.leads && settings.tail_ppm == 0;
         let indexes = (
             Index(host.applied),
             self.oracles.state.last().unwrap_or_default().0,
@@ -224,6 +224,7 @@ impl World {
         self.probes.hit_if(raised, "version_raised");
         self.hosts[node].cluster_version = status.cluster_version;
         self.check_unreachable_alerts(node, status)?;
+        self.slow_commits.watch(self.now_us, &status.alerts)?;
         self.steady.watch(self.now_us, &self.hosts[node].alerts)?;
         self.note(Note::Status {
             node: status.node,

@@ -6,12 +6,13 @@ use kingbus_core::log::members::Role;
 use kingbus_core::node::config::PROMOTION_LAG_ENTRIES_MAX;
 use kingbus_core::node::envelope::{ENVELOPE_ONLY, Envelope, entry_span};
 use kingbus_core::node::io::{Input, PeerInput};
+use kingbus_core::node::links::{Channel, LINK_TICKS, Meter};
 use raft::eraftpb::MessageType;
 
 use super::{Event, World};
 use crate::frames::{alter, frame_bytes, kind_name};
 use crate::model_bugs::ModelBug;
-use crate::network::Delivery;
+use crate::network::{Delivery, Network};
 use crate::oracles::{
     Paced, Violation, frames_read_back, nobody_is_sent_what_it_cannot_read, vote_is_durable,
 };
@@ -91,6 +92,11 @@ impl World {
             commit: message.commit,
             lost: false,
         };
+        let send = if envelope.is_data() {
+            Network::send
+        } else {
+            Network::send_control
+        };
         let Some(frame) = self.frame_bytes(node, life, envelope) else {
             // Behave as if the connection had dropped the message.
             self.after(
@@ -105,9 +111,13 @@ impl World {
         };
         let len = frame.len() as u64;
         let waited = self.network.is_armed_to_break((from, to));
-        let fate = self
-            .network
-            .send(self.now_us, (from, to), len, &self.schedule.settings);
+        let fate = send(
+            &mut self.network,
+            self.now_us,
+            (from, to),
+            len,
+            &self.schedule.settings,
+        );
         let died = waited && !self.network.is_armed_to_break((from, to));
         self.probes.hit_if(died, "connection_died_inside_a_frame");
         if died {
@@ -160,6 +170,29 @@ impl World {
             }
         }
         self.note(note);
+        Ok(())
+    }
+
+    /// Tells a node about the frames that are arriving, as its shell would.
+    pub(super) fn report_links(&mut self, node: usize, life: u64) -> Result<(), Violation> {
+        if self.schedule.settings.link_kib_s == 0
+            || !self.hosts[node].process.ticks.is_multiple_of(LINK_TICKS)
+        {
+            return Ok(());
+        }
+        let now_ms = self.now_us / 1_000;
+        for from in 0..self.hosts.len() {
+            let Some((start_us, len, left)) = self.network.arriving(self.now_us, (from, node))
+            else {
+                continue;
+            };
+            let mut meter = Meter::default();
+            meter.received(0, start_us / 1_000, Channel::Default, len as usize);
+            meter.received(0, now_ms, Channel::Default, left as usize);
+            if let Some(state) = meter.state(NodeId(from as u64 + 1), now_ms, true) {
+                self.input(node, life, Input::Peer(PeerInput::Link(state)))?;
+            }
+        }
         Ok(())
     }
 

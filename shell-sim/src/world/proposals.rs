@@ -82,7 +82,7 @@ impl World {
     fn is_in_contact(&self, leader: usize, node: usize, since_us: u64) -> bool {
         let settings = &self.schedule.settings;
         let is_reliable = settings.loss_ppm <= LOSS_PPM_MAX
-            && settings.link_kib_s + settings.tail_ppm == 0
+            && settings.tail_ppm == 0
             && self.timeline.unreliable_us() < since_us;
         let is_member = self.oracles.members.of(leader).get(id(node)).is_some();
         node == leader || is_reliable && is_member && self.hosts[node].unresponsive_us < since_us

@@ -9,14 +9,18 @@ const SCHEDULES_PPM: u64 = 20_000;
 /// The share of those with one slow disk, if the other nodes form a quorum.
 const SLOW_PPM: u64 = 500_000;
 
-/// When the disk becomes slow.
+/// The share of schedules that are replaced by one whose links stay slow.
+const SLOW_LINKS_PPM: u64 = 30_000;
+
+/// When the disk becomes slow, or the large transaction commits.
 const SLOW_AT_MS: u64 = 8_500;
 
 impl Schedule {
     /// Occasionally removes all faults and slow settings from a generated schedule.
     pub(super) fn generate_steady(&mut self) {
         let rng = &mut Rng::new(self.seed, "steady", 0);
-        if !rng.chance(SCHEDULES_PPM) {
+        let is_fast = rng.chance(SCHEDULES_PPM);
+        if !is_fast && (self.nodes == 1 || !rng.chance(SLOW_LINKS_PPM)) {
             return;
         }
         let drawn = &self.settings;
@@ -35,9 +39,26 @@ impl Schedule {
             rotate_ppm: drawn.rotate_ppm,
             ..Settings::default()
         };
-        if self.nodes - self.settings.learners >= 3 && rng.chance(SLOW_PPM) {
+        if !is_fast {
+            self.slow_links(rng);
+        } else if self.nodes - self.settings.learners >= 3 && rng.chance(SLOW_PPM) {
             self.slow_disk(rng);
         }
+    }
+
+    /// Commits a large transaction, and keeps the links slow for twice the time that it needs.
+    fn slow_links(&mut self, rng: &mut Rng) {
+        let kib_s = *rng.pick(&[122, 122, 400, 1_000, 3_000]);
+        let bytes = rng.range(100_000, 3_500_000);
+        self.settings.link_kib_s = kib_s;
+        // Only a semi-sync source gets acknowledgements.
+        self.settings.clients = self.settings.clients.max(1);
+        self.settings.faults_ms = SLOW_AT_MS + 1_000 + 2 * bytes / kib_s;
+        self.faults.push(Fault {
+            at_ms: SLOW_AT_MS,
+            for_ms: 0,
+            what: What::Transaction { bytes },
+        });
     }
 
     fn slow_disk(&mut self, rng: &mut Rng) {
