@@ -188,9 +188,11 @@ impl Chooser<'_> {
             let failed_at = self.setbacks.failed.get(&server).filter(|at| {
                 topology.view.ms_since(**at) < PENALTY_MS && !injected(Bug::BrokenCandidateRetried)
             });
+            let would_lose = source_is_gone && !force && self.known_loss(&server, seen).is_some();
             let rank = (
                 !was_promoted,
                 checks.blockers.len(),
+                would_lose,
                 has_failed,
                 Reverse(ahead),
                 failed_at,

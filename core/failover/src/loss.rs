@@ -63,7 +63,7 @@ impl Chooser<'_> {
     }
 
     /// Describes transactions that the source may have acknowledged, and that `to` would not get.
-    fn known_loss(&self, to: &Server, target: &Observation) -> Option<String> {
+    pub(crate) fn known_loss(&self, to: &Server, target: &Observation) -> Option<String> {
         let topology = self.topology;
         let is_fenced = topology.view.intents.source.waits_forever;
         let kept = topology.received(target);
@@ -80,7 +80,7 @@ impl Chooser<'_> {
             if !lost.is_empty() {
                 return Some(format!(
                     "{server} has {} from the source, which {to} cannot get. Keep its data and its relay \
-                     log, and make it usable, {OR_FORCE}",
+                     log. Fix what keeps it from being promoted, {OR_FORCE}",
                     gtids(&lost)
                 ));
             }

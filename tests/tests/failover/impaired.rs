@@ -6,9 +6,9 @@ use kingbus_tests::check::{assert_same_data, follow, move_to, wait_same_executed
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version::{V8_0, V8_4};
 use kingbus_tests::mysqld::{REPL, Server};
-use kingbus_tests::proxy::Proxy;
+use kingbus_tests::proxy::{Mode, Proxy};
 use kingbus_tests::replica_set::{
-    Layout, ReplicaSet, alerts_in, connect_as_app, kill_dump_threads,
+    Layout, ReplicaSet, alerts_in, connect_as_app, failover_in, kill_dump_threads,
 };
 use kingbus_tests::{disk, wait};
 use mysql::prelude::Queryable;
@@ -86,6 +86,44 @@ fn half_a_transaction_does_not_hold_up_the_promotion() {
     // An applier that gives up after a minute logs this.
     let log = fs::read_to_string(candidate.directory().join("error.log")).expect("a log");
     assert!(!log.contains("inconsistent state"), "{log}");
+}
+
+#[test]
+fn only_copy_is_awaited_while_its_applier_is_blocked() {
+    let layout = Layout {
+        servers: 3,
+        semi_sync: false,
+        proxied: true,
+        ..LAYOUT
+    };
+    let mut set = ReplicaSet::start("blocked-applier", layout);
+    let (source, direct) = (&set.servers[0], &set.servers[2]);
+    move_to(direct, source.port());
+    source.run(&[CREATE_BLOBS]);
+    wait_same_executed(source, direct);
+    set.source(&ARM);
+    set.wait_ready(1);
+    let mut report = direct.connect();
+    report
+        .query_drop("LOCK TABLES shop.blobs READ")
+        .expect("a lock");
+    set.proxies[0].set(Mode::Closed);
+    source.run(&["INSERT INTO shop.blobs (v) VALUES ('x')"]);
+    let waiting = "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
+    wait::until("the applier is blocked", || direct.row::<u8>(waiting));
+    set.servers[0].kill();
+
+    set.wait_alert("no-successor", "waiting for a lock");
+    let next = set.wait_status("there is a next source", |status| {
+        failover_in(status)["next"].as_str().map(str::to_owned)
+    });
+    assert_eq!(next, set.address(2));
+    drop(report);
+    set.wait_source(2);
+    assert_eq!(
+        set.servers[2].row("SELECT COUNT(*) FROM shop.blobs"),
+        Some(1)
+    );
 }
 
 #[test]

@@ -537,6 +537,14 @@ impl Planner<'_> {
         let Some(seen) = topology.current(to) else {
             return "It cannot be checked.".to_owned();
         };
+        let unapplied = topology.received(seen).minus(&seen.executed);
+        if !unapplied.is_empty() {
+            return format!(
+                "It has not applied {} from its relay log. Run SHOW PROCESSLIST there to see whether its \
+                 applier is waiting for a lock.",
+                gtids(&unapplied)
+            );
+        }
         let missing = topology.missing(seen);
         let error = topology
             .own_channel(to, seen)
