@@ -194,7 +194,8 @@ impl Kind {
                 "source-misconfigured",
                 Warning,
                 "Replication works, but without all of its guarantees.",
-                "Change the setting that the alert names. `kingbus doctor` checks the others.",
+                "Run `kingbus doctor`, which checks the source's settings and shows how to \
+                 correct them.",
             ),
             Kind::SourceDoesNotWait => (
                 "source-does-not-wait",
@@ -216,7 +217,8 @@ impl Kind {
                 Critical,
                 "The source must be replaced, but the failover cannot start or complete, so applications \
                  may be unable to write. It continues as soon as the cause is fixed.",
-                "Run `kingbus candidates` and fix the cause. To override a blocker or accept the loss of \
+                "Run `kingbus candidates` and fix the cause, starting with any failed hook. To \
+                 override a blocker or accept the loss of \
                  transactions, run `kingbus switchover --force`.",
             ),
             Kind::CandidateDiverged => (
@@ -256,8 +258,8 @@ impl Kind {
                 "no-usable-candidate",
                 Warning,
                 "If the source fails now, no candidate replaces it.",
-                "Fix the cause that the alert names. `kingbus candidates` lists all blockers, and \
-                 `kingbus candidates add` adds a candidate.",
+                "Run `kingbus candidates` to see all blockers, or add a candidate with `kingbus \
+                 candidates add`.",
             ),
             Kind::MultipleWritable => (
                 "multiple-writable-servers",

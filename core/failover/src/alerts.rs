@@ -1,6 +1,7 @@
 //! Evaluates the alert conditions about the source and the candidates.
 
 use kingbus_api::alert::Kind;
+use kingbus_api::failover::Fence;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Operation;
 
@@ -81,6 +82,7 @@ impl Reconciler {
                     Kind::MultipleWritable,
                     also_writable(topology, &source, server, watch),
                 ),
+                (Kind::SourceMisconfigured, unfenced(topology, server, watch)),
                 (Kind::CandidateDiverged, diverged(topology, server, watch)),
                 (
                     Kind::CandidateNotReplicating,
@@ -286,6 +288,18 @@ fn also_writable(
             why?
         )),
     }
+}
+
+/// This is only a warning, because an unreachable former source is usually dead.
+fn unfenced(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<String> {
+    let fence = topology.view.intents.demoted(server)?.fence;
+    (fence == Fence::None && watch.is_silent()).then(|| {
+        format!(
+            "The former source {server} is unreachable and has no fence. If it is running, writes to it are \
+             lost: stop it with SIGKILL or cut its power. If it is gone for good, run `kingbus candidates \
+             remove {server}`."
+        )
+    })
 }
 
 fn open_to_xa(topology: Topology<'_>, server: &Server, seen: &Observation) -> Option<String> {

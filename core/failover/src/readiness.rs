@@ -72,8 +72,7 @@ fn not_current(chooser: Chooser<'_>) -> Option<String> {
         "lagging behind"
     };
     Some(format!(
-        "Automatic failover would wait for an operator, because kingbus is {cause} the source. See `kingbus \
-         status`."
+        "Automatic failover would wait for an operator, because kingbus is {cause} the source."
     ))
 }
 
@@ -111,8 +110,8 @@ pub(crate) fn fence(topology: Topology<'_>) -> (Fence, Option<String>) {
     let source = topology.source_watch().and_then(|watch| watch.current());
     let gap = source.and_then(|seen| seen.semi_sync_gap(1));
     let text = format!(
-        "A source that is cut off from kingbus but not from its clients would keep acknowledging writes{}. \
-         A failover would lose all of them. Set up the semi-sync fence or a `fence` hook.",
+        "A failover would lose the writes that a source acknowledges while it is cut off from kingbus and \
+         the candidates. Semi-sync does not stop them{}. Correct that, or configure a `fence` hook.",
         gap.map_or_else(String::new, |gap| format!(", because {gap}"))
     );
     (Fence::None, Some(text))

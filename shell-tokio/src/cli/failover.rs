@@ -108,11 +108,9 @@ pub(super) fn set_policy(
     client.ask(Method::Put(body), "/v1/source/failover")?;
     if after.is_some()
         && promotion.promote
-        && let Some(risk) = fence_risk(&client)
+        && let Some(warning) = fence_warning(&client)
     {
-        return message(&format!(
-            "Enabled automatic failover.\nWarning: there is no fence. {risk}"
-        ));
+        return message(&format!("Enabled automatic failover.\nwarning: {warning}"));
     }
     message(match (after, promotion.promote) {
         (None, _) => "Disabled automatic failover.",
@@ -124,18 +122,25 @@ pub(super) fn set_policy(
     })
 }
 
-/// Returns what a failover without a fence would lose. The leader may need another check to see a fence that
+/// Says what a failover without a fence would lose. The leader may need another check to see a fence that
 /// was just set up. The policy is in effect, so an error here is left to the alerts.
-fn fence_risk(client: &Client) -> Option<String> {
+fn fence_warning(client: &Client) -> Option<String> {
     const NEXT_CHECK: Duration = Duration::from_millis(3_500);
     let start = Instant::now();
     loop {
         let status: FailoverStatus = client.get("/v1/source/candidates").ok()?;
+        if status.candidates.is_empty() {
+            let text = "there is no candidate yet. Add one, and check the fence with `kingbus candidates`. \
+                        Without a fence, a failover would lose the writes of a source that is cut off.";
+            return Some(text.to_owned());
+        }
         if status.failover_fence != Fence::None {
             return None;
         }
         if start.elapsed() > NEXT_CHECK {
-            return status.fence_risk;
+            return status
+                .fence_risk
+                .map(|risk| format!("there is no fence. {risk}"));
         }
         sleep(Duration::from_millis(100));
     }

@@ -319,7 +319,11 @@ impl Port {
                         "{text} The source is now {address}."
                     )));
                 }
-                (Some(text), _) if is_news => return Err(Refusal::rejected(text.clone())),
+                (Some(text), _) if is_news => {
+                    return Err(Refusal::rejected(format!(
+                        "{text} The source is still {address}."
+                    )));
+                }
                 // A failover from the target has cleared the reason.
                 _ if !is_other
                     && unchanged_since.get_or_insert_with(Instant::now).elapsed()

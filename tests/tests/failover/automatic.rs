@@ -137,6 +137,7 @@ fn full_source_is_kept_and_a_blind_time_needs_an_operator() {
     set.source(&["switch", "--force"]);
     write(&set.servers[1]);
     wait_fence(&set, "fence", "none");
+    set.wait_alert("source-misconfigured", "SIGKILL");
     set.servers[0].resume();
     set.wait_alert("multiple-writable-servers", &set.address(0));
     wait_writer(&set, Some(1));

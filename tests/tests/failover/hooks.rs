@@ -212,7 +212,10 @@ fn faulty_promote_hook_raises_only_true_alerts() {
 
     let broken = |body: &Value| if body["event"] == "promote" { 500 } else { 200 };
     let text = serve(&listener, broken, || {
-        set.source_fails(&["switch"]);
+        assert_contains(
+            &set.source_fails(&["switch"]),
+            &[&format!("is still {}", set.address(1))],
+        );
         wait_writable(&set, &[1]);
         set.wait_source(1);
         write(&set.servers[1]);

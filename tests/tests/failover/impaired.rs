@@ -167,6 +167,8 @@ fn attached_source_outlives_its_node() {
 fn candidate_of_a_private_stream_catches_up_with_its_own_account() {
     let mut set = ReplicaSet::start("private-stream", Layout { nodes: 3, ..LAYOUT });
     set.source(&["remove", &set.address(1)]);
+    assert_contains(&set.source(&ARM), &["no candidate", "fence"]);
+    set.follower().eventually(&["failover", "disable"]);
     set.source(&["unset"]);
     set.servers[1].run(&["STOP REPLICA", "RESET REPLICA ALL"]);
     for node in &mut set.cluster.nodes {

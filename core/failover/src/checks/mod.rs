@@ -101,8 +101,8 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
             Some(error) => checks.forbid(
                 CheckCode::Unreachable,
                 format!(
-                    "Check failed: {error}. To correct its settings, run `kingbus candidates add` \
-                         again."
+                    "Check failed: {error}. If its settings have changed, run `kingbus candidates add` \
+                     again."
                 ),
             ),
             None => checks.forbid(

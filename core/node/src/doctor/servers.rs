@@ -215,7 +215,8 @@ pub(super) fn check_failover(
             .map_or(Verdict::Warning, |_| Verdict::Failed);
         let risk = status.fence_risk.as_deref();
         let text = risk.unwrap_or("An unreachable source would not be fenced.");
-        let fix = "Use semi-sync with a persisted timeout of at least one hour, or configure a fence hook.";
+        let fix = "The semi-sync fence needs a persisted timeout of at least one hour, and kingbus as the \
+                   only semi-sync replica.";
         report.add("fence", verdict, text, fix);
     }
     let fence = status.failover_fence.as_str();

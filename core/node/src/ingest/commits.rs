@@ -126,8 +126,8 @@ impl Ingest {
                  disk is full, or the source requires more than one acknowledgement"
                     .to_owned()
             }
-            (Commits::Blocked, _) => "kingbus is not replicating from it. See the error of the \
-                source".to_owned(),
+            (Commits::Blocked, _) => "kingbus is not replicating from it. `kingbus status` shows \
+                why".to_owned(),
             _ => return None,
         };
         Some(format!(
