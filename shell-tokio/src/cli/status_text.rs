@@ -314,7 +314,7 @@ fn commits(source: &SourceStatus) -> &'static str {
         Commits::Quorum => "wait until a quorum has them on disk",
         Commits::Asynchronous => "do not wait for kingbus",
         Commits::OtherReplicas if source.semi_sync => {
-            "wait for either kingbus or another semi-sync replica, so each can be missing some"
+            "wait for either kingbus or another semi-sync replica, whichever acknowledges first"
         }
         Commits::OtherReplicas => "wait for other semi-sync replicas, and not for kingbus",
         Commits::Blocked => "blocked, waiting for a semi-sync acknowledgement",

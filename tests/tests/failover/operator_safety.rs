@@ -67,6 +67,13 @@ fn broken_settings_are_refused_and_a_switchover_can_be_canceled() {
     ]);
     follow(candidate, &[source.port()]);
     set.wait_alert("source-does-not-wait", "Another semi-sync replica");
+    set.source(&["failover", "--after", "1h"]);
+    set.wait_alert("source-does-not-wait", "--no-semi-sync");
+    assert_contains(
+        &set.follower().command(&["doctor"], None).0,
+        &["--no-semi-sync"],
+    );
+    set.follower().eventually(&["failover", "disable"]);
 
     let leader = set.cluster.leader();
     let dead = (leader + 1) % 3;

@@ -76,14 +76,15 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
         return report.all;
     };
     report.subject(format!("source {}", source.definition.server()));
+    let failover = evidence.replication.failover_state.as_ref();
+    let follows = failover.is_some_and(|status| status.after_ms.is_some() && !status.promotes);
     servers::check_source(
         &mut report,
         source,
         evidence.replication,
-        !evidence.candidates.is_empty(),
+        !evidence.candidates.is_empty() && !follows,
     );
     report.subject("failover");
-    let failover = evidence.replication.failover_state.as_ref();
     servers::check_failover(&mut report, failover, evidence.candidates.len());
     for (server, observed) in &evidence.candidates {
         report.subject(format!("candidate {server}"));

@@ -21,7 +21,7 @@ pub(super) fn check_source(
     report: &mut Report,
     source: &SourceEvidence,
     status: &SourceStatus,
-    has_candidates: bool,
+    kingbus_promotes: bool,
 ) {
     if let Err(error) = &source.connection {
         report.fail("connection", error, "");
@@ -54,7 +54,7 @@ pub(super) fn check_source(
             "See the alerts.",
         );
     }
-    if !has_candidates && has_standby(seen, status.semi_sync) {
+    if !kingbus_promotes && has_standby(seen, status.semi_sync) {
         if !source.definition.semi_sync {
             let text = "Commits wait for another semi-sync replica. kingbus does not acknowledge.";
             return report.otherwise_ok("semi-sync", text);

@@ -43,6 +43,7 @@ impl Setup {
         }));
         status.source.failover_state = Some(FailoverStatus {
             after_ms: Some(5_000),
+            promotes: true,
             failover_fence: Fence::SemiSync,
             candidates: vec![CandidateStatus {
                 host: "db2".to_owned(),
@@ -227,6 +228,14 @@ fn each_deviation_fails_its_own_check() {
         let found = problems.map(|one| format!("{} {}", one.check, one.verdict));
         assert_eq!(found.collect::<Vec<_>>(), [expected]);
     }
+}
+
+#[test]
+fn candidate_that_another_tool_promotes_is_a_standby() {
+    let mut setup = Setup::production();
+    setup.failover().promotes = false;
+    setup.source.status = [("rpl_semi_sync_source_clients".into(), "2".into())].into();
+    assert_eq!(setup.problems()[0].check, "standby");
 }
 
 #[test]

@@ -105,7 +105,7 @@ impl Ingest {
                                 acknowledgements"
             );
             all.push((Kind::SourceDoesNotWait, text));
-        } else if self.semi_sync && self.watch.has_rivals && !has_candidates(node) {
+        } else if self.semi_sync && self.watch.has_rivals && !promotes(node) {
             let text = format!("Source {address}: {RISK} {}", REMEDY.trim_end_matches('.'));
             all.push((Kind::SourceDoesNotWait, text));
         } else if self.semi_sync && self.watch.has_rivals {
@@ -139,10 +139,12 @@ impl Ingest {
     }
 }
 
-/// Whether there is a failover candidate other than the source itself.
-fn has_candidates(node: &NodeState) -> bool {
+/// Whether kingbus has a candidate other than the source, and does not leave promotions to another tool.
+fn promotes(node: &NodeState) -> bool {
     let catalog = &node.applied.catalog;
     let source = catalog.source.as_ref().map(|source| source.server());
     let mut candidates = catalog.failover_state.candidates.iter();
+    let policy = &catalog.failover_state.policy;
     candidates.any(|candidate| Some(candidate.definition.server()) != source)
+        && (policy.promotes || policy.after_ms.is_none())
 }
