@@ -277,8 +277,8 @@ async fn check_privileges(session: &mut QuerySession, target: &Target) -> Result
     }
     let (user, tables) = (&session.server.user, &denied[0]);
     Err(failure(&format!(
-        "the account '{user}' on the query server lacks the SELECT privilege on {tables}. Grant it, or name \
-         the tables that it may read"
+        "the account '{user}' on the query server lacks the SELECT privilege on {tables}. Name the \
+         databases or tables with --tables, and grant it on those"
     )))
 }
 

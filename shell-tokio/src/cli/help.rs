@@ -97,7 +97,7 @@ kingbus archive verify --url s3://my-bucket/shop
 kingbus import --config kingbus.toml /var/lib/mysql/binlog.0*
 kingbus verify --rate 200MB
 kingbus changes --tables 'shop.*' --after '10 minutes ago'
-kingbus changes --consumer cache --snapshot --format debezium
+kingbus changes --consumer cache --tables 'shop.*' --snapshot --format debezium
 kingbus consumers
 kingbus consumers set cache latest
 kingbus consumers snapshot cache --tables shop.orders --from 1000 --to 1999

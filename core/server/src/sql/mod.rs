@@ -132,7 +132,8 @@ impl<'a> Parser<'a> {
         let text = format!(
             "This version of kingbus doesn't yet support '{}'. kingbus stores binlog and has no tables; \
              try SHOW REPLICA STATUS, SHOW BINARY LOGS or `kingbus status`. SQL pass-through needs \
-             `kingbus query-server set` and an account with the query privilege",
+             `kingbus query-server set` and an account with the query privilege, and excludes \
+             administrative statements",
             words.join(" ")
         );
         SqlError::new(1235, "42000", text)
