@@ -1,17 +1,15 @@
 //! Tests that a node's memory stays bounded while its disk is stalled.
 
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::search::SearchKey;
-use kingbus_core::api::states::DiskState;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{Index, NodeId, SegmentId, Term};
-use kingbus_core::log::Recovered;
-use kingbus_core::node::Node;
-use kingbus_core::node::config::{PENDING_MAX, UNINDEXED_BYTES_MAX};
-use kingbus_core::node::envelope::Envelope;
-use kingbus_core::node::io::{
-    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
-};
+use kingbus_api::refusal::Refusal;
+use kingbus_api::search::SearchKey;
+use kingbus_api::states::DiskState;
+use kingbus_api::status::Status;
+use kingbus_base::types::{Index, NodeId, SegmentId, Term};
+use kingbus_log::Recovered;
+use kingbus_node::Node;
+use kingbus_node::config::{PENDING_MAX, UNINDEXED_BYTES_MAX};
+use kingbus_node::envelope::Envelope;
+use kingbus_node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput};
 use raft::eraftpb::{Message, MessageType};
 
 use crate::support::member;
@@ -48,7 +46,7 @@ fn heartbeat(commit: u64) -> Input {
         disk: None,
         receiver_disk: None,
         founder: None,
-        supported_version: kingbus_core::base::version::Version::LAST,
+        supported_version: kingbus_base::version::Version::LAST,
         message,
     }))
 }

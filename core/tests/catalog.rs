@@ -1,15 +1,15 @@
 //! Tests that limits and preconditions are enforced when a command is applied, regardless of what
 //! its proposer knew.
 
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{Index, SegmentId, Span};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::log::state::catalog::{Command, SourceDefinition, Start};
-use kingbus_core::log::state::consumers::{CONSUMERS_MAX, Consumer, ConsumerChange};
-use kingbus_core::log::state::failover_state::{CANDIDATES_MAX, Candidate, FailoverChange, Switch};
-use kingbus_core::log::state::meta::Meta;
-use kingbus_core::log::state::schemas::NewSchemas;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{Index, SegmentId, Span};
+use kingbus_base::version::Version;
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::catalog::{Command, SourceDefinition, Start};
+use kingbus_log::state::consumers::{CONSUMERS_MAX, Consumer, ConsumerChange};
+use kingbus_log::state::failover_state::{CANDIDATES_MAX, Candidate, FailoverChange, Switch};
+use kingbus_log::state::meta::Meta;
+use kingbus_log::state::schemas::NewSchemas;
 use raft::eraftpb::Entry;
 
 /// Returns the state after applying these commands as entries 2 and up.

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use kingbus_core::base::budget::Budget;
-use kingbus_core::binlog::event::{kind, make_scn_event};
-use kingbus_core::rows::schema::{History, Statement};
-use kingbus_core::rows::{Changes, StreamOptions, Unreadable};
+use kingbus_base::budget::Budget;
+use kingbus_binlog::event::{kind, make_scn_event};
+use kingbus_rows::schema::{History, Statement};
+use kingbus_rows::{Changes, StreamOptions, Unreadable};
 use serde_json::Value;
 
 use crate::support::binlog::Binlog;

@@ -1,11 +1,11 @@
 //! Tests the control messages that nodes exchange besides Raft, on a lossless network.
 
-use kingbus_core::api::states::NodeRole;
-use kingbus_core::base::types::{NodeId, TICK_MS};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::members::{MemberChange, Members};
-use kingbus_core::node::corrupt_node_reports;
-use kingbus_core::node::io::{AdminEffect, AdminInput, DiskInput, Input, PeerInput};
+use kingbus_api::states::NodeRole;
+use kingbus_base::types::{NodeId, TICK_MS};
+use kingbus_base::version::Version;
+use kingbus_log::members::{MemberChange, Members};
+use kingbus_node::corrupt_node_reports;
+use kingbus_node::io::{AdminEffect, AdminInput, DiskInput, Input, PeerInput};
 
 use crate::support::member;
 use crate::support::nodes::Cluster;

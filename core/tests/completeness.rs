@@ -1,8 +1,8 @@
 //! Tests when a node's binlog counts as complete up to a time.
 
-use kingbus_core::api::completeness::Completeness;
-use kingbus_core::api::states::SourceState;
-use kingbus_core::api::status::Status;
+use kingbus_api::completeness::Completeness;
+use kingbus_api::states::SourceState;
+use kingbus_api::status::Status;
 
 use crate::replica::node::status;
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use kingbus_core::binlog::event::boundary::{Boundary, BoundaryError, Step};
-use kingbus_core::binlog::event::{
+use kingbus_binlog::event::boundary::{Boundary, BoundaryError, Step};
+use kingbus_binlog::event::{
     self, Checksum, FormatDescription, GtidEvent, Header, PayloadCompression, PayloadHeader,
     Rotate, kind,
 };
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 const MAGIC: &[u8] = b"\xfebin";
 

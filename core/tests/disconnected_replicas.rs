@@ -1,10 +1,10 @@
 //! Tests how a cluster reports replicas that disconnect.
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::refusal::ErrorCode;
-use kingbus_core::base::types::ReplicaId;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::node::io::{AdminEffect, AdminInput, Input, ReplicaInput};
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::refusal::ErrorCode;
+use kingbus_base::types::ReplicaId;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_node::io::{AdminEffect, AdminInput, Input, ReplicaInput};
 
 use crate::slow_leader_disk::serving_cluster;
 use crate::support::nodes::Cluster;

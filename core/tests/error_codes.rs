@@ -1,9 +1,9 @@
 //! Tests that error codes survive forwarding, also to and from releases that predate them.
 
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::base::types::{NodeId, TICK_MS};
-use kingbus_core::log::members::MemberChange;
-use kingbus_core::node::io::{AdminEffect, AdminInput, Input, PeerInput};
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::types::{NodeId, TICK_MS};
+use kingbus_log::members::MemberChange;
+use kingbus_node::io::{AdminEffect, AdminInput, Input, PeerInput};
 
 use crate::support::nodes::Cluster;
 

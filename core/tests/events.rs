@@ -1,7 +1,7 @@
 //! Tests the events that the nodes of a cluster emit.
 
-use kingbus_core::api::states::{DiskState, NodeRole};
-use kingbus_core::node::io::{DiskInput, Event, Input};
+use kingbus_api::states::{DiskState, NodeRole};
+use kingbus_node::io::{DiskInput, Event, Input};
 
 use crate::support::nodes::Cluster;
 

@@ -2,11 +2,11 @@
 //! that only advances the commit index is not acknowledged again. An entry on both the leader's
 //! disk and the follower's is committed, even before the leader says so.
 
-use kingbus_core::base::types::{DiskId, Index, NodeId};
-use kingbus_core::log::members::{MemberChange, Reconfiguration};
-use kingbus_core::node::Node;
-use kingbus_core::node::envelope::{ENVELOPE_ONLY, Envelope};
-use kingbus_core::node::io::{DiskEffect, DiskInput, Effect, Input, PeerInput};
+use kingbus_base::types::{DiskId, Index, NodeId};
+use kingbus_log::members::{MemberChange, Reconfiguration};
+use kingbus_node::Node;
+use kingbus_node::envelope::{ENVELOPE_ONLY, Envelope};
+use kingbus_node::io::{DiskEffect, DiskInput, Effect, Input, PeerInput};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use crate::support::member;
@@ -124,7 +124,7 @@ impl Follower {
             disk: DiskId::new(1),
             receiver_disk: None,
             founder: None,
-            supported_version: kingbus_core::base::version::Version::LAST,
+            supported_version: kingbus_base::version::Version::LAST,
             message,
         })))
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tag, Tsid, Uuid};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tag, Tsid, Uuid};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

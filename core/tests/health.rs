@@ -1,9 +1,9 @@
 //! Tests the health alerts that a node reports.
 
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::TICK_MS;
-use kingbus_core::node::Node;
-use kingbus_core::node::io::{AdminEffect, AdminInput, Effect, Input};
+use kingbus_api::status::Status;
+use kingbus_base::types::TICK_MS;
+use kingbus_node::Node;
+use kingbus_node::io::{AdminEffect, AdminInput, Effect, Input};
 
 use crate::support::member;
 

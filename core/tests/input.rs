@@ -1,11 +1,11 @@
 //! Tests the parsers of sizes, durations, times and positions, and changes to retention limits.
 
-use kingbus_core::api::input::position::{Position, parse_gtids};
-use kingbus_core::api::input::time::{self, Clock};
-use kingbus_core::api::input::zone::Zone;
-use kingbus_core::api::input::{InputError, duration, size};
-use kingbus_core::api::retention::{Limits, LimitsChange};
-use kingbus_core::binlog::scn::Scn;
+use kingbus_api::input::position::{Position, parse_gtids};
+use kingbus_api::input::time::{self, Clock};
+use kingbus_api::input::zone::Zone;
+use kingbus_api::input::{InputError, duration, size};
+use kingbus_api::retention::{Limits, LimitsChange};
+use kingbus_binlog::scn::Scn;
 use proptest::prelude::*;
 
 const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";

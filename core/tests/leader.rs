@@ -1,19 +1,17 @@
 //! Tests the order and timing of a leader's messages: followers with waiting replicas come first.
 
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::report::Report;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{DiskId, Index, NodeId, TICK_MS};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::members::{Member, MemberChange, Members, Role};
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::node::Node;
-use kingbus_core::node::config::PROMOTION_LAG_ENTRIES_MAX;
-use kingbus_core::node::envelope::{ENVELOPE_ONLY, Envelope};
-use kingbus_core::node::io::{
-    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
-};
-use kingbus_core::protocol::compression::CompressionSettings;
+use kingbus_api::refusal::Refusal;
+use kingbus_api::report::Report;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{DiskId, Index, NodeId, TICK_MS};
+use kingbus_base::version::Version;
+use kingbus_log::members::{Member, MemberChange, Members, Role};
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_node::Node;
+use kingbus_node::config::PROMOTION_LAG_ENTRIES_MAX;
+use kingbus_node::envelope::{ENVELOPE_ONLY, Envelope};
+use kingbus_node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput};
+use kingbus_protocol::compression::CompressionSettings;
 use raft::eraftpb::{Message, MessageType};
 
 use crate::support::{member, upstream};

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use kingbus_core::archive::TextSearch;
-use kingbus_core::binlog::event::listing::{FIRST_BYTES, INFO_BYTES_MAX, Listing, ListingRow};
-use kingbus_core::binlog::event::{Header, kind, make_rotate};
-use kingbus_core::server::{EventRow, EventRows, Events};
+use kingbus_archive::TextSearch;
+use kingbus_binlog::event::listing::{FIRST_BYTES, INFO_BYTES_MAX, Listing, ListingRow};
+use kingbus_binlog::event::{Header, kind, make_rotate};
+use kingbus_server::{EventRow, EventRows, Events};
 use proptest::prelude::*;
 
 fn read(file: &str) -> Vec<u8> {

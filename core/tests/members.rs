@@ -1,9 +1,9 @@
 //! Tests membership changes: validation, the result of each step, and quorums during a joint
 //! configuration.
 
-use kingbus_core::base::types::{DiskId, NodeId};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::members::{
+use kingbus_base::types::{DiskId, NodeId};
+use kingbus_base::version::Version;
+use kingbus_log::members::{
     MEMBERS_MAX, Member, MemberChange, Members, MembersError, Reconfiguration, Role, VOTERS_MAX,
 };
 

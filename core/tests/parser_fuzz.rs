@@ -1,8 +1,8 @@
 //! Tests that every event parser handles arbitrary bytes without panicking.
 
-use kingbus_core::base::reader::Reader;
-use kingbus_core::binlog::event::boundary::Boundary;
-use kingbus_core::binlog::event::{
+use kingbus_base::reader::Reader;
+use kingbus_binlog::event::boundary::Boundary;
+use kingbus_binlog::event::{
     self, Checksum, FormatDescription, GtidEvent, HEADER_LEN, Header, Heartbeat, PayloadHeader,
     Query, Rotate, kind,
 };

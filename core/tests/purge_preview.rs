@@ -1,11 +1,11 @@
 //! Tests the prediction of what a purge or new retention limits would delete.
 
-use kingbus_core::api::purge_preview::{StoredFile, expired, readers_of};
-use kingbus_core::api::report::{NodeReport, Report};
-use kingbus_core::api::retention::Limits;
-use kingbus_core::api::status::{ConsumerStatus, Status};
-use kingbus_core::base::types::NodeId;
-use kingbus_core::binlog::scn::Scn;
+use kingbus_api::purge_preview::{StoredFile, expired, readers_of};
+use kingbus_api::report::{NodeReport, Report};
+use kingbus_api::retention::Limits;
+use kingbus_api::status::{ConsumerStatus, Status};
+use kingbus_base::types::NodeId;
+use kingbus_binlog::scn::Scn;
 
 use crate::replica::node;
 

@@ -1,24 +1,22 @@
 //! Tests that recordings round-trip and that corruption or divergence is detected.
 
 use bytes::Bytes;
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::api::retention::Limits;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{
-    Coordinate, Epoch, Index, NodeId, ReplicaId, SegmentId, Span, Term,
-};
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::log::Recovered;
-use kingbus_core::log::chunk::Part as ChunkPart;
-use kingbus_core::log::members::{Member, MemberChange, Members};
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
-use kingbus_core::node::envelope::Envelope;
-use kingbus_core::node::io::{AdminInput, DiskInput, Input, PeerInput, ReplicaInput, SourceInput};
-use kingbus_core::node::recording::{Part, Recorder, RecordingReader, Replay, Unreadable};
-use kingbus_core::node::{Config, Node};
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::facts::SourceFacts;
+use kingbus_api::retention::Limits;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{Coordinate, Epoch, Index, NodeId, ReplicaId, SegmentId, Span, Term};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::Recovered;
+use kingbus_log::chunk::Part as ChunkPart;
+use kingbus_log::members::{Member, MemberChange, Members};
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
+use kingbus_node::envelope::Envelope;
+use kingbus_node::io::{AdminInput, DiskInput, Input, PeerInput, ReplicaInput, SourceInput};
+use kingbus_node::recording::{Part, Recorder, RecordingReader, Replay, Unreadable};
+use kingbus_node::{Config, Node};
 use raft::eraftpb::{Entry, Message, MessageType};
 
 const FILE_HEADER: usize = 16;
@@ -45,7 +43,7 @@ fn config() -> Config {
             ..Limits::default()
         },
         options: Default::default(),
-        supported_version: kingbus_core::base::version::Version::LAST,
+        supported_version: kingbus_base::version::Version::LAST,
     }
 }
 
@@ -172,7 +170,7 @@ fn every_input() -> Vec<Input> {
         disk: None,
         receiver_disk: None,
         founder: None,
-        supported_version: kingbus_core::base::version::Version::LAST,
+        supported_version: kingbus_base::version::Version::LAST,
         message: message(),
     };
     let checkpoint = Checkpoint {

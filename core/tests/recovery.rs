@@ -5,18 +5,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_core::base::buffers::BLOCK_BYTES;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{Index, SegmentId, Span, Term};
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::state::catalog::{Command, SourceDefinition, Start};
-use kingbus_core::log::state::index::{Checkpoint, IndexOp, Row};
-use kingbus_core::log::{
+use kingbus_base::buffers::BLOCK_BYTES;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{Index, SegmentId, Span, Term};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::catalog::{Command, SourceDefinition, Start};
+use kingbus_log::state::index::{Checkpoint, IndexOp, Row};
+use kingbus_log::{
     Bookmarks, Corruption, HardState, Layout, RECORD_HEADER_LEN, Recovered, Recovery, SegmentStart,
     Writer, record_len,
 };
-use kingbus_core::node::io::DiskEffect;
+use kingbus_node::io::DiskEffect;
 use proptest::prelude::*;
 use raft::eraftpb::Entry;
 

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kingbus_core::base::types::{Index, SegmentId, Term};
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::state::base::Base;
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
-use kingbus_core::log::{
+use kingbus_base::types::{Index, SegmentId, Term};
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::base::Base;
+use kingbus_log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_log::{
     Done, HardState, Job, Layout, LogPosition, RECORD_HEADER_LEN, Recovered, SegmentStart,
     StableLog, Store, Writer,
 };
-use kingbus_core::node::io::DiskEffect;
+use kingbus_node::io::DiskEffect;
 use raft::eraftpb::Entry;
 
 const LAYOUT: Layout = Layout {

@@ -5,19 +5,19 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::stream_position::{Cursor, Job, Progress, StreamPosition};
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{Index, NodeId, StreamId};
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::cdc::{
+use kingbus_api::stream_position::{Cursor, Job, Progress, StreamPosition};
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{Index, NodeId, StreamId};
+use kingbus_base::version::Version;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::cdc::{
     self, Cdc, CdcChange, ConsumerState, QueryServer, Sink, SinkChange, SinkDefinition,
 };
-use kingbus_core::log::state::index::Checkpoint;
-use kingbus_core::log::state::schemas::Tracking;
-use kingbus_core::log::state::streams::{
+use kingbus_log::state::index::Checkpoint;
+use kingbus_log::state::schemas::Tracking;
+use kingbus_log::state::streams::{
     self, Addresses, Placement, Registry, RegistryChange, Stream, StreamChange,
 };
 

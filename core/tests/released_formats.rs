@@ -6,33 +6,31 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::failover::Fence;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{DiskId, Epoch, Index, NodeId, SegmentId, Span, Term};
-use kingbus_core::base::version::{Unreadable, Version};
-use kingbus_core::binlog::event::FileFingerprint;
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Uuid};
-use kingbus_core::log::LogStart;
-use kingbus_core::log::chunk::Part;
-use kingbus_core::log::members::{Member, Members, Reconfiguration, Role};
-use kingbus_core::log::state::applied::{Applied, Open};
-use kingbus_core::log::state::base::Base;
-use kingbus_core::log::state::catalog::{
-    Catalog, Command, Identity, Refusal, SourceDefinition, Start,
-};
-use kingbus_core::log::state::failover_state::{FailoverChange, Policy, Server};
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
-use kingbus_core::log::state::intents::{
+use kingbus_api::failover::Fence;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{DiskId, Epoch, Index, NodeId, SegmentId, Span, Term};
+use kingbus_base::version::{Unreadable, Version};
+use kingbus_binlog::event::FileFingerprint;
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_log::LogStart;
+use kingbus_log::chunk::Part;
+use kingbus_log::members::{Member, Members, Reconfiguration, Role};
+use kingbus_log::state::applied::{Applied, Open};
+use kingbus_log::state::base::Base;
+use kingbus_log::state::catalog::{Catalog, Command, Identity, Refusal, SourceDefinition, Start};
+use kingbus_log::state::failover_state::{FailoverChange, Policy, Server};
+use kingbus_log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
+use kingbus_log::state::intents::{
     AfterHook, Cause, ChannelGoal, Demoted, Intents, Operation, Persisted, Phase, Promotion,
     SemiSyncSettings, SourceRecord, Stage,
 };
-use kingbus_core::log::state::meta::LastTransaction;
-use kingbus_core::protocol::accounts::{
+use kingbus_log::state::meta::LastTransaction;
+use kingbus_protocol::accounts::{
     Account, AccountChange, AccountOperation, PasswordHash, Privileges, Requires,
 };
-use kingbus_core::protocol::auth::{Password, Plugin};
-use kingbus_core::protocol::compression::CompressionSettings;
-use kingbus_core::protocol::encryption::Encryption;
+use kingbus_protocol::auth::{Password, Plugin};
+use kingbus_protocol::compression::CompressionSettings;
+use kingbus_protocol::encryption::Encryption;
 
 const FIRST: &str = include_str!("released/db0419e.txt");
 const THIRD: &str = include_str!("released/03723650.txt");

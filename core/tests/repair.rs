@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_core::base::checksum::crc32c;
-use kingbus_core::base::types::{Index, SegmentId, Term};
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, Content, IndexOp, Row};
-use kingbus_core::log::{
+use kingbus_base::checksum::crc32c;
+use kingbus_base::types::{Index, SegmentId, Term};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::index::{BinlogFile, Checkpoint, Content, IndexOp, Row};
+use kingbus_log::{
     Checked, Done, HardState, Job, Layout, LogPosition, Recovered, RepairCopy, SegmentStart,
     StableLog, Store, Writer,
 };
-use kingbus_core::node::io::DiskEffect;
+use kingbus_node::io::DiskEffect;
 use proptest::prelude::*;
 use raft::eraftpb::Entry;
 

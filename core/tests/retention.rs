@@ -1,22 +1,22 @@
 //! Tests automatic purging by the leader, and what it reports when purging is blocked.
 
-use kingbus_core::api::retention::Limits;
-use kingbus_core::api::states::DiskState;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{Index, NodeId, SegmentId, Span, Term};
-use kingbus_core::binlog::event::{Header, kind};
-use kingbus_core::binlog::gtid::{GtidSet, Tsid, Uuid};
-use kingbus_core::failover::mysql::FIXED_CLOCK_S;
-use kingbus_core::log::Recovered;
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::log::state::consumers::{Consumer, ConsumerChange};
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint};
-use kingbus_core::log::state::schemas::{NO_HISTORY, NewSchemas};
-use kingbus_core::node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
-use kingbus_core::node::{Config, Node};
+use kingbus_api::retention::Limits;
+use kingbus_api::states::DiskState;
+use kingbus_api::status::Status;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{Index, NodeId, SegmentId, Span, Term};
+use kingbus_binlog::event::{Header, kind};
+use kingbus_binlog::gtid::{GtidSet, Tsid, Uuid};
+use kingbus_failover::mysql::FIXED_CLOCK_S;
+use kingbus_log::Recovered;
+use kingbus_log::members::{Member, Members};
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::consumers::{Consumer, ConsumerChange};
+use kingbus_log::state::index::{BinlogFile, Checkpoint};
+use kingbus_log::state::schemas::{NO_HISTORY, NewSchemas};
+use kingbus_node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
+use kingbus_node::{Config, Node};
 
 /// More GTID intervals than fit in an entry, since each takes several bytes.
 const PIECES_MANY: u64 = 300_000;
@@ -49,7 +49,7 @@ impl Alone {
             recent_rows_max: 16,
             limits,
             options: Default::default(),
-            supported_version: kingbus_core::base::version::Version::LAST,
+            supported_version: kingbus_base::version::Version::LAST,
         };
         Alone {
             node: Node::new(config, Recovered::default()),

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind, make_scn_event};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::rows::schema::{History, Statement};
-use kingbus_core::rows::{Changes, Format, StreamOptions, Unreadable};
+use kingbus_api::refusal::Refusal;
+use kingbus_base::version::Version;
+use kingbus_binlog::event::{HEADER_LEN, Header, flags, kind, make_scn_event};
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::schema::{History, Statement};
+use kingbus_rows::{Changes, Format, StreamOptions, Unreadable};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::stream_position::StreamPosition;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{Index, NodeId};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::state::catalog::Catalog;
-use kingbus_core::log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition};
-use kingbus_core::sink::{Ending, Failure, Lease, Outbox, Record, TRANSIT_MS_MAX};
+use kingbus_api::stream_position::StreamPosition;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{Index, NodeId};
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::catalog::Catalog;
+use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition};
+use kingbus_sink::{Ending, Failure, Lease, Outbox, Record, TRANSIT_MS_MAX};
 use proptest::prelude::*;
 
 const STEP_MS: u64 = 100;

@@ -1,19 +1,17 @@
 //! Tests what a leader acknowledges to the source while its own disk is stalled.
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::failover::mysql::{Observation, VisitResult};
-use kingbus_core::failover::{Request, Switchover, Task, TaskResult};
-use kingbus_core::log::chunk::{ChunkBuilder, Part, Transaction};
-use kingbus_core::log::state::catalog::Start;
-use kingbus_core::log::state::failover_state::{Candidate, FailoverChange};
-use kingbus_core::node::config::{
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_failover::mysql::{Observation, VisitResult};
+use kingbus_failover::{Request, Switchover, Task, TaskResult};
+use kingbus_log::chunk::{ChunkBuilder, Part, Transaction};
+use kingbus_log::state::catalog::Start;
+use kingbus_log::state::failover_state::{Candidate, FailoverChange};
+use kingbus_node::config::{
     AHEAD_BYTES_MAX, PENDING_MAX, PURGED_GTIDS_GRACE_MS, STEADY_MS, UNAPPLIED_ENTRIES_MAX,
 };
-use kingbus_core::node::io::{
-    AdminEffect, AdminInput, DiskInput, Input, SourceEffect, SourceInput,
-};
+use kingbus_node::io::{AdminEffect, AdminInput, DiskInput, Input, SourceEffect, SourceInput};
 
 use crate::support::binlog::{Binlog, UUID};
 use crate::support::nodes::{Cluster, Machine};

@@ -1,11 +1,11 @@
 //! Tests how a cluster tells slow, congested and stuck links apart.
 
-use kingbus_core::base::types::{Epoch, Index, NodeId};
-use kingbus_core::log::chunk::Part;
-use kingbus_core::log::state::catalog::Start;
-use kingbus_core::node::envelope::Envelope;
-use kingbus_core::node::io::{AdminInput, Input, PeerInput, SourceEffect, SourceInput};
-use kingbus_core::node::links::{BulkOrder, LinkState};
+use kingbus_base::types::{Epoch, Index, NodeId};
+use kingbus_log::chunk::Part;
+use kingbus_log::state::catalog::Start;
+use kingbus_node::envelope::Envelope;
+use kingbus_node::io::{AdminInput, Input, PeerInput, SourceEffect, SourceInput};
+use kingbus_node::links::{BulkOrder, LinkState};
 
 use crate::slow_leader_disk::Following;
 use crate::support::binlog::UUID;

@@ -1,12 +1,12 @@
 //! Tests what a node does about semi-sync on its source, and about another cluster that claims it.
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::api::states::Commits;
-use kingbus_core::base::types::{Epoch, NodeId};
-use kingbus_core::binlog::gtid::{GtidSet, Tsid};
-use kingbus_core::node::config::RETRY_DUPLICATE_UUID_MS;
-use kingbus_core::node::io::{AdminInput, Input, SourceInput};
-use kingbus_core::source::lease::{LeaseReport, Rival};
+use kingbus_api::facts::SourceFacts;
+use kingbus_api::states::Commits;
+use kingbus_base::types::{Epoch, NodeId};
+use kingbus_binlog::gtid::{GtidSet, Tsid};
+use kingbus_node::config::RETRY_DUPLICATE_UUID_MS;
+use kingbus_node::io::{AdminInput, Input, SourceInput};
+use kingbus_source::lease::{LeaseReport, Rival};
 
 use crate::source_retry::Alone;
 use crate::support::binlog::UUID;

@@ -1,27 +1,27 @@
 //! Tests how a leader retries a repeatedly failing source, and what it keeps out of the Raft log.
 
 use bytes::Bytes;
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::buffers::Buffer;
-use kingbus_core::base::types::{Epoch, Index, NodeId, TICK_MS};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::log::Recovered;
-use kingbus_core::log::chunk::{ChunkBuilder, Part, Transaction};
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::log::state::catalog::Start;
-use kingbus_core::log::state::failover_state::{Candidate, FailoverChange};
-use kingbus_core::log::state::index::IndexOp;
-use kingbus_core::node::config::{
+use kingbus_api::facts::SourceFacts;
+use kingbus_api::refusal::Refusal;
+use kingbus_api::status::Status;
+use kingbus_base::buffers::Buffer;
+use kingbus_base::types::{Epoch, Index, NodeId, TICK_MS};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_log::Recovered;
+use kingbus_log::chunk::{ChunkBuilder, Part, Transaction};
+use kingbus_log::members::{Member, Members};
+use kingbus_log::state::catalog::Start;
+use kingbus_log::state::failover_state::{Candidate, FailoverChange};
+use kingbus_log::state::index::IndexOp;
+use kingbus_node::config::{
     RETRY_DUPLICATE_UUID_MS, RETRY_MID_TRANSACTION_MS_MAX, RETRY_MS_MAX, RETRY_MS_MIN,
     RETRY_REFUSED_MS_MAX, RETRY_REFUSED_MS_MIN, STEADY_MS,
 };
-use kingbus_core::node::io::{
+use kingbus_node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, SourceEffect, SourceInput,
 };
-use kingbus_core::node::{Config, Node};
-use kingbus_core::source::{Failure, HistoryMismatch, Retry};
+use kingbus_node::{Config, Node};
+use kingbus_source::{Failure, HistoryMismatch, Retry};
 
 use crate::support::binlog::{Binlog, UUID};
 use crate::support::upstream;
@@ -58,7 +58,7 @@ impl Alone {
             recent_rows_max: 4096,
             limits: Default::default(),
             options: Default::default(),
-            supported_version: kingbus_core::base::version::Version::LAST,
+            supported_version: kingbus_base::version::Version::LAST,
         };
         let mut alone = Alone {
             node: Node::new(config, Recovered::default()),

@@ -2,14 +2,14 @@
 
 use std::iter;
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::Recovered;
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
-use kingbus_core::node::{Config, Node};
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::Recovered;
+use kingbus_log::members::{Member, Members};
+use kingbus_log::state::applied::Applied;
+use kingbus_node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
+use kingbus_node::{Config, Node};
 
 /// A node without a leader starts an election within this many ticks.
 const ELECTION_TICKS_MAX: u64 = 200;

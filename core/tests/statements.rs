@@ -1,11 +1,11 @@
 //! Tests how statements appear in the change stream, how they update the schema history, and how
 //! they are searched.
 
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::archive::TextSearch;
-use kingbus_core::binlog::event::{MAGIC, kind};
-use kingbus_core::rows::schema::History;
-use kingbus_core::rows::{Changes, StreamOptions};
+use kingbus_api::refusal::Refusal;
+use kingbus_archive::TextSearch;
+use kingbus_binlog::event::{MAGIC, kind};
+use kingbus_rows::schema::History;
+use kingbus_rows::{Changes, StreamOptions};
 use serde_json::Value;
 
 use crate::support::binlog::Binlog;

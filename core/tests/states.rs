@@ -2,11 +2,11 @@
 
 use std::fmt::Debug;
 
-use kingbus_core::api::report::Report;
-use kingbus_core::api::states::{
+use kingbus_api::report::Report;
+use kingbus_api::states::{
     DiskState, MemberRole, NodeRole, OperationState, ReplicaState, SourceState,
 };
-use kingbus_core::base::types::NodeId;
+use kingbus_base::types::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

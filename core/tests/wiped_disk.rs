@@ -2,16 +2,14 @@
 //! at bootstrap, by requiring all votes. Also tests a node that bootstrapped its own cluster
 //! instead of joining.
 
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::states::{DiskState, NodeRole};
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{DiskId, Index, NodeId};
-use kingbus_core::log::members::{Member, MemberChange, Members};
-use kingbus_core::node::Node;
-use kingbus_core::node::envelope::{ENVELOPE_ONLY, Envelope};
-use kingbus_core::node::io::{
-    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
-};
+use kingbus_api::refusal::Refusal;
+use kingbus_api::states::{DiskState, NodeRole};
+use kingbus_api::status::Status;
+use kingbus_base::types::{DiskId, Index, NodeId};
+use kingbus_log::members::{Member, MemberChange, Members};
+use kingbus_node::Node;
+use kingbus_node::envelope::{ENVELOPE_ONLY, Envelope};
+use kingbus_node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput};
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use crate::support::member;
@@ -109,7 +107,7 @@ fn says(from: u64, disk: u32, known: u32, message: Message) -> Input {
         disk: DiskId::new(disk),
         receiver_disk: DiskId::new(known),
         founder: None,
-        supported_version: kingbus_core::base::version::Version::LAST,
+        supported_version: kingbus_base::version::Version::LAST,
         message: Message {
             from,
             to: 2,

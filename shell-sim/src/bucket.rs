@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kingbus_core::archive::{Contents, Manifest, ManifestRead, Object, ObjectKind, ObjectName};
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_archive::{Contents, Manifest, ManifestRead, Object, ObjectKind, ObjectName};
+use kingbus_binlog::gtid::GtidSet;
 
 use crate::rng::Rng;
 

@@ -1,8 +1,8 @@
 //! Checks that the cluster has converged after all faults have healed.
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::GtidSet;
 
 use crate::operator::PendingMemberChanges;
 use crate::oracles::{Oracles, members_text};

@@ -1,8 +1,8 @@
 //! Frames messages between nodes as a real shell does.
 
 use bytes::{Bytes, BytesMut};
-use kingbus_core::base::types::Span;
-use kingbus_core::node::envelope::{Body, ENVELOPE_ONLY, Envelope};
+use kingbus_base::types::Span;
+use kingbus_node::envelope::{Body, ENVELOPE_ONLY, Envelope};
 use raft::eraftpb::MessageType;
 
 use crate::rng::Rng;

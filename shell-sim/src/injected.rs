@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-use kingbus_core::base::injected::{Bug, plant};
+use kingbus_base::injected::{Bug, plant};
 use serde::Serialize;
 
 use crate::run::{Failure, FailureKind, run};

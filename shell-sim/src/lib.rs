@@ -1,4 +1,4 @@
-//! The deterministic simulator. Runs `kingbus-core` nodes in a simulated environment that is
+//! The deterministic simulator. Runs the core's nodes in a simulated environment that is
 //! entirely a function of a seed.
 //!
 //! A [`Schedule`](schedule::Schedule) lists the faults. [`run`](run::run) executes it in a

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::log::state::streams::Addresses;
-use kingbus_core::node::envelope::Envelope;
-use kingbus_core::node::io::{DiskEffect, DiskInput, Input};
-use kingbus_core::node::{Config, Node};
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::members::{Member, Members};
+use kingbus_log::state::streams::Addresses;
+use kingbus_node::envelope::Envelope;
+use kingbus_node::io::{DiskEffect, DiskInput, Input};
+use kingbus_node::{Config, Node};
 
 use crate::disk::Disk;
 use crate::frames::frame_bytes;

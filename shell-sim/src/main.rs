@@ -34,7 +34,7 @@ struct Arguments {
     /// Injects this bug into the core. `ci/injected-bugs` lists the names.
     #[cfg(feature = "injected-bugs")]
     #[arg(long, global = true, value_parser = kingbus_sim::injected::bug)]
-    bug: Option<kingbus_core::base::injected::Bug>,
+    bug: Option<kingbus_base::injected::Bug>,
 }
 
 #[derive(Debug, Subcommand)]

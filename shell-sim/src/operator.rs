@@ -4,13 +4,13 @@
 
 use std::collections::VecDeque;
 
-use kingbus_core::api::states::NodeRole;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::NodeId;
-use kingbus_core::log::members::MemberChange;
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::node::io::AdminInput;
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::Status;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::NodeId;
+use kingbus_log::members::MemberChange;
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_node::io::AdminInput;
 
 use crate::oracles::OneHistory;
 use crate::schedule::{Change, Settings, address};

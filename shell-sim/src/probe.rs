@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use kingbus_core::api::alert::Kind;
+use kingbus_api::alert::Kind;
 
 use crate::schedule::{CorruptionKind, Structure};
 

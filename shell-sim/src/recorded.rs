@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use kingbus_core::node::recording::{Difference, Part, RecordingReader, Replay};
+use kingbus_node::recording::{Difference, Part, RecordingReader, Replay};
 
 use crate::run::{self, FailureKind};
 

@@ -1,9 +1,9 @@
 //! Models a replica that connects to any serving node, requests the transactions that it is
 //! missing, and verifies what it receives.
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::base::types::{Coordinate, Index, ReplicaId};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_api::dump::DumpRequest;
+use kingbus_base::types::{Coordinate, Index, ReplicaId};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 use crate::mysql::client::{Client, REPLICA, Reply};
 use crate::oracles::{

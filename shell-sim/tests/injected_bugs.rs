@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::Path;
 
-use kingbus_core::base::injected::{Bug, plant};
+use kingbus_base::injected::{Bug, plant};
 use kingbus_sim::injected::{bug, caught, caught_by_seed};
 use kingbus_sim::run::{FailureKind, run};
 use kingbus_sim::schedule::Schedule;

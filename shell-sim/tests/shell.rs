@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use kingbus::disk::Files;
 use kingbus::disk::open::{OpenError, log_directory, open};
-use kingbus_core::base::types::SegmentId;
-use kingbus_core::binlog::gtid::Uuid;
+use kingbus_base::types::SegmentId;
+use kingbus_binlog::gtid::Uuid;
 use kingbus_sim::shell::plan::{ArchivePlan, Plan};
 use kingbus_sim::shell::{Outcome, run};
 

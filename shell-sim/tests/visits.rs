@@ -1,6 +1,6 @@
 //! Plays single visits of the reconciler against the model of MySQL, in orders that seeds rarely reach.
 
-use kingbus_core::failover::mysql::{
+use kingbus_failover::mysql::{
     Action, Change, ChangeError, Conversation, Details, Next, Observation, StoreAccount, Visit,
     VisitResult,
 };

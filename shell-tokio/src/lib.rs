@@ -1,5 +1,5 @@
 //! The production shell of kingbus: sockets, disks, HTTP and the command line around the state
-//! machines of `kingbus-core`.
+//! machines of the core.
 //!
 //! ```text
 //! source ────chunks───▶ driver (Node) ─────Effect::Disk──▶ disk (segments, index)

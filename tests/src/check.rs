@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::GtidSet;
 use mysql::Row;
 
 use crate::kingbus::Cluster;

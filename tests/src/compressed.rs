@@ -4,8 +4,8 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 
 use bytes::{Buf, BytesMut};
-use kingbus_core::protocol::compression::{Method, pack, unpack};
-use kingbus_core::protocol::packet::PACKET_BYTES_MAX;
+use kingbus_protocol::compression::{Method, pack, unpack};
+use kingbus_protocol::packet::PACKET_BYTES_MAX;
 
 use crate::encrypted::Encrypted;
 

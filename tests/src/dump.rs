@@ -5,12 +5,12 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use kingbus_core::base::reader::Reader;
-use kingbus_core::binlog::event::{Checksum, GtidEvent, kind};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
-use kingbus_core::protocol::auth::{Nonce, Password, Plugin, scramble};
-use kingbus_core::protocol::compression::Method;
-use kingbus_core::protocol::packet::{HEADER_LEN, PACKET_BYTES_MAX, write_packet};
+use kingbus_base::reader::Reader;
+use kingbus_binlog::event::{Checksum, GtidEvent, kind};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_protocol::auth::{Nonce, Password, Plugin, scramble};
+use kingbus_protocol::compression::Method;
+use kingbus_protocol::packet::{HEADER_LEN, PACKET_BYTES_MAX, write_packet};
 use socket2::SockRef;
 
 use crate::compressed::Wire;

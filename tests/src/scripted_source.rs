@@ -6,10 +6,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kingbus_core::base::reader::put_lenenc;
-use kingbus_core::binlog::event::{make_heartbeat_v2, make_rotate};
-use kingbus_core::binlog::gtid::{GtidSet, Tsid, Uuid};
-use kingbus_core::protocol::packet::write_packet;
+use kingbus_base::reader::put_lenenc;
+use kingbus_binlog::event::{make_heartbeat_v2, make_rotate};
+use kingbus_binlog::gtid::{GtidSet, Tsid, Uuid};
+use kingbus_protocol::packet::write_packet;
 use serde_json::{Value, json};
 
 use crate::synthetic::{self, SERVER_ID, TRANSACTION_BYTES, VERSION};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kingbus_core::api::streams::{Overview, StreamState};
+use kingbus_api::streams::{Overview, StreamState};
 use serde_json::{Value, json};
 
 use crate::kingbus::Node;

@@ -1,9 +1,9 @@
 //! Generates a synthetic binlog, with events as a source writes them, in chunks of a fixed size.
 
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::log::chunk::{ChunkBuilder, Part, Transaction};
+use kingbus_base::types::Epoch;
+use kingbus_binlog::event::{HEADER_LEN, Header, flags, kind};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_log::chunk::{ChunkBuilder, Part, Transaction};
 
 /// The source's UUID.
 pub const SOURCE: Uuid = Uuid([0x11; 16]);

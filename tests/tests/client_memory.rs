@@ -4,7 +4,7 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use kingbus_core::protocol::packet::write_packet;
+use kingbus_protocol::packet::write_packet;
 use kingbus_tests::dump::Dump;
 use kingbus_tests::http;
 use kingbus_tests::kingbus::{Cluster, Node};

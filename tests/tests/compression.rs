@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use kingbus_core::protocol::compression::Method;
+use kingbus_protocol::compression::Method;
 use kingbus_tests::binlog;
 use kingbus_tests::check::{assert_same_data, follow, replica_status, wait_same_executed};
 use kingbus_tests::dump::Dump;

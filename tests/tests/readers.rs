@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_tests::binlog;
 use kingbus_tests::check::{follow, wait_same_executed};
 use kingbus_tests::dump::Dump;

@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{Epoch, Index, NodeId, Slice, Span};
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::log::Recovered;
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::log::state::index::{BinlogFile, IndexOp};
-use kingbus_core::node::envelope::Envelope;
-use kingbus_core::node::io::{
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{Epoch, Index, NodeId, Slice, Span};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::Recovered;
+use kingbus_log::members::{Member, Members};
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::index::{BinlogFile, IndexOp};
+use kingbus_node::envelope::Envelope;
+use kingbus_node::io::{
     AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput, ReplicaEffect, SourceEffect,
     SourceInput,
 };
-use kingbus_core::node::{Config, Node};
+use kingbus_node::{Config, Node};
 
 use crate::binlog;
 use crate::peers::wire;
@@ -57,7 +57,7 @@ pub(crate) fn config(id: u64, nodes: u64) -> Config {
         recent_rows_max: 4096,
         limits: Default::default(),
         options: Default::default(),
-        supported_version: kingbus_core::base::version::Version::LAST,
+        supported_version: kingbus_base::version::Version::LAST,
     }
 }
 

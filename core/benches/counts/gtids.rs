@@ -3,7 +3,7 @@
 
 use std::hint::black_box;
 
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 use crate::count;
 

@@ -1,6 +1,6 @@
 //! Generates the binlog that the benchmarks use.
 
-use kingbus_core::binlog::event::kind;
+use kingbus_binlog::event::kind;
 
 use crate::binlog::Binlog;
 

@@ -1,14 +1,14 @@
 //! Benchmarks writing records to a segment and recovering a segment at startup.
 
 use bytes::Bytes;
-use kingbus_core::base::types::{Epoch, Index, SegmentId};
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::index::Row;
-use kingbus_core::log::{HardState, Layout, Recovered, Recovery, SegmentStart, Writer};
-use kingbus_core::node::config::LONG_BODY_BYTES_DEFAULT;
-use kingbus_core::node::io::DiskEffect;
-use kingbus_core::source::{Assembler, History};
+use kingbus_base::types::{Epoch, Index, SegmentId};
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::index::Row;
+use kingbus_log::{HardState, Layout, Recovered, Recovery, SegmentStart, Writer};
+use kingbus_node::config::LONG_BODY_BYTES_DEFAULT;
+use kingbus_node::io::DiskEffect;
+use kingbus_source::{Assembler, History};
 use raft::eraftpb::Entry;
 
 use crate::count;
@@ -61,7 +61,7 @@ pub(crate) fn cases() {
             16 << 20,
             None,
             None,
-            kingbus_core::base::version::Version::LAST,
+            kingbus_base::version::Version::LAST,
         );
         let mut read = |offset: u64, len: usize| {
             let from = segment.len().min(offset as usize);

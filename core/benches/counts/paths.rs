@@ -2,11 +2,11 @@
 //! (committed log to a replica's socket), excluding the operating system and the index database.
 
 use bytes::Bytes;
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::base::types::ReplicaId;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::node::io::{Input as NodeInput, ReplicaInput};
-use kingbus_core::source::{Input, Output, Session};
+use kingbus_api::dump::DumpRequest;
+use kingbus_base::types::ReplicaId;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_node::io::{Input as NodeInput, ReplicaInput};
+use kingbus_source::{Input, Output, Session};
 
 use crate::binlog::Binlog;
 use crate::cluster::Cluster;

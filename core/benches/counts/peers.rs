@@ -1,9 +1,9 @@
 //! Benchmarks encoding and decoding messages between nodes.
 
 use bytes::{Bytes, BytesMut};
-use kingbus_core::base::types::{DiskId, Index, NodeId};
-use kingbus_core::log::entry_crc;
-use kingbus_core::node::envelope::{Body, Envelope, Frame, set_entry_crc};
+use kingbus_base::types::{DiskId, Index, NodeId};
+use kingbus_log::entry_crc;
+use kingbus_node::envelope::{Body, Envelope, Frame, set_entry_crc};
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use crate::count;
@@ -41,10 +41,7 @@ fn round_trip(what: &str, envelope: &Envelope) -> Bytes {
 }
 
 /// Serializes a frame as a node receives it.
-pub(crate) fn wire(
-    frame: Frame,
-    stored: &dyn Fn(kingbus_core::base::types::Span) -> Bytes,
-) -> Bytes {
+pub(crate) fn wire(frame: Frame, stored: &dyn Fn(kingbus_base::types::Span) -> Bytes) -> Bytes {
     let mut bytes = BytesMut::with_capacity(frame.len());
     bytes.extend_from_slice(&frame.head);
     for body in frame.bodies {
@@ -93,7 +90,7 @@ fn message(msg_type: MessageType, entries: Vec<Entry>) -> Envelope {
         disk: Some(DiskId::of_random(1)),
         receiver_disk: Some(DiskId::of_random(2)),
         founder: Some(DiskId::of_random(1)),
-        supported_version: kingbus_core::base::version::Version::LAST,
+        supported_version: kingbus_base::version::Version::LAST,
         message,
     }
 }

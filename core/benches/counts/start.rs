@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::base::types::{DiskId, Epoch, Index, ReplicaId, SegmentId, Span, Term};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::log::state::catalog::{Catalog, Identity};
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
-use kingbus_core::log::state::search::last_within;
-use kingbus_core::log::{End, HardState, Recovered};
-use kingbus_core::node::Node;
-use kingbus_core::node::io::{DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput};
+use kingbus_api::dump::DumpRequest;
+use kingbus_base::types::{DiskId, Epoch, Index, ReplicaId, SegmentId, Span, Term};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::catalog::{Catalog, Identity};
+use kingbus_log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
+use kingbus_log::state::search::last_within;
+use kingbus_log::{End, HardState, Recovered};
+use kingbus_node::Node;
+use kingbus_node::io::{DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput};
 
 use crate::cluster::{config, facts};
 use crate::count;
@@ -110,7 +110,7 @@ impl Model {
         let [_, format, previous] = &binlog.stream[..] else {
             panic!("a file begins with two events");
         };
-        let mut header = vec![0; kingbus_core::log::chunk::HEAD_LEN];
+        let mut header = vec![0; kingbus_log::chunk::HEAD_LEN];
         header.extend_from_slice(&binlog.bytes);
         Model {
             file: BinlogFile {
@@ -119,7 +119,7 @@ impl Model {
                 raise: 0,
                 first: Index(1),
                 span: span(Index(1)),
-                events_from: kingbus_core::log::chunk::HEAD_LEN as u32,
+                events_from: kingbus_log::chunk::HEAD_LEN as u32,
                 format_len: format.len() as u32,
                 header_len: (format.len() + previous.len()) as u32,
                 mark: binlog.mark(),
@@ -288,7 +288,7 @@ fn row(index: Index) -> Row {
         term: Term(7),
         span: span(index),
         content: Content::Chunk(ChunkRow {
-            part: kingbus_core::log::chunk::Part::Whole,
+            part: kingbus_log::chunk::Part::Whole,
             void: false,
             begins_file: index == Index(1),
             epoch: Epoch(1),

@@ -2,13 +2,13 @@
 
 use std::hint::black_box;
 
-use kingbus_core::base::checksum::crc32c;
-use kingbus_core::base::types::{Epoch, Index, SegmentId, Span};
-use kingbus_core::binlog::event::boundary::Boundary;
-use kingbus_core::binlog::event::{Checksum, HEADER_LEN, Header, checksum_ok};
-use kingbus_core::log::chunk::Chunk;
-use kingbus_core::log::state::meta::Meta;
-use kingbus_core::source::{Assembler, History};
+use kingbus_base::checksum::crc32c;
+use kingbus_base::types::{Epoch, Index, SegmentId, Span};
+use kingbus_binlog::event::boundary::Boundary;
+use kingbus_binlog::event::{Checksum, HEADER_LEN, Header, checksum_ok};
+use kingbus_log::chunk::Chunk;
+use kingbus_log::state::meta::Meta;
+use kingbus_source::{Assembler, History};
 use raft::eraftpb::Entry;
 
 use crate::binlog::{Binlog, event};
@@ -138,9 +138,9 @@ fn tables(chunks: &[bytes::Bytes]) {
         "entry: a transaction checked and made a row",
         transactions,
         || {
-            Meta::check(&entry, kingbus_core::base::version::Version::LAST).expect("a chunk");
-            let meta = Meta::of(&entry, span, kingbus_core::base::version::Version::LAST)
-                .expect("a chunk");
+            Meta::check(&entry, kingbus_base::version::Version::LAST).expect("a chunk");
+            let meta =
+                Meta::of(&entry, span, kingbus_base::version::Version::LAST).expect("a chunk");
             assert_eq!(black_box(meta).row.index, Index(0));
         },
     );

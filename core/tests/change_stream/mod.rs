@@ -8,10 +8,10 @@ mod xa;
 
 use std::sync::Arc;
 
-use kingbus_core::binlog::event::{kind, make_scn_event};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::rows::schema::History;
-use kingbus_core::rows::{Changes, StreamOptions, Unreadable};
+use kingbus_binlog::event::{kind, make_scn_event};
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::schema::History;
+use kingbus_rows::{Changes, StreamOptions, Unreadable};
 use serde_json::Value;
 
 use crate::support::binlog::{Binlog, event};

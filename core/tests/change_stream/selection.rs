@@ -1,6 +1,6 @@
 //! Tests that what a request or a token excludes appears nowhere in the stream.
 
-use kingbus_core::rows::{Format, Selection};
+use kingbus_rows::{Format, Selection};
 
 use super::*;
 

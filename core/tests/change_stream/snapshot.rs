@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::stream_position::{Progress, StreamPosition};
-use kingbus_core::base::budget::Share;
-use kingbus_core::binlog::event::{kind, make_scn_event};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::rows::snapshot::{Chunk, Found, Layout, Read, Reply, Request, SnapshotOptions};
-use kingbus_core::rows::{Changes, StreamOptions};
+use kingbus_api::stream_position::{Progress, StreamPosition};
+use kingbus_base::budget::Share;
+use kingbus_binlog::event::{kind, make_scn_event};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::snapshot::{Chunk, Found, Layout, Read, Reply, Request, SnapshotOptions};
+use kingbus_rows::{Changes, StreamOptions};
 use proptest::prelude::*;
 use serde_json::Value;
 

@@ -2,17 +2,15 @@
 
 use std::sync::Arc;
 
-use kingbus_core::api::search::{FoundTransaction, SearchKey};
-use kingbus_core::archive::{
+use kingbus_api::search::{FoundTransaction, SearchKey};
+use kingbus_archive::{
     FileScanner, Import, Inventory, Lookup, Manifest, Next, Replay, RetainedStart,
 };
-use kingbus_core::base::types::{Epoch, Index};
-use kingbus_core::binlog::event::{
-    HEADER_LEN, Header, MAGIC, event_len, flags, kind, make_scn_event,
-};
-use kingbus_core::binlog::gtid::{GtidSet, Tsid};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::chunk::Chunk;
+use kingbus_base::types::{Epoch, Index};
+use kingbus_binlog::event::{HEADER_LEN, Header, MAGIC, event_len, flags, kind, make_scn_event};
+use kingbus_binlog::gtid::{GtidSet, Tsid};
+use kingbus_binlog::scn::Scn;
+use kingbus_log::chunk::Chunk;
 use proptest::prelude::*;
 use proptest::sample::Index as Pick;
 

@@ -1,7 +1,7 @@
 //! Tests the search by time against a scan of all transactions, with commit times in any order.
 
-use kingbus_core::archive::TimeSearch;
-use kingbus_core::log::state::commit_times::CommitTimes;
+use kingbus_archive::TimeSearch;
+use kingbus_log::state::commit_times::CommitTimes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -1,7 +1,7 @@
 //! Tests the processing of plain files without a node: surveys, excerpts and rebuilt chunks.
 
-use kingbus_core::archive::{Bound, ChunkRebuilder, Excerpt, FileScanner};
-use kingbus_core::base::types::Coordinate;
+use kingbus_archive::{Bound, ChunkRebuilder, Excerpt, FileScanner};
+use kingbus_base::types::Coordinate;
 use proptest::prelude::*;
 use proptest::sample::Index as Pick;
 

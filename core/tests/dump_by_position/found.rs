@@ -1,9 +1,9 @@
 //! Tests that a transaction lookup returns the position in the source's files.
 
-use kingbus_core::api::search::SearchKey;
-use kingbus_core::binlog::event::{Header, kind};
-use kingbus_core::binlog::gtid::{Gtid, Tsid};
-use kingbus_core::binlog::scn::Scn;
+use kingbus_api::search::SearchKey;
+use kingbus_binlog::event::{Header, kind};
+use kingbus_binlog::gtid::{Gtid, Tsid};
+use kingbus_binlog::scn::Scn;
 use proptest::prelude::*;
 
 use super::store::Store;

@@ -6,10 +6,10 @@ mod cut;
 mod found;
 mod store;
 
-use kingbus_core::base::types::Coordinate;
-use kingbus_core::binlog::event::{Header, event_len, flags, kind, without_created};
-use kingbus_core::binlog::gtid::{GtidSet, Tsid};
-use kingbus_core::node::config::FILES_READ_MAX;
+use kingbus_base::types::Coordinate;
+use kingbus_binlog::event::{Header, event_len, flags, kind, without_created};
+use kingbus_binlog::gtid::{GtidSet, Tsid};
+use kingbus_node::config::FILES_READ_MAX;
 use proptest::prelude::*;
 
 use self::store::{Asked, Store};

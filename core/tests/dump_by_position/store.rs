@@ -3,26 +3,26 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::search::{FoundTransaction, SearchKey};
-use kingbus_core::base::types::{Coordinate, Epoch, Index, ReplicaId, SegmentId, Span, TICK_MS};
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::event::{Header, event_len, flags, kind};
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::log::chunk::{Chunk, Part};
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::refusal::Refusal;
+use kingbus_api::search::{FoundTransaction, SearchKey};
+use kingbus_base::types::{Coordinate, Epoch, Index, ReplicaId, SegmentId, Span, TICK_MS};
+use kingbus_base::version::Version;
+use kingbus_binlog::event::{Header, event_len, flags, kind};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::chunk::{Chunk, Part};
 
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::log::state::catalog::{Catalog, Identity};
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
-use kingbus_core::log::state::meta::Meta;
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::catalog::{Catalog, Identity};
+use kingbus_log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_log::state::meta::Meta;
 
-use kingbus_core::node::Node;
-use kingbus_core::node::io::{
+use kingbus_node::Node;
+use kingbus_node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, ListedFile, ReplicaEffect,
     ReplicaInput,
 };
-use kingbus_core::source::{Assembler, History};
+use kingbus_source::{Assembler, History};
 use raft::eraftpb::Entry;
 
 use crate::support::binlog::{self, Binlog};

@@ -1,11 +1,11 @@
 //! Runs a dump to its end and checks the result.
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::base::types::{Index, ReplicaId};
-use kingbus_core::binlog::event::{Checksum, Header, Rotate, kind};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
-use kingbus_core::node::Node;
-use kingbus_core::node::io::{DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput};
+use kingbus_api::dump::DumpRequest;
+use kingbus_base::types::{Index, ReplicaId};
+use kingbus_binlog::event::{Checksum, Header, Rotate, kind};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_node::Node;
+use kingbus_node::io::{DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput};
 
 use super::log::Log;
 

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use kingbus_core::base::types::{Epoch, Index, SegmentId, Span, Term};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::log::chunk::{HEAD_LEN, Part};
+use kingbus_base::types::{Epoch, Index, SegmentId, Span, Term};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_log::chunk::{HEAD_LEN, Part};
 
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::log::state::catalog::{Catalog, Identity};
-use kingbus_core::log::state::commit_times::CommitTimes;
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, IndexOp, Row};
-use kingbus_core::log::state::meta::{Change, Meta};
-use kingbus_core::log::state::search::last_within;
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::catalog::{Catalog, Identity};
+use kingbus_log::state::commit_times::CommitTimes;
+use kingbus_log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, IndexOp, Row};
+use kingbus_log::state::meta::{Change, Meta};
+use kingbus_log::state::search::last_within;
 
-use kingbus_core::node::Node;
-use kingbus_core::node::io::{DiskEffect, DiskInput};
+use kingbus_node::Node;
+use kingbus_node::io::{DiskEffect, DiskInput};
 
 use crate::support::{binlog, standalone};
 

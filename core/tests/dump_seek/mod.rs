@@ -4,8 +4,8 @@
 mod dump;
 mod log;
 
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
-use kingbus_core::node::config::CURSOR_SKIPPED_ROWS_MAX;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_node::config::CURSOR_SKIPPED_ROWS_MAX;
 use proptest::prelude::*;
 
 use self::dump::Dump;

@@ -1,8 +1,8 @@
 //! Tests how soon a disarmed failover raises an alert, and what the checks advise.
 
-use kingbus_core::api::alert::Kind;
-use kingbus_core::base::version::Version;
-use kingbus_core::log::state::failover_state::{FailoverChange, Policy};
+use kingbus_api::alert::Kind;
+use kingbus_base::version::Version;
+use kingbus_log::state::failover_state::{FailoverChange, Policy};
 
 use super::topology::{DB1, DB2, Topology};
 

@@ -1,9 +1,9 @@
 //! Tests that a leader's health report carries the failover status, and that older binaries can read it.
 
-use kingbus_core::api::alert::Kind;
-use kingbus_core::api::failover::{CheckCode, FailoverStatus};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::state::failover_state::{FailoverChange, Policy};
+use kingbus_api::alert::Kind;
+use kingbus_api::failover::{CheckCode, FailoverStatus};
+use kingbus_base::version::Version;
+use kingbus_log::state::failover_state::{FailoverChange, Policy};
 use serde::Deserialize;
 
 use super::topology::{DB1, DB2, Topology};

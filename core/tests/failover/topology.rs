@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::api::failover::FailoverStatus;
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::base::types::{Epoch, TICK_MS};
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::{Gtid, Uuid};
-use kingbus_core::failover::mysql::{Action, ChangeError, Channel, Observation, VisitResult};
-use kingbus_core::failover::{Request, Switchover, Task, TaskResult};
-use kingbus_core::log::chunk::{ChunkBuilder, Part, Transaction};
-use kingbus_core::log::state::catalog::Start;
-use kingbus_core::log::state::failover_state::{Candidate, FailoverChange};
-use kingbus_core::node::io::{AdminEffect, AdminInput, Input, SourceEffect, SourceInput};
+use kingbus_api::facts::SourceFacts;
+use kingbus_api::failover::FailoverStatus;
+use kingbus_api::refusal::Refusal;
+use kingbus_base::types::{Epoch, TICK_MS};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::{Gtid, Uuid};
+use kingbus_failover::mysql::{Action, ChangeError, Channel, Observation, VisitResult};
+use kingbus_failover::{Request, Switchover, Task, TaskResult};
+use kingbus_log::chunk::{ChunkBuilder, Part, Transaction};
+use kingbus_log::state::catalog::Start;
+use kingbus_log::state::failover_state::{Candidate, FailoverChange};
+use kingbus_node::io::{AdminEffect, AdminInput, Input, SourceEffect, SourceInput};
 
 use crate::support::binlog::Binlog;
 use crate::support::nodes::Cluster;

@@ -1,14 +1,14 @@
 //! Tests failover during a rolling upgrade, when the log can store only a `Switch`.
 
-use kingbus_core::api::failover::Fence;
-use kingbus_core::api::refusal::ErrorCode;
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
-use kingbus_core::failover::mysql::Action;
-use kingbus_core::failover::{Request, Switchover};
-use kingbus_core::log::members::MemberChange;
-use kingbus_core::log::state::failover_state::{FailoverChange, Policy, Server, Switch};
-use kingbus_core::node::io::AdminInput;
+use kingbus_api::failover::Fence;
+use kingbus_api::refusal::ErrorCode;
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_failover::mysql::Action;
+use kingbus_failover::{Request, Switchover};
+use kingbus_log::members::MemberChange;
+use kingbus_log::state::failover_state::{FailoverChange, Policy, Server, Switch};
+use kingbus_node::io::AdminInput;
 
 use super::topology::{DB1, DB2, OLD_NODE, Topology};
 

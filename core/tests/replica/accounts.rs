@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kingbus_core::protocol::auth::{Password, Plugin, encrypt_password, scramble};
-use kingbus_core::server::{Greeting, Input, StoredAccounts, Tls};
+use kingbus_protocol::auth::{Password, Plugin, encrypt_password, scramble};
+use kingbus_server::{Greeting, Input, StoredAccounts, Tls};
 
 use super::client::{Client, FAKE_RSA, PYMYSQL, SCRAMBLE, greeting, packet, response, server_key};
 use super::logins::said;
@@ -276,7 +276,7 @@ fn account_is_copied_from_another_server() {
     let stored = Arc::default();
     // The hash of `hunter2`, first as MySQL 8.0 prints it with print_identified_with_as_hex, then
     // as kingbus prints it.
-    let text = kingbus_core::protocol::auth::crypt::make(b"hunter2", [9; 20]);
+    let text = kingbus_protocol::auth::crypt::make(b"hunter2", [9; 20]);
     let digits: String = text.bytes().map(|byte| format!("{byte:02X}")).collect();
     let create = format!(
         "CREATE USER `c`@`%` IDENTIFIED WITH 'caching_sha2_password' AS 0x{digits} REQUIRE NONE PASSWORD \

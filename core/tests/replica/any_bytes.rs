@@ -1,8 +1,8 @@
 //! Tests that the session handles arbitrary bytes, split at arbitrary points.
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::protocol::auth::{Password, Plugin, scramble};
+use kingbus_api::dump::DumpRequest;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_protocol::auth::{Password, Plugin, scramble};
 use proptest::prelude::*;
 
 use super::client::{Client, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, packet, response};

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::protocol::accounts::Accounts;
-use kingbus_core::protocol::auth::{Password, Plugin, RsaEncrypt, scramble};
-use kingbus_core::protocol::compression::Algorithms;
-use kingbus_core::protocol::packet::{HEADER_LEN, parse_header};
-use kingbus_core::server::{
+use kingbus_api::dump::DumpRequest;
+use kingbus_protocol::accounts::Accounts;
+use kingbus_protocol::auth::{Password, Plugin, RsaEncrypt, scramble};
+use kingbus_protocol::compression::Algorithms;
+use kingbus_protocol::packet::{HEADER_LEN, parse_header};
+use kingbus_server::{
     Account, Greeting, Identity, Input, NodeReply, NodeRequest, Output, ServerKey, Session,
     StoredAccounts, Tls, UpstreamReply,
 };
@@ -229,7 +229,7 @@ impl Client {
 
 pub(crate) fn packet(seq: u8, payload: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    kingbus_core::protocol::packet::write_packet(&mut out, &mut { seq }, payload);
+    kingbus_protocol::packet::write_packet(&mut out, &mut { seq }, payload);
     out
 }
 
@@ -284,6 +284,6 @@ pub(crate) fn response_with(
 }
 
 fn put_text(out: &mut Vec<u8>, text: &[u8]) {
-    kingbus_core::base::reader::put_lenenc(out, text.len() as u64);
+    kingbus_base::reader::put_lenenc(out, text.len() as u64);
     out.extend_from_slice(text);
 }

@@ -1,10 +1,10 @@
 //! Tests clients that use protocol compression.
 
 use bytes::BytesMut;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::protocol::auth::{Password, Plugin, scramble};
-use kingbus_core::protocol::compression::{Method, pack, unpack};
-use kingbus_core::server::{Greeting, Input};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_protocol::auth::{Password, Plugin, scramble};
+use kingbus_protocol::compression::{Method, pack, unpack};
+use kingbus_server::{Greeting, Input};
 use proptest::prelude::*;
 
 use super::client::{Client, REPLICA_9_7, SCRAMBLE, greeting, packet, response};

@@ -1,6 +1,6 @@
 //! Formats server packets in the notation of the recorded conversations.
 
-use kingbus_core::base::reader::Reader;
+use kingbus_base::reader::Reader;
 
 /// The negotiated state needed to parse server packets.
 #[derive(Clone, Copy)]

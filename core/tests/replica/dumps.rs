@@ -1,9 +1,9 @@
 //! Tests dump commands and how dumps end.
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::base::types::Coordinate;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::server::Input;
+use kingbus_api::dump::DumpRequest;
+use kingbus_base::types::Coordinate;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_server::Input;
 
 use super::client::{Client, PYMYSQL, REPLICA_9_7, greeting};
 use super::describe::answers;
@@ -72,7 +72,7 @@ fn client_that_knows_no_checksums_is_refused_unless_there_are_none() {
     );
     assert!(client.closed.is_some() && client.dump.is_none());
 
-    let greeting = kingbus_core::server::Greeting {
+    let greeting = kingbus_server::Greeting {
         binlog_checksum: "NONE".to_owned(),
         ..greeting()
     };
@@ -225,8 +225,7 @@ fn only_quit_is_handled_during_a_dump() {
 fn large_set_is_taken_and_too_large_a_command_is_not() {
     let mut set = GtidSet::new();
     for n in 0..60_000_u64 {
-        let tsid =
-            "8bc176b8-e510-11f1-b9c4-02fc00000001:1".parse::<kingbus_core::binlog::gtid::Gtid>();
+        let tsid = "8bc176b8-e510-11f1-b9c4-02fc00000001:1".parse::<kingbus_binlog::gtid::Gtid>();
         set.add_range(tsid.expect("a GTID").tsid, 2 * n + 1, 2 * n + 1);
     }
     let mut client = Client::logged_in(PYMYSQL, greeting());

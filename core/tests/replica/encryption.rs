@@ -1,7 +1,7 @@
 //! Tests the TLS upgrade of a client connection.
 
-use kingbus_core::protocol::auth::{Password, Plugin, scramble};
-use kingbus_core::server::{Greeting, Input, Tls};
+use kingbus_protocol::auth::{Password, Plugin, scramble};
+use kingbus_server::{Greeting, Input, Tls};
 
 use super::client::{Client, PYMYSQL, SCRAMBLE, greeting, packet, response};
 use super::logins::said;

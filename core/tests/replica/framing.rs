@@ -1,8 +1,8 @@
 //! Tests that events framed into packets can be reassembled by a client.
 
 use bytes::BytesMut;
-use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX};
-use kingbus_core::server::{DIRECT_BYTES_MIN, PACKETS_BUFFER_MIN, Packets};
+use kingbus_protocol::packet::{Inbound, PACKET_BYTES_MAX};
+use kingbus_server::{DIRECT_BYTES_MIN, PACKETS_BUFFER_MIN, Packets};
 use proptest::prelude::*;
 
 use super::dumps::dumping;

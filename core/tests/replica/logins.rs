@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kingbus_core::protocol::auth::{Nonce, Password, Plugin, encrypt_password, scramble};
-use kingbus_core::server::Account;
+use kingbus_protocol::auth::{Nonce, Password, Plugin, encrypt_password, scramble};
+use kingbus_server::Account;
 
 use super::client::{
     Client, FAKE_RSA, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, response, server_key,

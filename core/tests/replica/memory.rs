@@ -1,10 +1,10 @@
 //! Tests that a session keeps its memory within the budget, whatever its client sends.
 
-use kingbus_core::base::budget::Budget;
-use kingbus_core::binlog::gtid::{GtidSet, Tsid, Uuid};
-use kingbus_core::protocol::auth::{Password, Plugin, scramble};
-use kingbus_core::protocol::compression::{Method, pack, pack_long};
-use kingbus_core::server::{Input, NodeReply, Output, RESPONSES_BYTES_MAX};
+use kingbus_base::budget::Budget;
+use kingbus_binlog::gtid::{GtidSet, Tsid, Uuid};
+use kingbus_protocol::auth::{Password, Plugin, scramble};
+use kingbus_protocol::compression::{Method, pack, pack_long};
+use kingbus_server::{Input, NodeReply, Output, RESPONSES_BYTES_MAX};
 
 use super::client::{Client, NOW, PYMYSQL, SCRAMBLE, greeting, packet, response};
 use super::dumps::dump_command;

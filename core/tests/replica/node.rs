@@ -1,11 +1,11 @@
 //! Provides the node's replies to a session, modeled on the source in `operator-queries-9.7.txt`,
 //! with one replica.
 
-use kingbus_core::api::states::{Commits, DiskState, NodeRole, SourceState};
-use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
-use kingbus_core::base::types::Coordinate;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::server::{
+use kingbus_api::states::{Commits, DiskState, NodeRole, SourceState};
+use kingbus_api::status::{DiskStatus, SourceStatus, Status};
+use kingbus_base::types::Coordinate;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_server::{
     Client, ClientDump, Clients, EventRow, FileSize, NodeReply, NodeRequest, Registration,
 };
 

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use kingbus_core::protocol::auth::{Password, Plugin, scramble};
+use kingbus_protocol::auth::{Password, Plugin, scramble};
 
 use super::client::{Client, SCRAMBLE, greeting, response_with, server_key};
 use super::describe::{Agreed, describe};

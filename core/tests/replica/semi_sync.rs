@@ -4,10 +4,10 @@
 use std::path::Path;
 
 use bytes::BytesMut;
-use kingbus_core::binlog::event::{Header, kind};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX, parse_header};
-use kingbus_core::server::{Input, PACKETS_BUFFER_MIN};
+use kingbus_binlog::event::{Header, kind};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_protocol::packet::{Inbound, PACKET_BYTES_MAX, parse_header};
+use kingbus_server::{Input, PACKETS_BUFFER_MIN};
 use proptest::prelude::*;
 
 use super::client::{Client, REPLICA_9_7, greeting, packet};

@@ -3,8 +3,8 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use kingbus_core::protocol::auth::{Password, Plugin, scramble};
-use kingbus_core::server::{NewSource, NodeRequest, Secret};
+use kingbus_protocol::auth::{Password, Plugin, scramble};
+use kingbus_server::{NewSource, NodeRequest, Secret};
 
 use super::client::{Client, NOW, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting};
 use super::describe::{Agreed, answers, describe};

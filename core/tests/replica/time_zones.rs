@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kingbus_core::server::{Greeting, NodeRequest};
+use kingbus_server::{Greeting, NodeRequest};
 
 use super::client::{Client, NOW, PYMYSQL, greeting};
 use super::describe::answers;

@@ -1,6 +1,6 @@
 //! Tests what a node answers differently when its source is MySQL 5.7.
 
-use kingbus_core::server::Greeting;
+use kingbus_server::Greeting;
 
 use super::client::{Client, PYMYSQL, greeting};
 use super::describe::answers;

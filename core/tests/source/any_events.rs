@@ -1,12 +1,12 @@
 //! Tests that well-formed events in any order never make the assembler panic, and never yield a chunk
 //! that a node cannot decode.
 
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::event::{kind, make_heartbeat, make_heartbeat_v2, make_rotate};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid};
-use kingbus_core::log::chunk::Chunk;
-use kingbus_core::log::state::meta::LastTransaction;
-use kingbus_core::source::{Assembler, History, StoredFile};
+use kingbus_base::types::Epoch;
+use kingbus_binlog::event::{kind, make_heartbeat, make_heartbeat_v2, make_rotate};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid};
+use kingbus_log::chunk::Chunk;
+use kingbus_log::state::meta::LastTransaction;
+use kingbus_source::{Assembler, History, StoredFile};
 use proptest::prelude::*;
 use proptest::sample::select;
 

@@ -1,13 +1,11 @@
 //! Tests the assembler in isolation: events in, chunks out.
 
-use kingbus_core::base::buffers::CHUNK_BYTES_MAX;
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::event::{
-    HEADER_LEN, kind, make_heartbeat, make_heartbeat_v2, make_rotate,
-};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
-use kingbus_core::log::chunk::{Chunk, Part};
-use kingbus_core::source::{
+use kingbus_base::buffers::CHUNK_BYTES_MAX;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::event::{HEADER_LEN, kind, make_heartbeat, make_heartbeat_v2, make_rotate};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_log::chunk::{Chunk, Part};
+use kingbus_source::{
     Assembler, FEW_BYTES, FEW_CHUNKS, History, PREFIX_BYTES, StoredFile, UNCOMMITTED_BYTES_MAX,
     WHOLE_EVENT_BYTES_MAX,
 };

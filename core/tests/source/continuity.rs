@@ -1,9 +1,9 @@
 //! Tests how a source proves that its history continues the stored one.
 
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
-use kingbus_core::log::state::meta::{LastTransaction, Tail};
-use kingbus_core::source::{Assembler, History, HistoryMismatch, StoredFile};
+use kingbus_base::types::Epoch;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_log::state::meta::{LastTransaction, Tail};
+use kingbus_source::{Assembler, History, HistoryMismatch, StoredFile};
 
 use crate::support::binlog::{Binlog, UUID};
 

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::event::{FormatDescription, Header, make_rotate, parse_previous_gtids};
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::source::{Assembler, History};
+use kingbus_base::types::Epoch;
+use kingbus_binlog::event::{FormatDescription, Header, make_rotate, parse_previous_gtids};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_source::{Assembler, History};
 
 use super::assembler::Sink;
 

@@ -1,9 +1,9 @@
 //! Tests sources running other MySQL releases: what each replies, is asked for, and sends.
 
-use kingbus_core::binlog::event::{kind, make_heartbeat_v2};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::protocol::auth::Plugin;
-use kingbus_core::source::{HistoryMismatch, Input, Retry};
+use kingbus_binlog::event::{kind, make_heartbeat_v2};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_protocol::auth::Plugin;
+use kingbus_source::{HistoryMismatch, Input, Retry};
 
 use super::server::{FACTS, OK, UNKNOWN_VARIABLE, Wire, dump, greeting, settings, stream};
 use crate::support::binlog::{Binlog, SERVER_ID};

@@ -1,16 +1,16 @@
 //! A mock MySQL server for session tests, based on recordings of 9.7.4 and 5.6.24.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::event::FileFingerprint;
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::log::state::meta::LastTransaction;
-use kingbus_core::protocol::auth::{Nonce, Password, Plugin, Verifier};
-use kingbus_core::protocol::compression::{Algorithm, CompressionSettings, Method, pack, unpack};
-use kingbus_core::protocol::encryption::{PublicKey, SslMode};
-use kingbus_core::protocol::packet::{Inbound, write_packet};
-use kingbus_core::source::{Failure, Input, Output, Session, Settings, StoredFile};
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::event::FileFingerprint;
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_log::state::meta::LastTransaction;
+use kingbus_protocol::auth::{Nonce, Password, Plugin, Verifier};
+use kingbus_protocol::compression::{Algorithm, CompressionSettings, Method, pack, unpack};
+use kingbus_protocol::encryption::{PublicKey, SslMode};
+use kingbus_protocol::packet::{Inbound, write_packet};
+use kingbus_source::{Failure, Input, Output, Session, Settings, StoredFile};
 
 use super::binlog::UUID;
 
@@ -300,7 +300,7 @@ pub(crate) fn of_response(response: &[u8]) -> (Plugin, Vec<u8>) {
 pub(crate) fn stream(events: &[Vec<u8>], semi_sync: bool) -> Vec<u8> {
     let (mut out, mut seq) = (Vec::new(), 1);
     for event in events {
-        let ends = event[4] == kingbus_core::binlog::event::kind::XID;
+        let ends = event[4] == kingbus_binlog::event::kind::XID;
         let mut payload = vec![0];
         if semi_sync {
             payload.extend_from_slice(&[0xef, u8::from(ends)]);

@@ -1,11 +1,11 @@
 //! Tests login, setup and failures of a source session.
 
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::protocol::auth::{self, Password, Plugin, ServerKey, Verifier};
-use kingbus_core::protocol::compression::{CompressionSettings, Method};
-use kingbus_core::protocol::encryption::{PublicKey, SslMode};
-use kingbus_core::protocol::packet::write_packet;
-use kingbus_core::source::{Input, Settings};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_protocol::auth::{self, Password, Plugin, ServerKey, Verifier};
+use kingbus_protocol::compression::{CompressionSettings, Method};
+use kingbus_protocol::encryption::{PublicKey, SslMode};
+use kingbus_protocol::packet::write_packet;
+use kingbus_source::{Input, Settings};
 
 use super::server::{
     FACTS, NONCE, OK, UNKNOWN_VARIABLE, Wire, dump, greeting, of_response, settings, stream,

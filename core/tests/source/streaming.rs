@@ -1,11 +1,11 @@
 //! Tests streaming events through a source session.
 
 use bytes::BufMut;
-use kingbus_core::base::buffers::CHUNK_BYTES_MAX;
-use kingbus_core::binlog::event::{kind, make_heartbeat_v2};
-use kingbus_core::log::chunk::{Chunk, Part};
-use kingbus_core::protocol::compression::CompressionSettings;
-use kingbus_core::source::{Input, Settings, UNCOMMITTED_BYTES_MAX};
+use kingbus_base::buffers::CHUNK_BYTES_MAX;
+use kingbus_binlog::event::{kind, make_heartbeat_v2};
+use kingbus_log::chunk::{Chunk, Part};
+use kingbus_protocol::compression::CompressionSettings;
+use kingbus_source::{Input, Settings, UNCOMMITTED_BYTES_MAX};
 use proptest::prelude::*;
 
 use super::assembler::Sink;

@@ -1,12 +1,12 @@
 //! Tests how binlog files are handled when the store resumes from another source, or from one that
 //! has lost data.
 
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::event::{
+use kingbus_base::types::Epoch;
+use kingbus_binlog::event::{
     Checksum, FileFingerprint, Header, Rotate, checksum_ok, kind, make_rotate,
 };
-use kingbus_core::binlog::gtid::{GtidSet, Tsid, Uuid};
-use kingbus_core::source::{Assembler, Failure, History, HistoryMismatch, StoredFile};
+use kingbus_binlog::gtid::{GtidSet, Tsid, Uuid};
+use kingbus_source::{Assembler, Failure, History, HistoryMismatch, StoredFile};
 
 use super::assembler::{Sink, drain, store_after};
 use crate::support::binlog::{Binlog, UUID};

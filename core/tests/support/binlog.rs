@@ -1,7 +1,7 @@
 //! Generates binlog files as a MySQL 9.7 source writes and sends them.
 
-use kingbus_core::binlog::event::{FileFingerprint, Header, kind, make_rotate};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_binlog::event::{FileFingerprint, Header, kind, make_rotate};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 pub(crate) const SERVER_ID: u32 = 13401;
 pub(crate) const UUID: Uuid = Uuid([0x8b; 16]);

@@ -1,10 +1,10 @@
 //! Provides a single cluster member whose peer messages a test supplies.
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::Recovered;
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::node::{Config, Node};
+use kingbus_base::types::NodeId;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::Recovered;
+use kingbus_log::members::{Member, Members};
+use kingbus_node::{Config, Node};
 
 /// Three voters.
 pub fn three() -> Members {
@@ -37,6 +37,6 @@ pub fn config(members: Members) -> Config {
         recent_rows_max: 16,
         limits: Default::default(),
         options: Default::default(),
-        supported_version: kingbus_core::base::version::Version::LAST,
+        supported_version: kingbus_base::version::Version::LAST,
     }
 }

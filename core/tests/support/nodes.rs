@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{NodeId, SegmentId, TICK_MS};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::members::{MemberChange, Members};
-use kingbus_core::log::{Checked, Done, Job, Recovered};
-use kingbus_core::node::envelope::{Body, Envelope};
-use kingbus_core::node::io::{
+use kingbus_api::refusal::Refusal;
+use kingbus_api::status::Status;
+use kingbus_base::types::{NodeId, SegmentId, TICK_MS};
+use kingbus_base::version::Version;
+use kingbus_log::members::{MemberChange, Members};
+use kingbus_log::{Checked, Done, Job, Recovered};
+use kingbus_node::envelope::{Body, Envelope};
+use kingbus_node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Event, Input, PeerInput, SourceEffect,
 };
-use kingbus_core::node::{Config, Node};
+use kingbus_node::{Config, Node};
 
 use crate::support::member;
 

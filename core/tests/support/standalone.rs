@@ -1,12 +1,12 @@
 //! Creates a standalone node whose log is already applied.
 
-use kingbus_core::base::types::{DiskId, Index, NodeId, SegmentId, Term};
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::log::{End, HardState, Recovered};
-use kingbus_core::node::io::{DiskEffect, DiskInput, Effect, Input};
-use kingbus_core::node::{Config, Node};
+use kingbus_base::types::{DiskId, Index, NodeId, SegmentId, Term};
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::members::{Member, Members};
+use kingbus_log::state::applied::Applied;
+use kingbus_log::{End, HardState, Recovered};
+use kingbus_node::io::{DiskEffect, DiskInput, Effect, Input};
+use kingbus_node::{Config, Node};
 
 use crate::support::member;
 

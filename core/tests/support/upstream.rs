@@ -1,9 +1,9 @@
 //! A source, as an operator names it and as it describes itself.
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::sealed::Sealed;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::catalog::{SourceDefinition, Start};
 
 pub fn definition(host: &str, start: Start) -> SourceDefinition {
     SourceDefinition {

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_core::base::types::SegmentId;
-use kingbus_core::log::Done;
-use kingbus_core::log::chunk::Part;
-use kingbus_core::log::state::index::{Content, IndexOp, Row};
-use kingbus_core::node::io::{DiskEffect, DiskInput, Input};
+use kingbus_base::types::SegmentId;
+use kingbus_log::Done;
+use kingbus_log::chunk::Part;
+use kingbus_log::state::index::{Content, IndexOp, Row};
+use kingbus_node::io::{DiskEffect, DiskInput, Input};
 use kingbus_sim::oracles::{Violation, write_sequence_numbers_increase};
 use kingbus_sim::schedule::Moment;
 use kingbus_sim::trace::Note;

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::future::pending;
 use std::time::Duration;
 
-use kingbus_core::base::types::Epoch;
-use kingbus_core::node::Node;
-use kingbus_core::node::io::{
+use kingbus_base::types::Epoch;
+use kingbus_node::Node;
+use kingbus_node::io::{
     AdminEffect, AdminInput, DiskInput, Effect, Input, Serving, SourceEffect, SourceInput,
 };
 use kingbus_sim::oracles::{Violation, acks_use_the_delivering_connection, memory_is_bounded};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kingbus_core::base::version::Version;
-use kingbus_core::node::io::{DiskInput, Input};
+use kingbus_base::version::Version;
+use kingbus_node::io::{DiskInput, Input};
 use kingbus_sim::schedule::{Fault, IndexLoss, Moment, Settings, Sides, Target, What};
 use kingbus_sim::trace::Note;
 use madsim::net::NetSim;

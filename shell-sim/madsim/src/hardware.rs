@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use kingbus_core::api::states::DiskState;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::TICK_MS;
-use kingbus_core::node::io::{DiskInput, Input};
+use kingbus_api::states::DiskState;
+use kingbus_api::status::Status;
+use kingbus_base::types::TICK_MS;
+use kingbus_node::io::{DiskInput, Input};
 use kingbus_sim::oracles::{
     Violation, a_corrupt_disk_is_reported, a_corrupt_node_does_not_participate,
     check_intact_disk_accepted,

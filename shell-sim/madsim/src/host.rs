@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kingbus_core::base::types::{ReplicaId, TICK_MS};
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::node::io::Input;
+use kingbus_base::types::{ReplicaId, TICK_MS};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_node::io::Input;
 use kingbus_sim::disk::Disk;
 use kingbus_sim::rng::Rng;
 use kingbus_sim::schedule::{Armed, Settings};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kingbus_core::log::state::index::{Content, Row};
-use kingbus_core::node::io::Input;
+use kingbus_log::state::index::{Content, Row};
+use kingbus_node::io::Input;
 use kingbus_sim::oracles::{Violation, members_text};
 use kingbus_sim::schedule::{Change, Target};
 use kingbus_sim::trace::Note;

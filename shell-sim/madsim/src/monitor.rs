@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use kingbus_core::api::states::NodeRole;
-use kingbus_core::api::status::Status;
-use kingbus_core::node::io::{AdminInput, Input};
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::Status;
+use kingbus_node::io::{AdminInput, Input};
 use kingbus_sim::convergence::{NodeReport, lacks};
 use kingbus_sim::operator::{RequestKind, STATUS_TOKEN, transfer_leadership};
 use kingbus_sim::oracles::{Violation, check_serves_while_fresh};

@@ -1,9 +1,9 @@
 //! Carries messages between nodes as madsim datagrams, which can be lost or reordered.
 
 use bytes::Bytes;
-use kingbus_core::base::types::{Index, NodeId};
-use kingbus_core::node::envelope::Envelope;
-use kingbus_core::node::io::{Input, PeerInput};
+use kingbus_base::types::{Index, NodeId};
+use kingbus_node::envelope::Envelope;
+use kingbus_node::io::{Input, PeerInput};
 use kingbus_sim::frames::{alter, frame_bytes, kind_name};
 use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::oracles::{Violation, frames_read_back, nobody_is_sent_what_it_cannot_read};

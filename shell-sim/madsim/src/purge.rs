@@ -1,7 +1,7 @@
 //! Simulates the operator's purge requests and the deletion of segments by nodes.
 
-use kingbus_core::base::types::SegmentId;
-use kingbus_core::node::io::Input;
+use kingbus_base::types::SegmentId;
+use kingbus_node::io::Input;
 use kingbus_sim::operator;
 use kingbus_sim::oracles::Violation;
 use kingbus_sim::trace::Note;

@@ -5,7 +5,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_sim::oracles::{ReplicaStream, Violation};
 use kingbus_sim::trace::Note;
 use madsim::net::TcpStream;

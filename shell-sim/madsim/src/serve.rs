@@ -3,9 +3,9 @@
 use std::io;
 
 use bytes::BytesMut;
-use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::base::types::{ReplicaId, Slice};
-use kingbus_core::node::io::{Input, ReplicaEffect, ReplicaInput};
+use kingbus_api::dump_errors::DumpError;
+use kingbus_base::types::{ReplicaId, Slice};
+use kingbus_node::io::{Input, ReplicaEffect, ReplicaInput};
 use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::oracles::{Violation, credit_is_kept};
 use kingbus_sim::trace::Note;

@@ -5,8 +5,8 @@ use std::future::pending;
 use std::io;
 use std::time::Duration;
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_api::facts::SourceFacts;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_sim::rng::Rng;
 use kingbus_sim::source::{Piece, Stream};
 use kingbus_sim::trace::Note;

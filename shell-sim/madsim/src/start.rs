@@ -1,8 +1,8 @@
 //! Starts a node and recovers its disk in the same way as the shell.
 
-use kingbus_core::log::state::index::Row;
-use kingbus_core::node::io::Input;
-use kingbus_core::node::{Config, Node};
+use kingbus_log::state::index::Row;
+use kingbus_node::io::Input;
+use kingbus_node::{Config, Node};
 use kingbus_sim::disk::Disk;
 use kingbus_sim::disk::open::Opened;
 use kingbus_sim::model_bugs::ModelBug;

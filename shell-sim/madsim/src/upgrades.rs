@@ -1,7 +1,7 @@
 //! Simulates mixed-version clusters, in which each node is restarted with a different binary.
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
 use kingbus_sim::oracles::may_run;
 use kingbus_sim::schedule::IndexLoss;
 

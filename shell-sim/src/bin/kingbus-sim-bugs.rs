@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use kingbus_core::base::injected::Bug;
+use kingbus_base::injected::Bug;
 use kingbus_sim::injected::{Detection, bug, search};
 use kingbus_sim::output::say;
 

@@ -6,8 +6,8 @@
 //! that it was durable. Without such a record, no log can distinguish the loss of its last writes
 //! from a torn tail.
 
-use kingbus_core::base::types::{SegmentId, Span};
-use kingbus_core::log::{ALIGNMENT, Kind, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
+use kingbus_base::types::{SegmentId, Span};
+use kingbus_log::{ALIGNMENT, Kind, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
 
 use super::segments::{Pending, SECTOR_BYTES, Segments};
 use crate::rng::Rng;

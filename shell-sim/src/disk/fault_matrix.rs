@@ -1,9 +1,9 @@
 //! Injects each kind of corruption into each on-disk structure, so that no combination is left to
 //! chance.
 
-use kingbus_core::base::types::{Index, SegmentId};
-use kingbus_core::log::state::index::IndexOp;
-use kingbus_core::log::{Bookmarks, Kind, RECORD_HEADER_LEN, record_start};
+use kingbus_base::types::{Index, SegmentId};
+use kingbus_log::state::index::IndexOp;
+use kingbus_log::{Bookmarks, Kind, RECORD_HEADER_LEN, record_start};
 
 use super::Disk;
 use super::corruption::DurableRecord;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use kingbus_core::base::types::Index as EntryIndex;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
-use kingbus_core::log::state::search::last_within;
+use kingbus_base::types::Index as EntryIndex;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_log::state::search::last_within;
 
 use crate::rng::Rng;
 

@@ -1,6 +1,6 @@
 //! Answers a node's read requests from the simulated index.
 
-use kingbus_core::node::io::{DiskEffect, DiskInput};
+use kingbus_node::io::{DiskEffect, DiskInput};
 
 use super::Disk;
 use crate::schedule::Settings;

@@ -1,10 +1,10 @@
 //! Runs the core's maintenance jobs on the simulated disk and lets oracles check the result.
 
 use bytes::Bytes;
-use kingbus_core::base::types::{Index as EntryIndex, SegmentId};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
-use kingbus_core::log::{Done, Job, LogPosition, StableLog, Store, check_body};
+use kingbus_base::types::{Index as EntryIndex, SegmentId};
+use kingbus_base::version::Version;
+use kingbus_log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_log::{Done, Job, LogPosition, StableLog, Store, check_body};
 
 use super::open::Begin;
 use super::{Disk, FAILING_PPM, INPUT_OUTPUT_ERROR, Index};

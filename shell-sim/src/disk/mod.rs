@@ -11,9 +11,9 @@ pub mod open;
 mod segments;
 
 use bytes::Bytes;
-use kingbus_core::base::types::{SegmentId, Span};
-use kingbus_core::log::state::index::{Content, IndexOp, Row};
-use kingbus_core::log::{Bookmarks, RECORD_HEADER_LEN, check_body};
+use kingbus_base::types::{SegmentId, Span};
+use kingbus_log::state::index::{Content, IndexOp, Row};
+use kingbus_log::{Bookmarks, RECORD_HEADER_LEN, check_body};
 
 pub use self::index::Index;
 pub use self::jobs::CORRUPT_ITEM;

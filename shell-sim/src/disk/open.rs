@@ -1,11 +1,11 @@
 //! Opens a simulated disk as a real shell does: recovery reads the segments that the last index
 //! checkpoint does not cover and adds the missing items to the index.
 
-use kingbus_core::base::types::{Index as EntryIndex, SegmentId};
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::state::index::{IndexOp, Row};
-use kingbus_core::log::{Bookmarks, Corruption, Recovered, Recovery, find_log_start};
+use kingbus_base::types::{Index as EntryIndex, SegmentId};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::index::{IndexOp, Row};
+use kingbus_log::{Bookmarks, Corruption, Recovered, Recovery, find_log_start};
 
 use super::{Disk, INPUT_OUTPUT_ERROR};
 use crate::schedule::BadReads;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use kingbus_core::base::types::{SegmentId, Span};
-use kingbus_core::log::{RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
+use kingbus_base::types::{SegmentId, Span};
+use kingbus_log::{RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
 
 use super::corruption::CorruptRange;
 use super::image::Image;

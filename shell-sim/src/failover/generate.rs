@@ -1,9 +1,9 @@
 //! Generates a plan from a seed.
 
-use kingbus_core::api::failover::Step;
-use kingbus_core::failover::HookOptions;
-use kingbus_core::failover::mysql::Lock;
-use kingbus_core::log::state::failover_state::Policy;
+use kingbus_api::failover::Step;
+use kingbus_failover::HookOptions;
+use kingbus_failover::mysql::Lock;
+use kingbus_log::state::failover_state::Policy;
 
 use super::model::{Slots, Version};
 use super::plan::What::{Destroy, Freeze, Kill, Partition, Switchover};

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use kingbus_core::api::failover::Step;
-use kingbus_core::failover::HookOptions;
-use kingbus_core::failover::mysql::Lock;
-use kingbus_core::log::state::failover_state::Policy;
+use kingbus_api::failover::Step;
+use kingbus_failover::HookOptions;
+use kingbus_failover::mysql::Lock;
+use kingbus_log::state::failover_state::Policy;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -1,6 +1,6 @@
 //! Injects the faults of nodes, sources and replicas.
 
-use kingbus_core::node::io::{AdminInput, Input};
+use kingbus_node::io::{AdminInput, Input};
 
 use super::machine::Machine;
 use super::replica::includes;

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use kingbus_core::base::types::{Epoch, NodeId};
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::node::Node;
-use kingbus_core::node::io::{
+use kingbus_base::types::{Epoch, NodeId};
+use kingbus_binlog::gtid::Uuid;
+use kingbus_node::Node;
+use kingbus_node::io::{
     AdminEffect, DiskInput, Effect, Failure, Input, Serving, SourceEffect, SourceInput,
 };
-use kingbus_core::source::{Assembler, History};
+use kingbus_source::{Assembler, History};
 
 use super::server::{Dump, Transaction};
 use super::{NODES, World};

@@ -8,11 +8,11 @@ mod machine;
 mod replica;
 mod server;
 
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{NodeId, TICK_MS};
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::node::envelope::Envelope;
-use kingbus_core::node::io::{AdminInput, Input, PeerInput};
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{NodeId, TICK_MS};
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_node::envelope::Envelope;
+use kingbus_node::io::{AdminInput, Input, PeerInput};
 
 use self::machine::Machine;
 use self::replica::{Replica, includes};

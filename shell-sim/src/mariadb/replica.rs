@@ -1,10 +1,10 @@
 //! Models replicas that know only their GTID position, and judges what they are sent.
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::base::types::{NodeId, ReplicaId};
-use kingbus_core::binlog::event::{Checksum, HEADER_LEN, Header, Rotate, checksum_ok, kind};
-use kingbus_core::node::io::{Input, ReplicaEffect, ReplicaInput};
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::DumpError;
+use kingbus_base::types::{NodeId, ReplicaId};
+use kingbus_binlog::event::{Checksum, HEADER_LEN, Header, Rotate, checksum_ok, kind};
+use kingbus_node::io::{Input, ReplicaEffect, ReplicaInput};
 
 use super::machine::Machine;
 use super::server::{Transaction, position};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::binlog::event::{HEADER_LEN, flags, kind, make_rotate};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_api::facts::SourceFacts;
+use kingbus_binlog::event::{HEADER_LEN, flags, kind, make_rotate};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 
 use crate::source::events::{EventContext, event, format_description_of, rotate};
 

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::base::reader::Reader;
-use kingbus_core::base::types::Coordinate;
-use kingbus_core::protocol::auth::{self, Nonce, Password, Plugin};
-use kingbus_core::protocol::compression::{Algorithms, Method};
-use kingbus_core::server::{
+use kingbus_api::dump::DumpRequest;
+use kingbus_base::reader::Reader;
+use kingbus_base::types::Coordinate;
+use kingbus_protocol::auth::{self, Nonce, Password, Plugin};
+use kingbus_protocol::compression::{Algorithms, Method};
+use kingbus_server::{
     Account, Greeting, Identity, Input, Output, PACKETS_BUFFER_MIN, Session, StoredAccounts, Tls,
 };
 

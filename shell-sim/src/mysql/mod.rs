@@ -5,7 +5,7 @@ pub mod client;
 pub mod packets;
 pub mod server;
 
-use kingbus_core::protocol::compression::Method;
+use kingbus_protocol::compression::Method;
 
 use crate::rng::Rng;
 

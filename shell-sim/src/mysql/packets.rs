@@ -2,8 +2,8 @@
 //! connection.
 
 use bytes::{Bytes, BytesMut};
-use kingbus_core::protocol::compression::{Method, pack, unpack};
-use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX, parse_header, write_packet};
+use kingbus_protocol::compression::{Method, pack, unpack};
+use kingbus_protocol::packet::{Inbound, PACKET_BYTES_MAX, parse_header, write_packet};
 
 /// One end of a connection.
 #[derive(Debug)]

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::base::reader::{Reader, put_lenenc};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
-use kingbus_core::protocol::auth::{
+use kingbus_base::reader::{Reader, put_lenenc};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_protocol::auth::{
     FAST_AUTH_OK, FULL_AUTH_NEEDED, Nonce, Password, Plugin, Verifier, switch_request,
 };
-use kingbus_core::protocol::compression::Method;
+use kingbus_protocol::compression::Method;
 
 use super::{COM_BINLOG_DUMP_GTID, COM_QUERY, COM_REGISTER_REPLICA, SEMI_SYNC, TLS, ZLIB, ZSTD};
 use crate::source::Source;

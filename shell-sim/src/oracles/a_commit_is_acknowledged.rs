@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kingbus_core::binlog::gtid::Gtid;
-use kingbus_core::log::chunk::{Chunk, Part};
+use kingbus_binlog::gtid::Gtid;
+use kingbus_log::chunk::{Chunk, Part};
 
 use super::Violation;
 

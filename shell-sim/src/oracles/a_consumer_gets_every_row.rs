@@ -3,8 +3,8 @@
 
 use std::io::BufRead;
 
-use kingbus_core::api::search::FoundTransaction;
-use kingbus_core::binlog::scn::Scn;
+use kingbus_api::search::FoundTransaction;
+use kingbus_binlog::scn::Scn;
 use serde::Deserialize;
 
 use super::one_history::Stored;

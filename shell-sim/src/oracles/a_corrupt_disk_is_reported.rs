@@ -1,7 +1,7 @@
 //! Promise 8: checks that a node with a corrupt disk reports it and does not serve.
 
-use kingbus_core::api::states::DiskState;
-use kingbus_core::api::status::Status;
+use kingbus_api::states::DiskState;
+use kingbus_api::status::Status;
 
 use super::Violation;
 

@@ -1,8 +1,8 @@
 //! Promise 8, conversely: checks that a node accepts a disk on which a crash only lost or tore
 //! unsynced writes. Otherwise the first power failure would take the node out.
 
-use kingbus_core::api::states::DiskState;
-use kingbus_core::api::status::Status;
+use kingbus_api::states::DiskState;
+use kingbus_api::status::Status;
 
 use super::{Violation, number};
 

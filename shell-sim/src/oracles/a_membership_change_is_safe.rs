@@ -1,8 +1,8 @@
 //! Checks that a membership change cannot stall the cluster: it leaves a quorum that is running, and
 //! promotes only a learner that has caught up (docs/internals/members.md).
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::log::members::Members;
+use kingbus_base::types::NodeId;
+use kingbus_log::members::Members;
 
 use super::Violation;
 use super::configurations::text;

@@ -1,7 +1,7 @@
 //! Checks that a node serves only while it is up to date (docs/internals/readers.md, "When a node
 //! serves"), because a replica never disconnects from a stale source on its own.
 
-use kingbus_core::base::types::{Index, TICK_MS};
+use kingbus_base::types::{Index, TICK_MS};
 
 use super::Violation;
 

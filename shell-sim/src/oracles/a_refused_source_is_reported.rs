@@ -1,9 +1,9 @@
 //! Promise 6, from the operator's side: checks that a node that refuses its source reports why.
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::api::states::SourceState;
-use kingbus_core::api::status::Status;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_api::facts::SourceFacts;
+use kingbus_api::states::SourceState;
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
 
 use super::{Violation, number};
 

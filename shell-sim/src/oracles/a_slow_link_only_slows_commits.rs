@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use kingbus_core::api::alert::{AlertStatus, Kind};
+use kingbus_api::alert::{AlertStatus, Kind};
 
 use super::Violation;
 use super::a_healthy_cluster_is_stable::BEGUN_US;

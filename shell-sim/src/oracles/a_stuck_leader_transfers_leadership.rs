@@ -1,7 +1,7 @@
 //! Checks that a leader with a hung disk transfers leadership (docs/internals/raft.md, "Leadership
 //! transfer"). Such a leader applies nothing and would soon stall the cluster.
 
-use kingbus_core::node::config::DISK_STUCK_MS;
+use kingbus_node::config::DISK_STUCK_MS;
 
 use super::Violation;
 

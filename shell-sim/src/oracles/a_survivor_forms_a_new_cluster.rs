@@ -1,7 +1,7 @@
 //! Checks recovery from quorum loss (docs/internals/members.md): the surviving node applies its
 //! whole log and becomes the only member of a new cluster.
 
-use kingbus_core::log::Recovered;
+use kingbus_log::Recovered;
 
 use super::Violation;
 use super::configurations::{id, text};

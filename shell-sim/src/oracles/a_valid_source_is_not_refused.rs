@@ -1,7 +1,7 @@
 //! Promise 6, conversely: checks that a node distrusts a source only for a reason that the model
 //! confirms. A false refusal blocks all commits until an operator intervenes.
 
-use kingbus_core::binlog::gtid::Uuid;
+use kingbus_binlog::gtid::Uuid;
 
 use super::{OneHistory, Violation};
 use crate::source::{Source, Sources};

@@ -1,10 +1,10 @@
 //! Checks that a consumer cannot resume at an SCN that is purged, in the future or from another history
 //! (docs/internals/changes.md). The simulated consumer never has such a position.
 
-use kingbus_core::api::search::FoundTransaction;
-use kingbus_core::api::status::Status;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::rows::resume;
+use kingbus_api::search::FoundTransaction;
+use kingbus_api::status::Status;
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::resume;
 
 use super::{OneHistory, Violation};
 

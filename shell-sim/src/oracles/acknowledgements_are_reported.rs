@@ -1,8 +1,8 @@
 //! Checks that the status shows the last position that each semi-sync replica acknowledged
 //! (docs/internals/sending.md, "Semi-synchronous replicas").
 
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::Coordinate;
+use kingbus_api::status::Status;
+use kingbus_base::types::Coordinate;
 
 use super::Violation;
 

@@ -1,7 +1,7 @@
 //! Promise 1: checks that a transaction is acknowledged only on the source connection that
 //! delivered it.
 
-use kingbus_core::base::types::Epoch;
+use kingbus_base::types::Epoch;
 
 use super::{Violation, number};
 

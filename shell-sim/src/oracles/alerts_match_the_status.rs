@@ -1,9 +1,9 @@
 //! Checks that alerts match the status. A node checks its health once a second and raises an alert
 //! exactly for conditions seen in three consecutive checks (docs/internals/health.md).
 
-use kingbus_core::api::alert::Kind;
-use kingbus_core::api::states::{DiskState, NodeRole, SourceState};
-use kingbus_core::api::status::Status;
+use kingbus_api::alert::Kind;
+use kingbus_api::states::{DiskState, NodeRole, SourceState};
+use kingbus_api::status::Status;
 
 use super::Violation;
 

@@ -1,15 +1,15 @@
 //! Combines the stateful oracles and dispatches each event to those that need it.
 
 use bytes::Bytes;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{Index, SegmentId};
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::members::Members;
-use kingbus_core::log::state::base::Base;
-use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::index::{Content, IndexOp, Row};
-use kingbus_core::log::{RecordHeader, Recovered};
+use kingbus_api::status::Status;
+use kingbus_base::types::{Index, SegmentId};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::members::Members;
+use kingbus_log::state::base::Base;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::index::{Content, IndexOp, Row};
+use kingbus_log::{RecordHeader, Recovered};
 
 use super::a_leader_has_a_quorum::a_leader_has_a_quorum;
 use super::a_leader_is_a_voter::a_leader_is_a_voter;

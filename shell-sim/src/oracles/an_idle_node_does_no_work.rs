@@ -1,11 +1,11 @@
 //! Promise 7: checks that a node does no disk I/O and its queues are empty once the cluster has
 //! converged and all timeouts have expired. Anything left over would accumulate.
 
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::Index;
-use kingbus_core::log::Job;
-use kingbus_core::node::bounds::Bound;
-use kingbus_core::node::io::DiskEffect;
+use kingbus_api::status::Status;
+use kingbus_base::types::Index;
+use kingbus_log::Job;
+use kingbus_node::bounds::Bound;
+use kingbus_node::io::DiskEffect;
 
 use super::{Violation, number};
 

@@ -1,7 +1,7 @@
 //! Checks that each node raises an alert for every unreachable member (docs/internals/health.md).
 
-use kingbus_core::api::alert::Kind;
-use kingbus_core::api::status::Status;
+use kingbus_api::alert::Kind;
+use kingbus_api::status::Status;
 
 use super::Violation;
 

@@ -1,7 +1,7 @@
 //! Checks that votes, and the entries that a follower acknowledges, are durable when the message is sent
 //! (Raft, section 5.3 and figure 2).
 
-use kingbus_core::base::types::Index;
+use kingbus_base::types::Index;
 
 use super::logs::Logs;
 use super::{Violation, number};

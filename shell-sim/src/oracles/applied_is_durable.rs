@@ -1,7 +1,7 @@
 //! Checks that a node applies an entry only once its own disk has it, because the index and the readers
 //! refer to positions in its log (docs/internals/ingest.md, "Acknowledgements").
 
-use kingbus_core::log::state::index::Row;
+use kingbus_log::state::index::Row;
 
 use super::{Logs, Violation, number};
 

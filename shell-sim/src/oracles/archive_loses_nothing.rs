@@ -1,9 +1,9 @@
 //! Checks the archive against the record of the log (docs/internals/archive.md): manifests are true,
 //! a required archive has everything that is purged, and nothing is deleted before it expires.
 
-use kingbus_core::archive::{Manifest, ObjectKind, ObjectName};
-use kingbus_core::base::types::Index;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_archive::{Manifest, ObjectKind, ObjectName};
+use kingbus_base::types::Index;
+use kingbus_binlog::gtid::GtidSet;
 
 use super::{OneHistory, Violation, number};
 use crate::bucket::{Body, Bucket};

@@ -1,7 +1,7 @@
 //! Promises 4 and 5, for the archive: checks that a dump is served as far as the archived files reach,
 //! and continues from the node's log only if nothing is missing in between.
 
-use kingbus_core::archive::{Inventory, Next};
+use kingbus_archive::{Inventory, Next};
 
 use super::one_history::Stored;
 use super::{OneHistory, Violation};

@@ -1,8 +1,8 @@
 //! Checks that serializing a checkpoint loses nothing (docs/internals/state.md). The simulated
 //! index stores values rather than bytes, so a restart would not reveal this.
 
-use kingbus_core::base::version::Version;
-use kingbus_core::log::state::index::Checkpoint;
+use kingbus_base::version::Version;
+use kingbus_log::state::index::Checkpoint;
 
 use super::Violation;
 

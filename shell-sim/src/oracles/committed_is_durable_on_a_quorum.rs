@@ -1,7 +1,7 @@
 //! Checks that committed entries are durable on a quorum (Raft, sections 5.3 and 5.4.2), and in a
 //! joint configuration on quorums of both the old and the new voters (section 6).
 
-use kingbus_core::base::types::Index;
+use kingbus_base::types::Index;
 
 use super::Violation;
 use super::configurations::{Configurations, text};

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::states::MemberRole;
-use kingbus_core::base::types::{DiskId, Index, NodeId};
-use kingbus_core::log::members::{Members, Role};
+use kingbus_api::states::MemberRole;
+use kingbus_base::types::{DiskId, Index, NodeId};
+use kingbus_log::members::{Members, Role};
 
 use super::members_are_a_function_of_the_log::members_of;
 use super::{Violation, number};
@@ -184,7 +184,7 @@ impl Configurations {
 
 /// Formats the members on one line.
 pub fn text(members: &Members) -> String {
-    let one = |member: &kingbus_core::log::members::Member| {
+    let one = |member: &kingbus_log::members::Member| {
         let outgoing = if member.outgoing { "*" } else { "" };
         let future = if member.becomes_voter { "+" } else { "" };
         format!(

@@ -1,8 +1,8 @@
 //! Promise 8: checks that the scrub finds all corruption within its period, and known corruption is
 //! remembered across restarts (docs/internals/repair.md).
 
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::TICK_MS;
+use kingbus_api::status::Status;
+use kingbus_base::types::TICK_MS;
 
 use super::{Violation, number};
 

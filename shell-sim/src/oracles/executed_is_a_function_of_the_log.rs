@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
 
 use super::Violation;
 

@@ -1,10 +1,10 @@
 //! Promise 3, for plain files: checks that what a restore reads from a binlog file (its summary, a range
 //! of it, or the transaction at a time) matches the stored transactions.
 
-use kingbus_core::archive::{Bound, Excerpt, FileScanner, TimeSearch};
-use kingbus_core::base::types::Coordinate;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::state::commit_times::CommitTimes;
+use kingbus_archive::{Bound, Excerpt, FileScanner, TimeSearch};
+use kingbus_base::types::Coordinate;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::commit_times::CommitTimes;
 
 use super::one_history::Stored;
 use super::{OneHistory, Violation};

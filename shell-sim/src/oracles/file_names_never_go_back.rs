@@ -3,10 +3,10 @@
 //! of them.
 
 use bytes::Bytes;
-use kingbus_core::base::types::Index;
-use kingbus_core::binlog::event::without_created;
-use kingbus_core::log::chunk::{Chunk, Part};
-use kingbus_core::source::{number, raised};
+use kingbus_base::types::Index;
+use kingbus_binlog::event::without_created;
+use kingbus_log::chunk::{Chunk, Part};
+use kingbus_source::{number, raised};
 
 use super::Violation;
 use crate::source::Source;

@@ -1,7 +1,7 @@
 //! Checks that the disk never delays a leader's heartbeats once its term is durable
 //! (docs/internals/raft.md).
 
-use kingbus_core::node::config::HEARTBEAT_TICKS;
+use kingbus_node::config::HEARTBEAT_TICKS;
 
 use super::{Violation, number};
 

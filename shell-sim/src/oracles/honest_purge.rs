@@ -1,9 +1,9 @@
 //! Promise 5, for replicas: checks that a replica is refused only if it needs purged GTIDs, which
 //! the error must name, or if it has errant GTIDs that neither the source nor the store has.
 
-use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::protocol::packet::ERROR_TEXT_BYTES_MAX;
+use kingbus_api::dump_errors::DumpError;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_protocol::packet::ERROR_TEXT_BYTES_MAX;
 
 use super::{Violation, number};
 

@@ -1,7 +1,7 @@
 //! Checks that a node does not mistake stale inputs for new ones. A shell may still deliver inputs
 //! from a closed source connection (docs/internals/ingest.md).
 
-use kingbus_core::node::io::SourceInput;
+use kingbus_node::io::SourceInput;
 
 use super::{Violation, number};
 

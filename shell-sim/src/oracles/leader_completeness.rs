@@ -1,7 +1,7 @@
 //! Checks leader completeness (Raft, section 5.4): an entry committed in one term is in the log of
 //! every leader of a later term.
 
-use kingbus_core::base::types::Index;
+use kingbus_base::types::Index;
 
 use super::logs::Logs;
 use super::{Violation, number};

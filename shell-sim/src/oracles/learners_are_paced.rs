@@ -1,7 +1,7 @@
 //! Checks that a leader rate-limits catch-up of learners that lag far behind, measured on its own
 //! clock (docs/internals/members.md).
 
-use kingbus_core::base::types::TICK_MS;
+use kingbus_base::types::TICK_MS;
 
 use super::{Violation, number};
 

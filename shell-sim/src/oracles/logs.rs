@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use kingbus_core::base::types::{Index, NodeId};
-use kingbus_core::log::Recovered;
+use kingbus_base::types::{Index, NodeId};
+use kingbus_log::Recovered;
 
 use super::record::{Entry, Record, terms_of};
 

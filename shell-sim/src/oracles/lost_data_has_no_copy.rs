@@ -1,7 +1,7 @@
 //! Promise 8: checks that a node declares data lost only if no copy exists, because error 1236
 //! stops a replica permanently.
 
-use kingbus_core::api::status::CorruptionStatus;
+use kingbus_api::status::CorruptionStatus;
 
 use super::{Violation, number};
 

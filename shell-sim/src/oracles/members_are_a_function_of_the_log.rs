@@ -1,11 +1,11 @@
 //! Checks that cluster membership is determined by the log (Raft, section 6, and Ongaro's
 //! dissertation, chapter 4).
 
-use kingbus_core::api::states::MemberRole;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{DiskId, Index};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::members::{Members, Reconfiguration};
+use kingbus_api::states::MemberRole;
+use kingbus_api::status::Status;
+use kingbus_base::types::{DiskId, Index};
+use kingbus_base::version::Version;
+use kingbus_log::members::{Members, Reconfiguration};
 
 use super::Violation;
 use super::configurations::Configurations;

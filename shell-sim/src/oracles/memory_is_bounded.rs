@@ -1,8 +1,8 @@
 //! Promise 7: checks that memory use does not grow with a transaction, the backlog or the log.
 
-use kingbus_core::log::chunk::BODY_BYTES_MAX;
-use kingbus_core::node::bounds::Bound;
-use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
+use kingbus_log::chunk::BODY_BYTES_MAX;
+use kingbus_node::bounds::Bound;
+use kingbus_node::config::REPLICA_CREDIT_BYTES;
 
 use super::{Violation, number};
 

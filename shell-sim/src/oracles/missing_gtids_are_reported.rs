@@ -1,8 +1,8 @@
 //! Checks that the status shows which of the node's GTIDs each replica has not been sent
 //! (docs/internals/health.md).
 
-use kingbus_core::api::status::Status;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
 
 use super::Violation;
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::base::types::{Index, NodeId};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_base::types::{Index, NodeId};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 use super::Violation;
 use super::configurations::Configurations;

@@ -2,13 +2,13 @@
 //! in order, each complete and only once, byte for byte as the source wrote them.
 
 use bytes::{Buf, BytesMut};
-use kingbus_core::base::types::{Coordinate, Index};
-use kingbus_core::binlog::event::boundary::{Boundary, Step};
-use kingbus_core::binlog::event::{
+use kingbus_base::types::{Coordinate, Index};
+use kingbus_binlog::event::boundary::{Boundary, Step};
+use kingbus_binlog::event::{
     Checksum, HEADER_LEN, Header, Heartbeat, Rotate, checksum_ok, flags, for_mid_file_start, kind,
     without_created,
 };
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 use super::file_names_never_go_back::check_rotate;
 use super::one_history::Stored;

@@ -1,9 +1,9 @@
 //! Checks that no node receives, or finds in its own log, anything that its binary cannot read
 //! (docs/internals/state.md, "Versions").
 
-use kingbus_core::base::version::{Unreadable, Version};
-use kingbus_core::log::state::meta::Meta;
-use kingbus_core::node::envelope::Envelope;
+use kingbus_base::version::{Unreadable, Version};
+use kingbus_log::state::meta::Meta;
+use kingbus_node::envelope::Envelope;
 
 use super::{Violation, number};
 

@@ -1,8 +1,8 @@
 //! Promise 6: checks that histories are never merged silently. A store replicates only from a
 //! source that has all stored transactions and has not purged any that the store needs.
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_api::facts::SourceFacts;
+use kingbus_binlog::gtid::GtidSet;
 
 use super::{OneHistory, Violation};
 use crate::source::Source;

@@ -1,7 +1,7 @@
 //! Promises 1 and 2: checks the two commands with which a node gives up on transactions. The store
 //! starts where the operator asked, and later skips only GTIDs that no source ever logged.
 
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::GtidSet;
 
 use super::Violation;
 use crate::source::Sources;

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::Index;
-use kingbus_core::binlog::scn::Scn;
+use kingbus_api::status::Status;
+use kingbus_base::types::Index;
+use kingbus_binlog::scn::Scn;
 
 use super::{OneHistory, Violation};
 

@@ -1,7 +1,7 @@
 //! Promise 4: checks that a replica that reconnects ends its earlier dump, as on a real source.
 //! Otherwise one dump would be sending events that nobody applies.
 
-use kingbus_core::api::status::Status;
+use kingbus_api::status::Status;
 
 use super::Violation;
 

@@ -10,15 +10,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_core::base::checksum::crc32c;
-use kingbus_core::base::types::Index;
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::event::{Checksum, GtidEvent, Header, MAGIC, event_len};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
-use kingbus_core::log::chunk::{Chunk, Part};
-use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::index::{Content, Row};
-use kingbus_core::protocol::accounts::AccountChange;
+use kingbus_base::checksum::crc32c;
+use kingbus_base::types::Index;
+use kingbus_base::version::Version;
+use kingbus_binlog::event::{Checksum, GtidEvent, Header, MAGIC, event_len};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_log::chunk::{Chunk, Part};
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::index::{Content, Row};
+use kingbus_protocol::accounts::AccountChange;
 
 use super::no_silent_merge::check_divergence;
 use super::nothing_is_left_out::{check_skip, check_start};

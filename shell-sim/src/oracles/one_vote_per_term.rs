@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::base::types::NodeId;
+use kingbus_base::types::NodeId;
 
 use super::{Violation, number};
 

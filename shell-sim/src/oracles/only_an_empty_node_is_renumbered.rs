@@ -1,7 +1,7 @@
 //! Checks that a node takes a new node ID only if its disk was wiped, because doing so deletes its
 //! log, and that the ID belongs to its own machine (docs/internals/members.md).
 
-use kingbus_core::base::types::NodeId;
+use kingbus_base::types::NodeId;
 
 use super::{Violation, number};
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_core::api::retention::Limits;
-use kingbus_core::binlog::event::Header;
-use kingbus_core::log::state::base::Base;
-use kingbus_core::node::io::AdminInput;
+use kingbus_api::retention::Limits;
+use kingbus_binlog::event::Header;
+use kingbus_log::state::base::Base;
+use kingbus_node::io::AdminInput;
 
 use super::{OperatorSettings, Oracles, ServedFile, Violation, recent_binlog_is_retained};
 

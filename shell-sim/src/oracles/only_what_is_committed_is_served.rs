@@ -1,6 +1,6 @@
 //! Promise 2: checks that replicas receive only committed transactions.
 
-use kingbus_core::base::types::Index;
+use kingbus_base::types::Index;
 
 use super::{OneHistory, Violation, number};
 

@@ -1,7 +1,7 @@
 //! Checks that a purge spares what a replica, a consumer, a reachable node, the schema history or a
 //! required archive still needs (docs/internals/purge.md).
 
-use kingbus_core::base::types::Index;
+use kingbus_base::types::Index;
 
 use super::Violation;
 

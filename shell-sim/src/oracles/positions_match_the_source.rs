@@ -1,11 +1,11 @@
 //! Promise 3, for binlog coordinates: checks that, in file listings, searches and dumps by
 //! position, each transaction has the same file and position as on the source.
 
-use kingbus_core::api::search::FoundTransaction;
-use kingbus_core::base::types::Index;
-use kingbus_core::binlog::event::{Header, kind};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::node::io::ListedFile;
+use kingbus_api::search::FoundTransaction;
+use kingbus_base::types::Index;
+use kingbus_binlog::event::{Header, kind};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_node::io::ListedFile;
 
 use super::{OneHistory, Violation};
 

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{Index, SegmentId};
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::log::state::base::Base;
-use kingbus_core::log::state::index::Row;
+use kingbus_api::status::Status;
+use kingbus_base::types::{Index, SegmentId};
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::base::Base;
+use kingbus_log::state::index::Row;
 
 use super::{OneHistory, StateMachineSafety, Violation};
 

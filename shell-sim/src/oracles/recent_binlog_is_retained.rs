@@ -1,7 +1,7 @@
 //! Checks that a purge by time removes no transaction that was committed after the cutoff, even if one
 //! clock is wrong or the source has changed (docs/internals/purge.md).
 
-use kingbus_core::base::types::Index;
+use kingbus_base::types::Index;
 
 use super::{OneHistory, Violation};
 

@@ -1,10 +1,10 @@
 //! Parses the records that a node writes to its log, for the oracles.
 
 use bytes::Bytes;
-use kingbus_core::base::types::SegmentId;
-use kingbus_core::base::version::Version;
-use kingbus_core::log::state::base::Base;
-use kingbus_core::log::{Kind, LogStart, RecordHeader, Recovered};
+use kingbus_base::types::SegmentId;
+use kingbus_base::version::Version;
+use kingbus_log::state::base::Base;
+use kingbus_log::{Kind, LogStart, RecordHeader, Recovered};
 
 /// A record that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Checks the repair rate: a patch writes about 1 MiB, and a node repairs at most 20 MiB per second
 //! (docs/internals/repair.md).
 
-use kingbus_core::base::types::TICK_MS;
+use kingbus_base::types::TICK_MS;
 
 use super::{Violation, number};
 

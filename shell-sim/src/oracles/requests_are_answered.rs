@@ -1,12 +1,12 @@
 //! Checks that a node answers each admin request exactly once and in time, and reports success only
 //! for changes that are in the log (docs/internals/requests.md).
 
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::base::types::{Index, TICK_MS};
-use kingbus_core::log::members::{MemberChange, Members, Role};
-use kingbus_core::log::state::catalog::Command;
-use kingbus_core::node::config::REQUEST_MS_MAX;
-use kingbus_core::node::io::AdminInput;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::types::{Index, TICK_MS};
+use kingbus_log::members::{MemberChange, Members, Role};
+use kingbus_log::state::catalog::Command;
+use kingbus_node::config::REQUEST_MS_MAX;
+use kingbus_node::io::AdminInput;
 
 use super::shell_state_matches_the_log::is_possible;
 use super::{Oracles, Violation, number};

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::retention::Limits;
-use kingbus_core::api::states::SourceState;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::Index;
-use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
-use kingbus_core::log::state::failover_state::{FailoverChange, Policy};
-use kingbus_core::log::state::schemas::Schemas;
+use kingbus_api::retention::Limits;
+use kingbus_api::states::SourceState;
+use kingbus_api::status::Status;
+use kingbus_base::types::Index;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
+use kingbus_log::state::failover_state::{FailoverChange, Policy};
+use kingbus_log::state::schemas::Schemas;
 
 use super::Violation;
 

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::Index;
-use kingbus_core::log::members::Members;
-use kingbus_core::protocol::accounts::{AccountChange, AccountOperation, Privileges};
-use kingbus_core::server::StoredAccounts;
+use kingbus_api::status::Status;
+use kingbus_base::types::Index;
+use kingbus_log::members::Members;
+use kingbus_protocol::accounts::{AccountChange, AccountOperation, Privileges};
+use kingbus_server::StoredAccounts;
 
 use super::Violation;
 

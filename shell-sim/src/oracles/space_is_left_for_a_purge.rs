@@ -1,8 +1,8 @@
 //! Checks that ingest pauses while the nodes with free space are not a quorum, because a purge has to
 //! write before it deletes (docs/internals/purge.md, "Full disks").
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::log::members::Members;
+use kingbus_base::types::NodeId;
+use kingbus_log::members::Members;
 
 use super::Violation;
 

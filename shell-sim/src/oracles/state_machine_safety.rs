@@ -1,9 +1,9 @@
 //! Checks state machine safety (Raft, section 5.4.3): no two nodes apply different entries at the
 //! same index. Also checks that each node applies entries in order, exactly once.
 
-use kingbus_core::base::checksum::crc32c;
-use kingbus_core::base::types::Index;
-use kingbus_core::log::state::index::{Content, Row};
+use kingbus_base::checksum::crc32c;
+use kingbus_base::types::Index;
+use kingbus_log::state::index::{Content, Row};
 
 use super::{Violation, number};
 

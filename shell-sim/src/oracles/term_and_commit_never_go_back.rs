@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::status::Status;
+use kingbus_api::status::Status;
 
 use super::Violation;
 use super::logs::Logs;

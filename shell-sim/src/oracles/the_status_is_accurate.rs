@@ -1,9 +1,9 @@
 //! Checks that a node's status is consistent with its inputs, with its behavior, and with itself
 //! (docs/internals/requests.md).
 
-use kingbus_core::api::states::{DiskState, NodeRole, SourceState};
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::TICK_MS;
+use kingbus_api::states::{DiskState, NodeRole, SourceState};
+use kingbus_api::status::Status;
+use kingbus_base::types::TICK_MS;
 
 use super::{Oracles, Violation};
 use crate::source::Link;

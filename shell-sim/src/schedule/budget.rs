@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_core::log::members::Role;
+use kingbus_log::members::Role;
 
 use super::{Hardware, Schedule, Target, What};
 

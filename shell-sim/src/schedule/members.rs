@@ -1,8 +1,8 @@
 //! Assigns the initial roles of the nodes: voters first, then learners, then spares outside the
 //! cluster.
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::log::members::{Member, Members, Role};
+use kingbus_base::types::NodeId;
+use kingbus_log::members::{Member, Members, Role};
 
 use super::Schedule;
 

@@ -1,12 +1,12 @@
 //! Builds the configuration that a simulated node starts with.
 
-use kingbus_core::api::retention::Limits;
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::members::Members;
-use kingbus_core::node::Config;
-use kingbus_core::node::config::{NodeOptions, SCRUB_S_DEFAULT};
+use kingbus_api::retention::Limits;
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::members::Members;
+use kingbus_node::Config;
+use kingbus_node::config::{NodeOptions, SCRUB_S_DEFAULT};
 
 use super::{BadReads, Hardware, Schedule, What};
 use crate::rng::Rng;

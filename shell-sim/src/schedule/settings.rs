@@ -1,6 +1,6 @@
 //! Defines the named numeric settings of a schedule: sizes, speeds and rates.
 
-use kingbus_core::base::version::Version;
+use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
 macro_rules! settings {

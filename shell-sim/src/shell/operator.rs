@@ -2,7 +2,7 @@
 
 use std::io;
 
-use kingbus_core::api::status::Status;
+use kingbus_api::status::Status;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, sleep, timeout};

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use kingbus_core::protocol::auth::{self, Plugin};
+use kingbus_protocol::auth::{self, Plugin};
 use tokio::time::{Duration, sleep, timeout};
 use turmoil::net::TcpStream;
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::GtidSet;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::spawn_local;
 use tokio::time::{Duration, sleep};

@@ -5,10 +5,10 @@ use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use kingbus_core::api::states::{DiskState, NodeRole};
-use kingbus_core::api::status::Status;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::chunk::{Chunk, Part};
+use kingbus_api::states::{DiskState, NodeRole};
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::chunk::{Chunk, Part};
 use tokio::sync::Notify;
 
 use super::impostor;

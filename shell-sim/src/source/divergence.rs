@@ -1,7 +1,7 @@
 //! Derives one source history from another: a promoted replica, a source that lost its tail, or one
 //! that catches up.
 
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::GtidSet;
 
 use super::events::EventContext;
 use super::transactions::{Recipe, TransactionKind};

@@ -1,7 +1,7 @@
 //! Encodes binlog events as a MySQL 9.7 source writes them, with checksums.
 
-use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind};
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::event::{HEADER_LEN, Header, flags, kind};
+use kingbus_binlog::gtid::GtidSet;
 
 /// The start time of every run, in seconds since the Unix epoch.
 pub const FIRST_SECOND: u32 = 1_700_000_000;
@@ -138,7 +138,7 @@ pub(super) fn query(statement: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::binlog::event::{Checksum, FormatDescription, checksum_ok};
+    use kingbus_binlog::event::{Checksum, FormatDescription, checksum_ok};
 
     use super::*;
 

@@ -5,11 +5,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::event::{HEADER_LEN, Header, kind};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::source::{Assembler, Failure, History, StoredFile};
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::event::{HEADER_LEN, Header, kind};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_source::{Assembler, Failure, History, StoredFile};
 
 use super::{Piece, Source, Stream, Wire};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::source::Reply;
+use kingbus_source::Reply;
 
 /// MySQL's default `wait_timeout`.
 const IDLE_US_MAX: u64 = 28_800_000_000;

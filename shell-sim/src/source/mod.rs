@@ -15,9 +15,9 @@ pub mod transactions;
 mod wire;
 
 use bytes::Bytes;
-use kingbus_core::api::facts::{SourceFacts, SourceVariables};
-use kingbus_core::binlog::event::Header;
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_api::facts::{SourceFacts, SourceVariables};
+use kingbus_binlog::event::Header;
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 use self::events::EventContext;
 pub use self::link::Link;

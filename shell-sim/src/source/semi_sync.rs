@@ -4,7 +4,7 @@
 //! With AFTER_SYNC a waiting transaction is in the binlog and in `gtid_owned`. With AFTER_COMMIT it
 //! is already executed, and only its client waits.
 
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::GtidSet;
 
 use super::Transaction;
 use crate::schedule::Settings;

@@ -3,7 +3,7 @@
 //! A *history* is the lifetime of a source during which its binlog only grows. A source that
 //! restarts without its last transactions starts a new history. The old one is kept for comparison.
 
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 
 use super::Source;
 use super::divergence::PromotionState;

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kingbus_core::binlog::event::{make_heartbeat_v2, make_rotate, without_created};
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::event::{make_heartbeat_v2, make_rotate, without_created};
+use kingbus_binlog::gtid::GtidSet;
 
 use super::{Item, Source};
 

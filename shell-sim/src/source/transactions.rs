@@ -1,8 +1,8 @@
 //! Generates every kind of transaction that a source writes.
 
-use kingbus_core::base::reader::put_lenenc;
-use kingbus_core::binlog::event::kind;
-use kingbus_core::binlog::gtid::Gtid;
+use kingbus_base::reader::put_lenenc;
+use kingbus_binlog::event::kind;
+use kingbus_binlog::gtid::Gtid;
 
 use super::events::{EventContext, VERSION_NUMBER, put, query};
 
@@ -289,9 +289,9 @@ fn put_varint(out: &mut Vec<u8>, value: u64) {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::binlog::event::boundary::{Boundary, Step};
-    use kingbus_core::binlog::event::{Checksum, HEADER_LEN, Header, checksum_ok};
-    use kingbus_core::binlog::gtid::{Tsid, Uuid};
+    use kingbus_binlog::event::boundary::{Boundary, Step};
+    use kingbus_binlog::event::{Checksum, HEADER_LEN, Header, checksum_ok};
+    use kingbus_binlog::gtid::{Tsid, Uuid};
 
     use super::*;
 

@@ -4,12 +4,12 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, BytesMut};
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::types::Epoch;
-use kingbus_core::protocol::auth::Password;
-use kingbus_core::protocol::compression::{CompressionSettings, Method};
-use kingbus_core::protocol::encryption::{PublicKey, SslMode};
-use kingbus_core::source::{Input, Output, Session, Settings};
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
+use kingbus_protocol::auth::Password;
+use kingbus_protocol::compression::{CompressionSettings, Method};
+use kingbus_protocol::encryption::{PublicKey, SslMode};
+use kingbus_source::{Input, Output, Session, Settings};
 
 use super::link::Pumped;
 use super::{Piece, Source, Stream};

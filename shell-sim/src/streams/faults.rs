@@ -1,8 +1,8 @@
 //! Injects the faults of machines and of single streams, and ends them.
 
-use kingbus_core::base::types::StreamId;
-use kingbus_core::log::state::streams::StreamChange;
-use kingbus_core::node::io::{DiskInput, Input};
+use kingbus_base::types::StreamId;
+use kingbus_log::state::streams::StreamChange;
+use kingbus_node::io::{DiskInput, Input};
 
 use super::World;
 use super::machine::{Crashed, Machine};
@@ -101,7 +101,7 @@ impl World {
                     )
                     .ok(),
                 "disk-damaged" => view
-                    .plan_rebuild(stream?, kingbus_core::base::types::NodeId(alert.node?))
+                    .plan_rebuild(stream?, kingbus_base::types::NodeId(alert.node?))
                     .ok(),
                 _ => None,
             });

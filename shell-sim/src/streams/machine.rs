@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_core::api::streams::DEFAULT;
-use kingbus_core::base::types::{NodeId, StreamId};
-use kingbus_core::host::{Action, CopyId, CopyState, Host, Observation, ROUND_MS, Report, Saved};
-use kingbus_core::log::state::streams::Addresses;
-use kingbus_core::node::envelope::Envelope;
-use kingbus_core::node::io::{AdminInput, DiskInput, Input, PeerInput};
+use kingbus_api::streams::DEFAULT;
+use kingbus_base::types::{NodeId, StreamId};
+use kingbus_host::{Action, CopyId, CopyState, Host, Observation, ROUND_MS, Report, Saved};
+use kingbus_log::state::streams::Addresses;
+use kingbus_node::envelope::Envelope;
+use kingbus_node::io::{AdminInput, DiskInput, Input, PeerInput};
 
 use super::World;
 use super::raft_node::RaftNode;

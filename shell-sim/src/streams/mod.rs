@@ -13,8 +13,8 @@ mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_core::base::types::{NodeId, StreamId, TICK_MS};
-use kingbus_core::node::envelope::Envelope;
+use kingbus_base::types::{NodeId, StreamId, TICK_MS};
+use kingbus_node::envelope::Envelope;
 
 use self::machine::Machine;
 use self::operator::Operator;
@@ -96,7 +96,7 @@ impl World {
     }
 
     fn deliver(&mut self, machines: &mut [Machine]) {
-        let index = |id| kingbus_core::log::members::configured(id).0 as usize - 1;
+        let index = |id| kingbus_log::members::configured(id).0 as usize - 1;
         let now_ms = self.now_ms;
         let is_connected = |machine: &Machine| machine.isolated_until_ms <= now_ms;
         for (stream, envelope) in std::mem::take(&mut self.in_transit) {

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{NodeId, StreamId};
-use kingbus_core::host::NodeChoice;
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::log::state::streams::{RegistryChange, Stream, StreamChange};
-use kingbus_core::node::io::{AdminInput, Input};
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{NodeId, StreamId};
+use kingbus_host::NodeChoice;
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::streams::{RegistryChange, Stream, StreamChange};
+use kingbus_node::io::{AdminInput, Input};
 
 use super::World;
 use super::machine::Machine;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_core::base::types::{NodeId, StreamId};
-use kingbus_core::host::CopyId;
-use kingbus_core::log::members::{Members, configured};
-use kingbus_core::log::state::index::{Content, IndexOp};
-use kingbus_core::log::state::streams::StreamChange;
+use kingbus_base::types::{NodeId, StreamId};
+use kingbus_host::CopyId;
+use kingbus_log::members::{Members, configured};
+use kingbus_log::state::index::{Content, IndexOp};
+use kingbus_log::state::streams::StreamChange;
 
 use super::World;
 use super::machine::Machine;

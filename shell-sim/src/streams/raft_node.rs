@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use kingbus_core::api::states::NodeRole;
-use kingbus_core::base::types::StreamId;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::host::CopyId;
-use kingbus_core::log::state::streams::{Addresses, Registry};
-use kingbus_core::node::io::{AdminEffect, DiskEffect, DiskInput, Effect, Event, Input};
-use kingbus_core::node::{Node, Ticker};
+use kingbus_api::states::NodeRole;
+use kingbus_base::types::StreamId;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_host::CopyId;
+use kingbus_log::state::streams::{Addresses, Registry};
+use kingbus_node::io::{AdminEffect, DiskEffect, DiskInput, Effect, Event, Input};
+use kingbus_node::{Node, Ticker};
 
 use super::World;
 use super::source::Connection;

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::node::io::{Input, SourceEffect, SourceInput};
-use kingbus_core::source::{Assembler, History};
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_node::io::{Input, SourceEffect, SourceInput};
+use kingbus_source::{Assembler, History};
 
 use super::World;
 use super::raft_node::RaftNode;

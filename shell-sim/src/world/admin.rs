@@ -2,18 +2,18 @@
 //! pausing, limits, consumers, the schema history, purges and searches by time, and failover
 //! candidates.
 
-use kingbus_core::api::retention::Limits;
-use kingbus_core::api::search::SearchKey;
-use kingbus_core::api::states::{NodeRole, SourceState};
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{Index, TICK_MS};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::failover::{Request, Switchover};
-use kingbus_core::log::state::catalog::SourceUpdate;
-use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
-use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Server};
-use kingbus_core::log::state::schemas::NewSchemas;
-use kingbus_core::node::io::{AdminEffect, AdminInput, Input};
+use kingbus_api::retention::Limits;
+use kingbus_api::search::SearchKey;
+use kingbus_api::states::{NodeRole, SourceState};
+use kingbus_api::status::Status;
+use kingbus_base::types::{Index, TICK_MS};
+use kingbus_binlog::scn::Scn;
+use kingbus_failover::{Request, Switchover};
+use kingbus_log::state::catalog::SourceUpdate;
+use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
+use kingbus_log::state::failover_state::{Candidate, FailoverChange, Server};
+use kingbus_log::state::schemas::NewSchemas;
+use kingbus_node::io::{AdminEffect, AdminInput, Input};
 
 use super::{Event, World};
 use crate::operator::{ADMIN_TOKENS, definition, server};

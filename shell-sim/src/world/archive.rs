@@ -1,11 +1,11 @@
 //! Models the archive as a source of repair copies. It has all binlog, or with an archiver the closed
 //! files in its bucket, but is sometimes slow, unavailable or wrong.
 
-use kingbus_core::base::checksum::crc32c;
-use kingbus_core::base::types::Index;
-use kingbus_core::log::RepairCopy;
-use kingbus_core::log::state::index::{BinlogFile, Row};
-use kingbus_core::node::io::{AdminInput, Input};
+use kingbus_base::checksum::crc32c;
+use kingbus_base::types::Index;
+use kingbus_log::RepairCopy;
+use kingbus_log::state::index::{BinlogFile, Row};
+use kingbus_node::io::{AdminInput, Input};
 
 use super::{Event, World};
 use crate::rng::Rng;

@@ -3,12 +3,12 @@
 //! The manifests are the archiver's, and the files are built from the oracles' record of the log. Each
 //! reader may find some of them missing, as after a lifecycle rule has deleted them.
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::status::Status;
-use kingbus_core::archive::{Inventory, Next, Replay, RetainedStart};
-use kingbus_core::base::types::{Coordinate, Index};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::rows::{Changes, StreamOptions, resume};
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::status::Status;
+use kingbus_archive::{Inventory, Next, Replay, RetainedStart};
+use kingbus_base::types::{Coordinate, Index};
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::{Changes, StreamOptions, resume};
 
 use super::World;
 use super::consumer::decode;

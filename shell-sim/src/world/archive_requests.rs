@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use kingbus_core::archive::{Manifest, ObjectName};
-use kingbus_core::base::types::Index;
+use kingbus_archive::{Manifest, ObjectName};
+use kingbus_base::types::Index;
 
 use super::World;
 use super::archiver::Task;

@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::archive::{
+use kingbus_api::status::Status;
+use kingbus_archive::{
     Archiver, Cleanup, Conflict, Contents, FORMAT, LastScn, LogState, Manifest, Object, ObjectName,
     Part, Round, Transfer, Verifier, check_chain, check_owner,
 };
-use kingbus_core::base::types::Index;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
-use kingbus_core::node::io::{AdminEffect, AdminInput, Input, ListedFile};
+use kingbus_base::types::Index;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
+use kingbus_node::io::{AdminEffect, AdminInput, Input, ListedFile};
 
 use super::archive_requests::Request;
 use super::{Event, World};

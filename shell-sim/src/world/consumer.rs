@@ -2,15 +2,15 @@
 //! killed.
 
 use bytes::Bytes;
-use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::api::search::{FoundTransaction, SearchKey};
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::ReplicaId;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::node::io::{AdminInput, Input, ReplicaEffect, ReplicaInput};
-use kingbus_core::rows::resume::{self, ResumeError};
-use kingbus_core::rows::{Changes, StreamOptions};
+use kingbus_api::dump_errors::DumpError;
+use kingbus_api::search::{FoundTransaction, SearchKey};
+use kingbus_api::status::Status;
+use kingbus_base::types::ReplicaId;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_node::io::{AdminInput, Input, ReplicaEffect, ReplicaInput};
+use kingbus_rows::resume::{self, ResumeError};
+use kingbus_rows::{Changes, StreamOptions};
 
 use super::{Event, World};
 use crate::operator::FIND_TOKENS;

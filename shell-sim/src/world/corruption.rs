@@ -1,11 +1,11 @@
 //! Checks how nodes react to corrupt disks, and simulates the operator who restarts them.
 
 use bytes::Bytes;
-use kingbus_core::api::states::DiskState;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::Span;
-use kingbus_core::log::{RECORD_HEADER_LEN, RecordHeader, record_start};
-use kingbus_core::node::io::{DiskInput, Input};
+use kingbus_api::states::DiskState;
+use kingbus_api::status::Status;
+use kingbus_base::types::Span;
+use kingbus_log::{RECORD_HEADER_LEN, RecordHeader, record_start};
+use kingbus_node::io::{DiskInput, Input};
 
 use super::host::{Host, Process};
 use super::{CLUSTER, Event, World};

@@ -2,15 +2,15 @@
 //! reads binlog from a position, and changes accounts.
 
 use bytes::Bytes;
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{Coordinate, Index, ReplicaId};
-use kingbus_core::binlog::event::event_len;
-use kingbus_core::node::io::{AdminEffect, AdminInput, Input, ReplicaEffect, ReplicaInput};
-use kingbus_core::protocol::accounts::{AccountOperation, Privileges};
-use kingbus_core::server::{self, FileSize, NodeReply, NodeRequest, Output};
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::DumpError;
+use kingbus_api::refusal::Refusal;
+use kingbus_api::status::Status;
+use kingbus_base::types::{Coordinate, Index, ReplicaId};
+use kingbus_binlog::event::event_len;
+use kingbus_node::io::{AdminEffect, AdminInput, Input, ReplicaEffect, ReplicaInput};
+use kingbus_protocol::accounts::{AccountOperation, Privileges};
+use kingbus_server::{FileSize, NodeReply, NodeRequest, Output};
 
 use super::{Event, World};
 use crate::mysql::client::{Client, OPERATOR, Reply, UNIX_TIME};
@@ -97,7 +97,7 @@ impl DbaSession {
     /// `due`.
     fn ends(mut self, told: NodeReply, due: Vec<Vec<String>>) -> Result<(), String> {
         let is_refused = matches!(told, NodeReply::Refused(..));
-        let bytes = self.client.tell(server::Input::NodeReply {
+        let bytes = self.client.tell(kingbus_server::Input::NodeReply {
             told,
             unix_time: UNIX_TIME,
         });

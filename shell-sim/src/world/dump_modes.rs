@@ -1,11 +1,11 @@
 //! Lets replicas resume by file and position or request non-blocking dumps, and checks how their dumps
 //! end.
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::base::types::TICK_MS;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::node::config::POSITION_WAIT_MS;
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::DumpError;
+use kingbus_base::types::TICK_MS;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_node::config::POSITION_WAIT_MS;
 
 use super::World;
 use crate::oracles::{Violation, check_dump_is_complete, place_is_refused};

@@ -1,13 +1,11 @@
 //! Executes the effects that a node emits.
 
 use bytes::Bytes;
-use kingbus_core::base::types::{SegmentId, Slice};
-use kingbus_core::log::chunk::Part;
-use kingbus_core::log::state::index::{Content, IndexOp, Row};
-use kingbus_core::log::{Kind, RECORD_HEADER_LEN, RecordHeader, record_start};
-use kingbus_core::node::io::{
-    AdminEffect, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, Serving,
-};
+use kingbus_base::types::{SegmentId, Slice};
+use kingbus_log::chunk::Part;
+use kingbus_log::state::index::{Content, IndexOp, Row};
+use kingbus_log::{Kind, RECORD_HEADER_LEN, RecordHeader, record_start};
+use kingbus_node::io::{AdminEffect, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, Serving};
 
 use super::replicas::END_OF_FILE;
 use super::{Event, World};

@@ -1,9 +1,9 @@
 //! Defines the simulation's events.
 
 use bytes::Bytes;
-use kingbus_core::base::types::{Epoch, ReplicaId, Span};
-use kingbus_core::log::Done;
-use kingbus_core::node::io::{DiskEffect, Input, SourceInput};
+use kingbus_base::types::{Epoch, ReplicaId, Span};
+use kingbus_log::Done;
+use kingbus_node::io::{DiskEffect, Input, SourceInput};
 
 use super::archiver::Task;
 

@@ -1,7 +1,7 @@
 //! Starts, triggers and ends the scheduled faults.
 
-use kingbus_core::base::version::Version;
-use kingbus_core::node::io::Input;
+use kingbus_base::version::Version;
+use kingbus_node::io::Input;
 
 use super::armed_cuts::ArmedCuts;
 use super::{Event, World};

@@ -1,7 +1,7 @@
 //! Injects and clears hardware faults.
 
-use kingbus_core::base::types::TICK_MS;
-use kingbus_core::node::io::Input;
+use kingbus_base::types::TICK_MS;
+use kingbus_node::io::Input;
 
 use super::World;
 use crate::oracles::Violation;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use kingbus_core::base::types::{Index, ReplicaId, SegmentId};
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::node::Node;
-use kingbus_core::node::io::SourceInput;
+use kingbus_base::types::{Index, ReplicaId, SegmentId};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_node::Node;
+use kingbus_node::io::SourceInput;
 
 use super::TICK_US;
 use super::event::Event;

@@ -1,13 +1,13 @@
 //! Checks quiet periods: an undisturbed quorum during the fault phase, and the idle cluster after
 //! convergence.
 
-use kingbus_core::api::retention::Limits;
-use kingbus_core::base::types::{Index, NodeId};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::members::Role;
-use kingbus_core::log::state::index::IndexOp;
-use kingbus_core::node::bounds::Bound;
-use kingbus_core::node::io::DiskEffect;
+use kingbus_api::retention::Limits;
+use kingbus_base::types::{Index, NodeId};
+use kingbus_base::version::Version;
+use kingbus_log::members::Role;
+use kingbus_log::state::index::IndexOp;
+use kingbus_node::bounds::Bound;
+use kingbus_node::io::DiskEffect;
 
 use super::World;
 use super::corruption::LOSS_PPM_MAX;

@@ -2,8 +2,8 @@
 
 use std::mem::discriminant;
 
-use kingbus_core::base::types::{Epoch, ReplicaId};
-use kingbus_core::node::io::{Input, ReplicaInput, SourceInput};
+use kingbus_base::types::{Epoch, ReplicaId};
+use kingbus_node::io::{Input, ReplicaInput, SourceInput};
 
 use super::{Event, World};
 use crate::oracles::{Violation, is_ignored};

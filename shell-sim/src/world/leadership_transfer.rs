@@ -1,6 +1,6 @@
 //! Simulates an operator who transfers leadership.
 
-use kingbus_core::node::io::Input;
+use kingbus_node::io::Input;
 
 use super::{Event, World};
 use crate::operator::transfer_leadership;

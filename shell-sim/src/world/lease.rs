@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{Epoch, Index};
-use kingbus_core::node::io::{Input, SourceInput};
-use kingbus_core::source::lease::{Claim, Lease, LeaseReport, Permission, Standing, Step};
+use kingbus_api::status::Status;
+use kingbus_base::types::{Epoch, Index};
+use kingbus_node::io::{Input, SourceInput};
+use kingbus_source::lease::{Claim, Lease, LeaseReport, Permission, Standing, Step};
 
 use super::{Event, World};
 use crate::oracles::{Contest, Violation};

@@ -1,11 +1,11 @@
 //! Runs and checks a node's maintenance jobs (scrub, repair and index rebuild), and simulates the
 //! operator who restores a backup when no copy is left.
 
-use kingbus_core::api::states::{MemberRole, NodeRole};
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{Index, NodeId};
-use kingbus_core::log::{Done, Job, StableLog};
-use kingbus_core::node::io::{DiskInput, Input};
+use kingbus_api::states::{MemberRole, NodeRole};
+use kingbus_api::status::Status;
+use kingbus_base::types::{Index, NodeId};
+use kingbus_log::{Done, Job, StableLog};
+use kingbus_node::io::{DiskInput, Input};
 
 use super::{Event, World};
 use crate::disk::CORRUPT_ITEM;
@@ -293,7 +293,7 @@ impl World {
             .filter(|(term, _)| *term == status.term)
         {
             let waiting = self.fill(node, "states that wait for the disk");
-            if waiting >= kingbus_core::node::config::PENDING_MAX / 2 {
+            if waiting >= kingbus_node::config::PENDING_MAX / 2 {
                 // When this queue is full, Raft does not tick.
                 self.hosts[node].maintenance.heartbeat = None;
             } else {

@@ -1,9 +1,9 @@
 //! Simulates an operator who changes the cluster membership.
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::log::members::{Members, Role};
-use kingbus_core::log::state::index::{Content, Row};
-use kingbus_core::node::io::Input;
+use kingbus_base::types::NodeId;
+use kingbus_log::members::{Members, Role};
+use kingbus_log::state::index::{Content, Row};
+use kingbus_node::io::Input;
 
 use super::{Event, World};
 use crate::oracles::{Violation, members_text};

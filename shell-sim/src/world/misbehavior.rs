@@ -1,9 +1,9 @@
 //! Injects the faults in which a component stays up but misbehaves.
 
-use kingbus_core::base::types::Epoch;
-use kingbus_core::node::config::SEGMENTS_FREE_MIN;
-use kingbus_core::node::io::{DiskInput, Input, SourceInput};
-use kingbus_core::source::{Failure, Retry};
+use kingbus_base::types::Epoch;
+use kingbus_node::config::SEGMENTS_FREE_MIN;
+use kingbus_node::io::{DiskInput, Input, SourceInput};
+use kingbus_source::{Failure, Retry};
 
 use super::{Event, World};
 use crate::oracles::Violation;

@@ -42,8 +42,8 @@ mod upgrades;
 mod upstream;
 mod wipe;
 
-use kingbus_core::base::types::{Index, NodeId, TICK_MS};
-use kingbus_core::node::io::{AdminInput, DiskInput, Effect, Input, PeerInput};
+use kingbus_base::types::{Index, NodeId, TICK_MS};
+use kingbus_node::io::{AdminInput, DiskInput, Effect, Input, PeerInput};
 
 use self::admin::Admin;
 use self::archive_requests::ArchiveState;

@@ -1,11 +1,11 @@
 //! Simulates the operator who configures the source, and polls and checks every node's status.
 
-use kingbus_core::api::alert::{AlertStatus, Kind};
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::states::NodeRole;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::Index;
-use kingbus_core::node::io::{AdminInput, DiskInput, Input};
+use kingbus_api::alert::{AlertStatus, Kind};
+use kingbus_api::refusal::Refusal;
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::Status;
+use kingbus_base::types::Index;
+use kingbus_node::io::{AdminInput, DiskInput, Input};
 
 use super::host::Process;
 use super::{Event, Progress, WATCH_US, World};

@@ -1,12 +1,12 @@
 //! Sends and delivers messages between nodes as frames on the simulated network.
 
 use bytes::Bytes;
-use kingbus_core::base::types::{Index, NodeId};
-use kingbus_core::log::members::Role;
-use kingbus_core::node::config::PROMOTION_LAG_ENTRIES_MAX;
-use kingbus_core::node::envelope::{ENVELOPE_ONLY, Envelope, entry_span};
-use kingbus_core::node::io::{Input, PeerInput};
-use kingbus_core::node::links::{Channel, LINK_TICKS, Meter};
+use kingbus_base::types::{Index, NodeId};
+use kingbus_log::members::Role;
+use kingbus_node::config::PROMOTION_LAG_ENTRIES_MAX;
+use kingbus_node::envelope::{ENVELOPE_ONLY, Envelope, entry_span};
+use kingbus_node::io::{Input, PeerInput};
+use kingbus_node::links::{Channel, LINK_TICKS, Meter};
 use raft::eraftpb::MessageType;
 
 use super::{Event, World};

@@ -3,14 +3,14 @@
 //! The leader decides on what it knew a moment earlier. It is therefore held only to facts that were true
 //! throughout a window before the write, in which it and the network were healthy.
 
-use kingbus_core::api::retention::Limits;
-use kingbus_core::base::types::{Index, NodeId};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::RecordHeader;
-use kingbus_core::log::chunk::Chunk;
-use kingbus_core::log::members::{Members, Reconfiguration};
-use kingbus_core::log::state::base::Base;
-use kingbus_core::log::state::catalog::Command;
+use kingbus_api::retention::Limits;
+use kingbus_base::types::{Index, NodeId};
+use kingbus_base::version::Version;
+use kingbus_log::RecordHeader;
+use kingbus_log::chunk::Chunk;
+use kingbus_log::members::{Members, Reconfiguration};
+use kingbus_log::state::base::Base;
+use kingbus_log::state::catalog::Command;
 
 use super::World;
 use super::corruption::LOSS_PPM_MAX;

@@ -1,12 +1,12 @@
 //! Sends the operator's purge requests and checks what nodes delete.
 
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::base::types::{Index, SegmentId};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::state::base::Base;
-use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::index::{Content, Row};
-use kingbus_core::node::io::Input;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::types::{Index, SegmentId};
+use kingbus_base::version::Version;
+use kingbus_log::state::base::Base;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::index::{Content, Row};
+use kingbus_node::io::Input;
 
 use super::World;
 use crate::operator;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::log::Recovered;
-use kingbus_core::node::io::{Effect, Input};
-use kingbus_core::node::recording::Recorder;
-use kingbus_core::node::{Config, Node};
+use kingbus_log::Recovered;
+use kingbus_node::io::{Effect, Input};
+use kingbus_node::recording::Recorder;
+use kingbus_node::{Config, Node};
 
 use super::World;
 

@@ -1,10 +1,10 @@
 //! Simulates `kingbus recover`: the operator abandons the cluster and forces a new one on a single
 //! node.
 
-use kingbus_core::base::types::DiskId;
-use kingbus_core::base::version::Version;
-use kingbus_core::node::force_new_cluster;
-use kingbus_core::node::io::DiskEffect;
+use kingbus_base::types::DiskId;
+use kingbus_base::version::Version;
+use kingbus_node::force_new_cluster;
+use kingbus_node::io::DiskEffect;
 
 use super::World;
 use crate::oracles::{Violation, a_survivor_forms_a_new_cluster};

@@ -1,7 +1,7 @@
 //! Simulates a wiped node that rejoins with a new node ID. Each ID has its own host, and one host
 //! per machine is active at a time.
 
-use kingbus_core::base::types::NodeId;
+use kingbus_base::types::NodeId;
 
 use super::World;
 use crate::oracles::{Violation, only_an_empty_node_is_renumbered};

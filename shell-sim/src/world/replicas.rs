@@ -1,12 +1,11 @@
 //! Simulates the connections between nodes and replicas.
 
 use bytes::Bytes;
-use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::{Index, ReplicaId};
-use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
-use kingbus_core::node::io::{Input, ReplicaInput};
-use kingbus_core::server;
+use kingbus_api::dump_errors::DumpError;
+use kingbus_api::status::Status;
+use kingbus_base::types::{Index, ReplicaId};
+use kingbus_node::config::REPLICA_CREDIT_BYTES;
+use kingbus_node::io::{Input, ReplicaInput};
 
 use super::{Event, World};
 use crate::model_bugs::ModelBug;
@@ -192,7 +191,7 @@ impl World {
             && let Some(client) = &mut conn.client
         {
             let bytes = client
-                .tell(server::Input::Refuse { code, state, text })
+                .tell(kingbus_server::Input::Refuse { code, state, text })
                 .into();
             let (at, conn) = (conn.arrives_us, conn.number);
             self.at(

@@ -1,9 +1,9 @@
 //! Simulates time-based retention if the schedule enables it: the operator who sets the period, and
 //! the wall clocks. Also checks that the limits are enforced.
 
-use kingbus_core::api::retention::Limits;
-use kingbus_core::base::types::Index;
-use kingbus_core::node::io::{AdminInput, Input};
+use kingbus_api::retention::Limits;
+use kingbus_base::types::Index;
+use kingbus_node::io::{AdminInput, Input};
 
 use super::World;
 use crate::operator::RETENTION_TOKEN;

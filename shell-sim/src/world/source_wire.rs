@@ -1,7 +1,7 @@
 //! Drives a node's source connection in runs that simulate it byte by byte.
 
-use kingbus_core::node::io::{Input, SourceInput};
-use kingbus_core::source::{self, Output};
+use kingbus_node::io::{Input, SourceInput};
+use kingbus_source::Output;
 
 use super::{WATCH_US, World};
 use crate::oracles::{Violation, the_source_is_understood};
@@ -11,7 +11,7 @@ impl World {
     pub(super) fn step_session(
         &mut self,
         node: usize,
-        input: source::Input,
+        input: kingbus_source::Input,
     ) -> Result<(), Violation> {
         let Some(link) = &mut self.hosts[node].link else {
             return Ok(());
@@ -20,7 +20,7 @@ impl World {
             return Ok(());
         };
         let committed = match input {
-            source::Input::Committed { seq } => Some(seq),
+            kingbus_source::Input::Committed { seq } => Some(seq),
             _ => None,
         };
         wire.tell(input, self.sources.history(link.history))

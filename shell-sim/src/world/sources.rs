@@ -1,13 +1,13 @@
 //! Simulates the connections between nodes and the source.
 
 use bytes::Bytes;
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::chunk::{Chunk, Part};
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::io::{Input, SourceEffect, SourceInput, StoredFile};
-use kingbus_core::source::{self, Failure, HistoryMismatch};
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::chunk::{Chunk, Part};
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_node::io::{Input, SourceEffect, SourceInput, StoredFile};
+use kingbus_source::{Failure, HistoryMismatch};
 
 use super::misbehavior::access_denied;
 use super::upstream::source_number;
@@ -81,7 +81,7 @@ impl World {
                 acks_use_the_delivering_connection(node, epoch, link.is_some())?;
                 if let Some(link) = link {
                     let before = link.committed(seq);
-                    self.step_session(node, source::Input::Committed { seq })?;
+                    self.step_session(node, kingbus_source::Input::Committed { seq })?;
                     self.acknowledge(node, before)?;
                     self.read_soon(node);
                 }
@@ -144,7 +144,7 @@ impl World {
             let (executed, doubtful, stored) = (executed.clone(), doubtful.clone(), stored.clone());
             self.step_session(
                 node,
-                source::Input::Dump {
+                kingbus_source::Input::Dump {
                     executed,
                     doubtful,
                     stored,

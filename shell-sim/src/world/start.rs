@@ -1,9 +1,9 @@
 //! Starts a node, recovering its disk as a real shell does.
 
-use kingbus_core::base::types::{Index, SegmentId};
-use kingbus_core::log::Recovered;
-use kingbus_core::log::state::index::{IndexOp, Row};
-use kingbus_core::node::{Config, Node};
+use kingbus_base::types::{Index, SegmentId};
+use kingbus_log::Recovered;
+use kingbus_log::state::index::{IndexOp, Row};
+use kingbus_node::{Config, Node};
 
 use super::host::Process;
 use super::{Event, TICK_US, World};

@@ -1,7 +1,7 @@
 //! Checks promise 8 by injecting corruption at startup: a node must detect corruption of durable
 //! data.
 
-use kingbus_core::base::version::Version;
+use kingbus_base::version::Version;
 
 use super::{CLUSTER, World};
 use crate::disk::Disk;

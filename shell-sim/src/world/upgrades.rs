@@ -1,7 +1,7 @@
 //! Simulates mixed-version clusters by restarting nodes with a different binary.
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
 
 use super::World;
 use crate::oracles::{Violation, may_run};

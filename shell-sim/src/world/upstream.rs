@@ -1,10 +1,10 @@
 //! Applies events on the source's side (promotion of another server, binlog purges, lost tails and
 //! upgrades) and checks what the store reports about them.
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::api::status::Status;
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::io::StoredFile;
+use kingbus_api::facts::SourceFacts;
+use kingbus_api::status::Status;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_node::io::StoredFile;
 
 use super::{Event, World};
 use crate::oracles::{

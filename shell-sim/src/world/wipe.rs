@@ -1,7 +1,7 @@
 //! Simulates a node that loses its disk and restarts with an empty one under its old node ID.
 
-use kingbus_core::api::states::DiskState;
-use kingbus_core::api::status::Status;
+use kingbus_api::states::DiskState;
+use kingbus_api::status::Status;
 use raft::eraftpb::{Message, MessageType};
 
 use super::{Event, World};

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kingbus_core::archive::{Manifest, Object, ObjectName, Objects};
+use kingbus_archive::{Manifest, Object, ObjectName, Objects};
 use object_store::path::Path;
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use percent_encoding::percent_decode_str;
@@ -269,7 +269,7 @@ mod tests {
     use std::net::TcpListener;
     use std::sync::mpsc::{Receiver, channel};
 
-    use kingbus_core::archive::ObjectKind;
+    use kingbus_archive::ObjectKind;
 
     use super::*;
     use crate::archive::{Download, Manifests};

@@ -1,13 +1,13 @@
 //! Resolves a position of any form to a transaction.
 
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::search::{FoundTransaction, SearchKey};
-use kingbus_core::api::status::Status;
-use kingbus_core::archive::{RetainedStart, Splitter};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::source::number;
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::search::{FoundTransaction, SearchKey};
+use kingbus_api::status::Status;
+use kingbus_archive::{RetainedStart, Splitter};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::scn::Scn;
+use kingbus_source::number;
 
 use super::{Archive, Download};
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};

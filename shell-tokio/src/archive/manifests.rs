@@ -5,10 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use kingbus_core::archive::{
-    Contents, FORMAT, Manifest, ManifestRead, Object, ObjectName, Objects,
-};
-use kingbus_core::source::number;
+use kingbus_archive::{Contents, FORMAT, Manifest, ManifestRead, Object, ObjectName, Objects};
+use kingbus_source::number;
 use object_store::{Error, ObjectStoreExt, PutMode};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -172,7 +170,7 @@ impl Bucket {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::archive::ObjectKind;
+    use kingbus_archive::ObjectKind;
     use object_store::PutPayload;
 
     use super::*;

@@ -19,15 +19,15 @@ mod repair_copies;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::search::{FoundTransaction, SearchKey};
-use kingbus_core::api::status::Status;
-use kingbus_core::archive::{Backlog, Contents, Inventory, LogState, Lookup, RetainedStart};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::state::consumers::ARCHIVE;
-use kingbus_core::node::io::ListedFile;
-use kingbus_core::rows::resume::{self, ResumeError};
+use kingbus_api::refusal::Refusal;
+use kingbus_api::search::{FoundTransaction, SearchKey};
+use kingbus_api::status::Status;
+use kingbus_archive::{Backlog, Contents, Inventory, LogState, Lookup, RetainedStart};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::consumers::ARCHIVE;
+use kingbus_node::io::ListedFile;
+use kingbus_rows::resume::{self, ResumeError};
 use tokio::sync::watch::Receiver;
 
 pub use self::bucket::Bucket;

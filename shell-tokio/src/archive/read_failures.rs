@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use kingbus_core::archive::{Object, ObjectName, Objects};
+use kingbus_archive::{Object, ObjectName, Objects};
 
 use super::locked;
 use crate::node::subscriptions::Subscription;

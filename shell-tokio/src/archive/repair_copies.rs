@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::archive::ChunkRebuilder;
-use kingbus_core::log::RepairCopy;
-use kingbus_core::log::state::index::{BinlogFile, Row};
+use kingbus_archive::ChunkRebuilder;
+use kingbus_log::RepairCopy;
+use kingbus_log::state::index::{BinlogFile, Row};
 use tokio::time::timeout;
 use tracing::warn;
 

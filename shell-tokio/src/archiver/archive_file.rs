@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use kingbus_core::archive::{FileScanner, Manifest, ObjectKind, ObjectName, Part};
+use kingbus_archive::{FileScanner, Manifest, ObjectKind, ObjectName, Part};
 use object_store::PutMode;
 use sha2::{Digest, Sha256};
 use tracing::info;

@@ -1,4 +1,4 @@
-//! Archives binlog to object storage, byte for byte. [`kingbus_core::archive`] makes the decisions;
+//! Archives binlog to object storage, byte for byte. [`kingbus_archive`] makes the decisions;
 //! the tasks here perform the I/O, and wake on the node's events.
 
 mod archive_file;
@@ -11,11 +11,11 @@ mod verification;
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use kingbus_core::base::types::Index;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
-use kingbus_core::node::io::Event;
+use kingbus_base::types::Index;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
+use kingbus_node::io::Event;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -194,7 +194,7 @@ impl Shared {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::node::io::{AdminInput, Input};
+    use kingbus_node::io::{AdminInput, Input};
 
     use super::*;
     use crate::node::inbox;

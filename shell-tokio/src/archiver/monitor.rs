@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kingbus_core::api::states::DiskState;
-use kingbus_core::archive::{Backlog, BacklogMonitor, Contents, LogState, Notice};
+use kingbus_api::states::DiskState;
+use kingbus_archive::{Backlog, BacklogMonitor, Contents, LogState, Notice};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 

@@ -1,6 +1,6 @@
 //! Uploads what the open binlog file has gained since its last upload.
 
-use kingbus_core::archive::{Manifest, ObjectKind, OpenStep, Part};
+use kingbus_archive::{Manifest, ObjectKind, OpenStep, Part};
 
 use super::archive_file::{CLIENT, FileArchiver, PartUpload, Summary};
 use crate::replicas::local_dump::LocalFile;

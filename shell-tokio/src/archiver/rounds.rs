@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::api::search::SearchKey;
-use kingbus_core::api::status::Status;
-use kingbus_core::archive::{
+use kingbus_api::search::SearchKey;
+use kingbus_api::status::Status;
+use kingbus_archive::{
     Archiver, Cleanup, Conflict, FORMAT, LastScn, LogState, Manifest, OpenStep, OtherWriter, Round,
     Step, Transfer, check_chain, check_owner,
 };
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::node::io::ListedFile;
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_binlog::scn::Scn;
+use kingbus_node::io::ListedFile;
 use object_store::PutMode;
 use tokio::time::sleep;
 use tracing::{info, warn};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use kingbus_core::archive::ObjectName;
+use kingbus_archive::ObjectName;
 use object_store::{MultipartUpload, ObjectStoreExt, PutMode, PutPayloadMut};
 use tokio::task::JoinSet;
 

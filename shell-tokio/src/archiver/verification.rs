@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::archive::{LogState, Manifest, Verifier};
-use kingbus_core::base::types::Index;
+use kingbus_api::status::Status;
+use kingbus_archive::{LogState, Manifest, Verifier};
+use kingbus_base::types::Index;
 use tokio::time::sleep;
 use tracing::warn;
 

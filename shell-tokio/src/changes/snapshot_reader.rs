@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::base::budget::Share;
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::rows::StreamOptions;
-use kingbus_core::rows::schema::Name;
-use kingbus_core::rows::snapshot::{
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::budget::Share;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_rows::StreamOptions;
+use kingbus_rows::schema::Name;
+use kingbus_rows::snapshot::{
     self, Chunk, Found, LISTINGS, Layout, Read, Request, Rows, SESSION, Target, failure,
 };
-use kingbus_core::source::{Reply, RowReader};
+use kingbus_source::{Reply, RowReader};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::node::io::Event;
-use kingbus_core::rows::snapshot::Reply;
-use kingbus_core::rows::{Changes, StreamOptions};
+use kingbus_api::refusal::Refusal;
+use kingbus_node::io::Event;
+use kingbus_rows::snapshot::Reply;
+use kingbus_rows::{Changes, StreamOptions};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -11,11 +11,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::base::budget::Share;
-use kingbus_core::base::types::Slice;
-use kingbus_core::rows::Changes;
-use kingbus_core::rows::resume::{self, HEARTBEAT_MS};
+use kingbus_api::refusal::Refusal;
+use kingbus_base::budget::Share;
+use kingbus_base::types::Slice;
+use kingbus_rows::Changes;
+use kingbus_rows::resume::{self, HEARTBEAT_MS};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use kingbus_core::archive::{FileScanner, Inventory, Manifest, RetainedStart};
+use kingbus_archive::{FileScanner, Inventory, Manifest, RetainedStart};
 use serde_json::json;
 
 use super::client::note;

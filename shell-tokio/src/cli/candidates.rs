@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use kingbus_core::api::failover::{CheckCode, FailoverStatus};
+use kingbus_api::failover::{CheckCode, FailoverStatus};
 use serde_json::{Value, json};
 
 use super::client::{Client, Method, encoded};

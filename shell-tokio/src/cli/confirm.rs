@@ -1,7 +1,7 @@
 //! Shows the effect of a destructive command, and asks for confirmation on a terminal.
 
 use clap::Args;
-use kingbus_core::api::refusal::ErrorCode;
+use kingbus_api::refusal::ErrorCode;
 use serde_json::json;
 
 use super::client::{Client, Method};

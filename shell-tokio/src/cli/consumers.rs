@@ -1,8 +1,8 @@
 //! Implements `kingbus consumers`.
 
 use clap::Subcommand;
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::status::ConsumerStatus;
+use kingbus_api::input::position::Position;
+use kingbus_api::status::ConsumerStatus;
 use serde_json::json;
 
 use super::client::{Method, encoded};

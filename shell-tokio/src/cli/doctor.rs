@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use kingbus_core::api::doctor::{Diagnosis, Verdict};
-use kingbus_core::base::text::printable;
+use kingbus_api::doctor::{Diagnosis, Verdict};
+use kingbus_base::text::printable;
 use serde_json::json;
 
 use super::client::note;

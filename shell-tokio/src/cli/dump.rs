@@ -4,12 +4,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use kingbus_core::api::gtid_position::resolve;
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::archive::{Bound, Excerpt};
-use kingbus_core::base::types::Coordinate;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_api::gtid_position::resolve;
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_archive::{Bound, Excerpt};
+use kingbus_base::types::Coordinate;
+use kingbus_binlog::gtid::GtidSet;
 use serde_json::json;
 
 use super::client::{Client, note};

@@ -5,10 +5,10 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use clap::Args;
-use kingbus_core::api::alert::Severity;
-use kingbus_core::api::refusal::ErrorCode;
-use kingbus_core::api::timeline::{EVENTS_MAX, TimelineEvent};
-use kingbus_core::base::text::printable;
+use kingbus_api::alert::Severity;
+use kingbus_api::refusal::ErrorCode;
+use kingbus_api::timeline::{EVENTS_MAX, TimelineEvent};
+use kingbus_base::text::printable;
 use serde_json::json;
 
 use super::client::{Client, encoded, note};

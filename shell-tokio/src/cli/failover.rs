@@ -5,8 +5,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use kingbus_core::api::failover::{FailoverStatus, Fence};
-use kingbus_core::api::input::duration;
+use kingbus_api::failover::{FailoverStatus, Fence};
+use kingbus_api::input::duration;
 use serde_json::{Value, json};
 
 use super::candidates::checked_status;

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use kingbus_core::api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
-use kingbus_core::log::state::failover_state::Server;
+use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
+use kingbus_log::state::failover_state::Server;
 
 use super::status_text::table;
 

@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
-use kingbus_core::binlog::event::MAGIC;
-use kingbus_core::source::number;
+use kingbus_binlog::event::MAGIC;
+use kingbus_source::number;
 
 use super::client::note;
 

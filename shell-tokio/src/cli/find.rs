@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 
 use clap::Args;
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::archive::{Match, TextSearch};
-use kingbus_core::binlog::gtid::Gtid;
-use kingbus_core::binlog::scn::Scn;
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::Refusal;
+use kingbus_archive::{Match, TextSearch};
+use kingbus_binlog::gtid::Gtid;
+use kingbus_binlog::scn::Scn;
 use serde::Serialize;
 use serde_json::json;
 

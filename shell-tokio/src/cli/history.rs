@@ -1,8 +1,8 @@
 //! Implements `kingbus history` and `kingbus row-index`.
 
 use clap::{Args, Subcommand};
-use kingbus_core::api::inspection::{RowChange, RowHistory, RowState, Values};
-use kingbus_core::base::text::printable;
+use kingbus_api::inspection::{RowChange, RowHistory, RowState, Values};
+use kingbus_base::text::printable;
 use serde_json::json;
 
 use super::client::{Method, note, with_query};

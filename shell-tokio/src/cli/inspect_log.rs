@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use kingbus_core::archive::RetainedStart;
-use kingbus_core::base::types::Index as LogIndex;
-use kingbus_core::binlog::event::{Checksum, parse_previous_gtids};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::state::index::{BinlogFile, IndexOp, Row};
+use kingbus_archive::RetainedStart;
+use kingbus_base::types::Index as LogIndex;
+use kingbus_binlog::event::{Checksum, parse_previous_gtids};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::index::{BinlogFile, IndexOp, Row};
 
 use crate::cli::progress::Progress;
 use crate::cli::stopped_node::StreamArg;

@@ -1,8 +1,8 @@
 //! Implements `kingbus binlogs`, and waits for long-running operations.
 
 use clap::Subcommand;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::states::OperationState;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::states::OperationState;
 
 use super::client::{Client, Method, encoded};
 use super::node_args::NodeArgs;

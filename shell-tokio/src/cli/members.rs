@@ -4,10 +4,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::states::MemberRole;
-use kingbus_core::api::status::{MemberStatus, Status};
-use kingbus_core::base::version::Version;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::states::MemberRole;
+use kingbus_api::status::{MemberStatus, Status};
+use kingbus_base::version::Version;
 use serde_json::json;
 
 use super::client::{Client, Method, note};
@@ -380,7 +380,7 @@ fn when_caught_up(
 /// Adds to each member what the table shows besides the membership.
 fn with_health(
     mut members: serde_json::Value,
-    status: &kingbus_core::api::status::Status,
+    status: &kingbus_api::status::Status,
 ) -> serde_json::Value {
     for member in members.as_array_mut().into_iter().flatten() {
         let node = status.nodes.iter().find(|node| member["node"] == node.node);

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use kingbus_core::api::states::MemberRole;
-use kingbus_core::api::status::Status;
+use kingbus_api::states::MemberRole;
+use kingbus_api::status::Status;
 
 /// Describes a change that removes the nodes `removed` and makes the nodes `promoted` voters. Fails if
 /// the leader would refuse it.

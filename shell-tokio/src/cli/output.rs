@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kingbus_core::api::streams::with_stream_option;
+use kingbus_api::streams::with_stream_option;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use clap::Args;
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::purge_preview::{self, StoredFile};
-use kingbus_core::api::refusal::ErrorCode;
-use kingbus_core::api::status::Status;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_api::input::position::Position;
+use kingbus_api::purge_preview::{self, StoredFile};
+use kingbus_api::refusal::ErrorCode;
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
 use serde_json::json;
 
 use super::client::{Client, Method, note};

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use kingbus_core::api::cdc::{QueryServerHealth, QueryServerStatus};
-use kingbus_core::base::text::printable;
+use kingbus_api::cdc::{QueryServerHealth, QueryServerStatus};
+use kingbus_base::text::printable;
 use serde_json::json;
 
 use super::client::{Method, note};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use kingbus_core::base::types::{DiskId, Index, Term};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::state::index::Checkpoint;
-use kingbus_core::node::force_new_cluster;
-use kingbus_core::node::io::{DiskEffect, DiskInput};
+use kingbus_base::types::{DiskId, Index, Term};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::index::Checkpoint;
+use kingbus_node::force_new_cluster;
+use kingbus_node::io::{DiskEffect, DiskInput};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;

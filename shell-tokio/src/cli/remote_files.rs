@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::source::number;
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_source::number;
 
 use super::client::{Client, encoded};
 use crate::http::binlogs::Binlog;

@@ -1,7 +1,7 @@
 //! Writes replication statements in the syntax of a MySQL version.
 
 use clap::Args;
-use kingbus_core::source::Release;
+use kingbus_source::Release;
 
 /// Selects the version for which statements are printed.
 #[derive(Debug, Default, Args)]

@@ -1,8 +1,8 @@
 //! Implements `kingbus replicas`, which lists the connected clients and the disconnected replicas.
 
 use clap::Subcommand;
-use kingbus_core::api::status::{DisconnectedReplica, Status};
-use kingbus_core::base::types::Coordinate;
+use kingbus_api::status::{DisconnectedReplica, Status};
+use kingbus_base::types::Coordinate;
 
 use super::client::Method;
 use super::node_args::NodeArgs;

@@ -1,9 +1,9 @@
 //! Implements `kingbus retention`.
 
 use clap::{Args, Subcommand};
-use kingbus_core::api::purge_preview;
-use kingbus_core::api::retention::{Limits, LimitsChange};
-use kingbus_core::api::status::Status;
+use kingbus_api::purge_preview;
+use kingbus_api::retention::{Limits, LimitsChange};
+use kingbus_api::status::Status;
 use serde_json::json;
 
 use super::client::{Client, Method};

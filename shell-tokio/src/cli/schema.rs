@@ -1,7 +1,7 @@
 //! Implements `kingbus schema`.
 
 use clap::Subcommand;
-use kingbus_core::api::schema::{ColumnDescription, KnownTable, NameOrigin, SchemaStatus};
+use kingbus_api::schema::{ColumnDescription, KnownTable, NameOrigin, SchemaStatus};
 use serde_json::json;
 
 use super::client::Method;

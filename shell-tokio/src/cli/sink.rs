@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
-use kingbus_core::api::cdc::SinkStatus;
-use kingbus_core::base::text::printable;
+use kingbus_api::cdc::SinkStatus;
+use kingbus_base::text::printable;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use kingbus_core::api::states::Commits;
+use kingbus_api::states::Commits;
 use serde_json::{Value, json};
 
 use super::candidates::{AddArgs, CandidatesCommand, RemoveArgs};

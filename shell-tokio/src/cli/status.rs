@@ -5,10 +5,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kingbus_core::api::alert::Severity;
-use kingbus_core::api::doctor::Diagnosis;
-use kingbus_core::api::standby;
-use kingbus_core::api::states::SourceState;
+use kingbus_api::alert::Severity;
+use kingbus_api::doctor::Diagnosis;
+use kingbus_api::standby;
+use kingbus_api::states::SourceState;
 use serde_json::json;
 
 use super::archive_status;

@@ -2,12 +2,12 @@
 
 use std::fmt::Write as _;
 
-use kingbus_core::api::alert::{AlertStatus, Severity};
-use kingbus_core::api::failover::CheckCode;
-use kingbus_core::api::report::Report;
-use kingbus_core::api::states::{Commits, DiskState, NodeRole, SourceState};
-use kingbus_core::api::status::{DiskStatus, ReplicaStatus, SourceStatus, Status};
-use kingbus_core::base::text::printable;
+use kingbus_api::alert::{AlertStatus, Severity};
+use kingbus_api::failover::CheckCode;
+use kingbus_api::report::Report;
+use kingbus_api::states::{Commits, DiskState, NodeRole, SourceState};
+use kingbus_api::status::{DiskStatus, ReplicaStatus, SourceStatus, Status};
+use kingbus_base::text::printable;
 
 use crate::config::units::{bytes, span};
 use crate::http::source::leaders_source;

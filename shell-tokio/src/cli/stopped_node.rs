@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use kingbus_core::api::streams::{DEFAULT, parse_name};
+use kingbus_api::streams::{DEFAULT, parse_name};
 
 use crate::config::Config;
 use crate::config::stream::{StreamCopy, copy_directory};

@@ -4,15 +4,15 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use kingbus_core::api::alert::Severity;
-use kingbus_core::api::input::{is_unlimited, size};
-use kingbus_core::api::states::SourceState;
-use kingbus_core::api::status::Status;
-use kingbus_core::api::streams::{
+use kingbus_api::alert::Severity;
+use kingbus_api::input::{is_unlimited, size};
+use kingbus_api::states::SourceState;
+use kingbus_api::status::Status;
+use kingbus_api::streams::{
     DEFAULT, Overview, StreamOverview, StreamState, parse_name, with_stream_option,
 };
-use kingbus_core::base::types::NodeId;
-use kingbus_core::log::members::configured;
+use kingbus_base::types::NodeId;
+use kingbus_log::members::configured;
 use serde_json::json;
 
 use super::client::{Client, Method, note};

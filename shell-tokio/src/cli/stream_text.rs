@@ -1,9 +1,9 @@
 //! Formats the overview of a cluster with several streams.
 
-use kingbus_core::api::alert::{AlertStatus, Severity};
+use kingbus_api::alert::{AlertStatus, Severity};
 
-use kingbus_core::api::states::SourceState;
-use kingbus_core::api::streams::{
+use kingbus_api::states::SourceState;
+use kingbus_api::streams::{
     MergedAlert, Overview, StreamOverview, StreamState, with_stream_option,
 };
 

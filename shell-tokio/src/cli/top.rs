@@ -1,8 +1,8 @@
 //! Implements `kingbus top`.
 
 use clap::Args;
-use kingbus_core::api::inspection::{TableChanges, Top, TopTransaction};
-use kingbus_core::base::text::printable;
+use kingbus_api::inspection::{TableChanges, Top, TopTransaction};
+use kingbus_base::text::printable;
 
 use super::client::{Method, with_query};
 use super::node_args::NodeArgs;

@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use kingbus_core::api::status::Status;
-use kingbus_core::base::version::Version;
+use kingbus_api::status::Status;
+use kingbus_base::version::Version;
 use serde_json::json;
 
 use super::node_args::NodeArgs;

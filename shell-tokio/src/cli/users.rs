@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use kingbus_core::base::text::printable;
+use kingbus_base::text::printable;
 use serde_json::json;
 
 use super::client::{Method, encoded};

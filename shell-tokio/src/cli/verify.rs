@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use kingbus_core::api::input::size;
-use kingbus_core::archive::FileScanner;
+use kingbus_api::input::size;
+use kingbus_archive::FileScanner;
 use sha2::{Digest, Sha256};
 
 use super::archive::{self, block_on};

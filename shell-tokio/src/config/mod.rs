@@ -19,12 +19,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use kingbus_core::api::input::position::{Position, parse_gtids};
-use kingbus_core::api::retention::Limits;
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::log::state::catalog::Start;
-use kingbus_core::node::config::NodeOptions;
-use kingbus_core::protocol::compression::{Algorithms, CompressionSettings};
+use kingbus_api::input::position::{Position, parse_gtids};
+use kingbus_api::retention::Limits;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::catalog::Start;
+use kingbus_node::config::NodeOptions;
+use kingbus_protocol::compression::{Algorithms, CompressionSettings};
 
 pub use self::admin_endpoint::AdminEndpoint;
 pub use self::archive::Archive;
@@ -157,7 +157,7 @@ pub struct ChangeReader {
     /// The token that it sends instead of `admin.token`.
     pub token: Secret,
     /// The tables and columns that it may read.
-    pub tables: kingbus_core::rows::Selection,
+    pub tables: kingbus_rows::Selection,
 }
 
 /// The configured part of the identity that the cluster presents to replicas and the source. The

@@ -1,8 +1,8 @@
 //! Parses the settings of a source or candidate, and encrypts their secrets.
 
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::log::state::failover_state::Server;
-use kingbus_core::source::settings::{NamedSettings, SettingError};
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::failover_state::Server;
+use kingbus_source::settings::{NamedSettings, SettingError};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{parse_start, user_input};

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use kingbus_core::api::streams::DEFAULT;
-use kingbus_core::base::types::StreamId;
-use kingbus_core::host::{CopyId, Share};
-use kingbus_core::log::state::streams::Addresses;
+use kingbus_api::streams::DEFAULT;
+use kingbus_base::types::StreamId;
+use kingbus_host::{CopyId, Share};
+use kingbus_log::state::streams::Addresses;
 
 use super::{Archive, Config};
 

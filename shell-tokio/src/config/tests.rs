@@ -1,6 +1,6 @@
 //! Tests configuration parsing and its error messages.
 
-use kingbus_core::log::state::catalog::Start;
+use kingbus_log::state::catalog::Start;
 
 use super::*;
 

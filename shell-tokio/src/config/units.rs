@@ -33,7 +33,7 @@ mod tests {
 
     #[test]
     fn what_is_printed_is_accepted_as_input() {
-        use kingbus_core::api::input::{duration, size};
+        use kingbus_api::input::{duration, size};
         for count in [999, 1_500, 25_000_000_000, 3_000_000_000_000] {
             assert_eq!(size::parse_limit(&bytes(count)), Ok(count));
         }

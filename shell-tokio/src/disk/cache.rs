@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use kingbus_core::base::types::{SegmentId, Span};
-use kingbus_core::log::{Kind, RecordHeader};
+use kingbus_base::types::{SegmentId, Span};
+use kingbus_log::{Kind, RecordHeader};
 
 use super::Stored;
 use crate::metrics::counters::CACHE_BYTES;
@@ -128,8 +128,8 @@ fn each_body(mut offset: u64, parts: &[Bytes], mut each: impl FnMut(u64, &Record
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::base::types::{Index, Term};
-    use kingbus_core::log::RECORD_HEADER_LEN;
+    use kingbus_base::types::{Index, Term};
+    use kingbus_log::RECORD_HEADER_LEN;
 
     use super::*;
 

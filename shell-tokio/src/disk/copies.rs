@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use kingbus_core::host::{CopyId, Saved};
+use kingbus_host::{CopyId, Saved};
 
 use super::data_dir::{StateFile, make};
 use crate::config::stream::{DIRECTORY, copy_directory};

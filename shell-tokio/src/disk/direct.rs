@@ -10,7 +10,7 @@
 //! data in the hot cache or read it only once. Short writes still use the page cache, because
 //! several of them share a block.
 //!
-//! A long body is block-aligned both in the file (see `kingbus_core::log`) and in memory, wherever
+//! A long body is block-aligned both in the file (see `kingbus_log`) and in memory, wherever
 //! it came from, so it is written in place. The bytes between two such bodies are copied.
 //!
 //! Direct and buffered writes never share a block. A direct write invalidates the cached pages of
@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
 use bytes::Bytes;
-use kingbus_core::base::types::SegmentId;
+use kingbus_base::types::SegmentId;
 use tracing::info;
 
 use super::files::{self, Files};
@@ -32,7 +32,7 @@ use crate::os::{self, File};
 pub const DIRECT_BYTES_MIN: usize = 128 << 10;
 
 /// Alignment of a direct write's offset, length and memory.
-const BLOCK_BYTES: usize = kingbus_core::base::buffers::BLOCK_BYTES as usize;
+const BLOCK_BYTES: usize = kingbus_base::buffers::BLOCK_BYTES as usize;
 
 /// Maximum bytes copied for one write.
 const BUFFER_BYTES: usize = 1 << 20;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use kingbus_core::base::types::SegmentId;
+use kingbus_base::types::SegmentId;
 
 use super::retry::retry_on_emfile;
 use crate::os::{self, File, OpenOptions};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kingbus_core::log::state::index::IndexOp;
-use kingbus_core::log::{Bookmarks, Done};
-use kingbus_core::node::io::{DiskEffect, DiskInput};
+use kingbus_log::state::index::IndexOp;
+use kingbus_log::{Bookmarks, Done};
+use kingbus_node::io::{DiskEffect, DiskInput};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep};
 use tracing::warn;

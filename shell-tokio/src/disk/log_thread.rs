@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_core::base::types::SegmentId;
-use kingbus_core::node::io::DiskInput;
+use kingbus_base::types::SegmentId;
+use kingbus_node::io::DiskInput;
 use tokio::sync::mpsc::{Sender, UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep};
 use tracing::warn;

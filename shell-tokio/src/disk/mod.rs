@@ -2,7 +2,7 @@
 //! fourth maintains the index, and a shared reader returns stored bytes.
 //!
 //! Payload is written once, to the segments. A write is readable by its
-//! [`Span`](kingbus_core::base::types::Span) as soon as it is passed to [`Disk::carry_out`], because it
+//! [`Span`](kingbus_base::types::Span) as soon as it is passed to [`Disk::carry_out`], because it
 //! stays in the hot cache until it is in the file.
 
 mod cache;
@@ -28,11 +28,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use kingbus_core::base::checksum::crc32c;
-use kingbus_core::base::types::Slice;
-use kingbus_core::log::Bookmarks;
-use kingbus_core::log::state::index::IndexOp;
-use kingbus_core::node::io::{DiskEffect, DiskInput};
+use kingbus_base::checksum::crc32c;
+use kingbus_base::types::Slice;
+use kingbus_log::Bookmarks;
+use kingbus_log::state::index::IndexOp;
+use kingbus_node::io::{DiskEffect, DiskInput};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::JoinSet;
 

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_core::base::types::{SegmentId, Span};
-use kingbus_core::log::{Kind, RECORD_HEADER_LEN, RecordHeader, check_body};
+use kingbus_base::types::{SegmentId, Span};
+use kingbus_log::{Kind, RECORD_HEADER_LEN, RecordHeader, check_body};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use kingbus_core::base::types::Span;
-use kingbus_core::log::{RECORD_HEADER_LEN, check_body};
-use kingbus_core::node::io::DiskInput;
+use kingbus_base::types::Span;
+use kingbus_log::{RECORD_HEADER_LEN, check_body};
+use kingbus_node::io::DiskInput;
 
 use super::cache::Cache;
 use super::files::{self, Files};
@@ -261,8 +261,8 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use bytes::BytesMut;
-    use kingbus_core::base::types::{Index, SegmentId, Term};
-    use kingbus_core::log::{Kind, RecordHeader, record_len};
+    use kingbus_base::types::{Index, SegmentId, Term};
+    use kingbus_log::{Kind, RecordHeader, record_len};
     use tokio::sync::mpsc;
 
     use super::super::files::write_at;

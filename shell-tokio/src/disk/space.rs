@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use kingbus_core::node::io::DiskInput;
+use kingbus_node::io::DiskInput;
 use tokio::time::sleep;
 use tracing::debug;
 

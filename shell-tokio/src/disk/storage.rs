@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kingbus_core::base::types::{Index as LogIndex, SegmentId};
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
-use kingbus_core::log::{LogPosition, Store};
+use kingbus_base::types::{Index as LogIndex, SegmentId};
+use kingbus_log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_log::{LogPosition, Store};
 use tracing::{info, warn};
 
 use super::files::{self, Files};

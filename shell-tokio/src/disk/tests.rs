@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use kingbus_core::base::types::{Index as LogIndex, SegmentId};
+use kingbus_base::types::{Index as LogIndex, SegmentId};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
 

@@ -8,8 +8,8 @@
 
 use std::ops::Range;
 
-use kingbus_core::base::buffers::BLOCK_BYTES;
-use kingbus_core::base::types::SegmentId;
+use kingbus_base::buffers::BLOCK_BYTES;
+use kingbus_base::types::SegmentId;
 
 /// A batch of writes synced together is short if it is smaller than this.
 const SHORT_BYTES_MAX: u64 = 8 << 10;

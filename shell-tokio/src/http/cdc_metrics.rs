@@ -1,7 +1,7 @@
 //! Exports the metrics of the query server and the sinks.
 
-use kingbus_core::api::cdc::{SinkState, SinkStatus};
-use kingbus_core::api::status::Status;
+use kingbus_api::cdc::{SinkState, SinkStatus};
+use kingbus_api::status::Status;
 
 use crate::metrics::exposition::Exposition;
 

@@ -1,13 +1,13 @@
 //! Resolves the `after` and `until` parameters of the change stream.
 
 use axum::http::StatusCode;
-use kingbus_core::api::completeness::Completeness;
-use kingbus_core::api::gtid_position::resolve;
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::status::Status;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::binlog::scn::Scn;
+use kingbus_api::completeness::Completeness;
+use kingbus_api::gtid_position::resolve;
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
 
 use super::time_search::{self, Boundary};
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};

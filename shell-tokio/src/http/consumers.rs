@@ -4,15 +4,13 @@
 use axum::extract::Path;
 use axum::response::Response;
 use axum::{Extension, Json};
-use kingbus_core::api::status::ConsumerStatus;
-use kingbus_core::api::stream_position::{Job, StreamPosition};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::state::cdc::CdcChange;
-use kingbus_core::log::state::consumers::{
-    ARCHIVE, CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange,
-};
-use kingbus_core::rows::{Selection, StreamOptions};
-use kingbus_core::sink::Config;
+use kingbus_api::status::ConsumerStatus;
+use kingbus_api::stream_position::{Job, StreamPosition};
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::cdc::CdcChange;
+use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange};
+use kingbus_rows::{Selection, StreamOptions};
+use kingbus_sink::Config;
 use serde::Deserialize;
 
 use super::errors::Failure;

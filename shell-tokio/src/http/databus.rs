@@ -3,7 +3,7 @@
 use axum::extract::RawQuery;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use kingbus_core::binlog::scn::Scn;
+use kingbus_binlog::scn::Scn;
 use serde::Serialize;
 
 use super::Port;

@@ -8,9 +8,9 @@ use axum::http::request::Parts;
 use axum::http::{self, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::streams::DEFAULT;
-use kingbus_core::host::Absence;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::streams::DEFAULT;
+use kingbus_host::Absence;
 use tracing::Instrument as _;
 
 use super::auth::is_open;

@@ -3,9 +3,9 @@
 use axum::response::Response;
 use axum::{Extension, Json};
 use futures_util::future::join_all;
-use kingbus_core::api::doctor::Diagnosis;
-use kingbus_core::log::state::catalog::{Catalog, SourceDefinition};
-use kingbus_core::node::doctor::{Evidence, NodeSettings, SourceEvidence, diagnose};
+use kingbus_api::doctor::Diagnosis;
+use kingbus_log::state::catalog::{Catalog, SourceDefinition};
+use kingbus_node::doctor::{Evidence, NodeSettings, SourceEvidence, diagnose};
 
 use super::dispatch::Named;
 use super::source::leaders_source;

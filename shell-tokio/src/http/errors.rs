@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use serde::Serialize;
 
 /// The body of an error response.

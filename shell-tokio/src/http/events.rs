@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::response::Response;
-use kingbus_core::api::timeline::{EventKind, TimelineEvent};
+use kingbus_api::timeline::{EventKind, TimelineEvent};
 use serde::Deserialize;
 
 use super::{Port, bad_request, node_refusal};

@@ -10,8 +10,8 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::base::budget::{Budget, Share};
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::budget::{Budget, Share};
 use tokio::sync::Semaphore;
 
 use super::auth::is_open;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::response::Response;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::status::{MemberStatus, Status};
-use kingbus_core::base::types::NodeId;
-use kingbus_core::log::members::MemberChange;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::status::{MemberStatus, Status};
+use kingbus_base::types::NodeId;
+use kingbus_log::members::MemberChange;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::info;

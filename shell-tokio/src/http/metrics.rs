@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use kingbus_core::api::alert::AlertStatus;
-use kingbus_core::api::report::NodeReport;
-use kingbus_core::api::states::{NodeRole, SourceState};
-use kingbus_core::api::status::{DiskStatus, Status};
+use kingbus_api::alert::AlertStatus;
+use kingbus_api::report::NodeReport;
+use kingbus_api::states::{NodeRole, SourceState};
+use kingbus_api::status::{DiskStatus, Status};
 
 use crate::metrics::counters::{
     ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVED_BYTES, ArchiveGauges, CACHE_BYTES, CLIENTS,
@@ -490,7 +490,7 @@ mod tests {
             },
             "sinks": [{
                 "name": "etl", "destination": "", "state": "running", "lag_transactions": 3,
-                "report": kingbus_core::api::cdc::SinkReport::default(),
+                "report": kingbus_api::cdc::SinkReport::default(),
             }],
             "disconnected_replicas": [
                 { "server_id": 8, "uuid": "", "client": "", "node": 1, "disconnected_s": 70 },

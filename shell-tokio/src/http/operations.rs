@@ -7,8 +7,8 @@ use axum::Json;
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::states::OperationState;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::states::OperationState;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 

@@ -4,9 +4,9 @@ use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::Response;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::failover::{Request, judge_test};
-use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_failover::{Request, judge_test};
+use kingbus_log::state::catalog::SourceDefinition;
 use serde::Deserialize;
 use tracing::warn;
 

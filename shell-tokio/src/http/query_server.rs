@@ -2,9 +2,9 @@
 
 use axum::Json;
 use axum::response::Response;
-use kingbus_core::api::cdc::QueryServerStatus;
-use kingbus_core::log::state::catalog::Catalog;
-use kingbus_core::log::state::cdc::{CdcChange, QueryServer};
+use kingbus_api::cdc::QueryServerStatus;
+use kingbus_log::state::catalog::Catalog;
+use kingbus_log::state::cdc::{CdcChange, QueryServer};
 use serde::{Deserialize, Serialize};
 
 use super::errors::Failure;

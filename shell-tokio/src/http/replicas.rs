@@ -3,8 +3,8 @@
 use axum::Json;
 use axum::extract::Path;
 use axum::response::Response;
-use kingbus_core::api::report::ReplicaReport;
-use kingbus_core::api::status::Status;
+use kingbus_api::report::ReplicaReport;
+use kingbus_api::status::Status;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 

@@ -5,11 +5,11 @@ use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::search::{FoundTransaction, SearchKey};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::binlog::scn::Scn;
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::search::{FoundTransaction, SearchKey};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
 use super::binlogs::Place;

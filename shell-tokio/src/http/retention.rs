@@ -2,9 +2,7 @@
 
 use axum::Json;
 use axum::response::Response;
-use kingbus_core::api::retention::{
-    GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits, LimitsChange,
-};
+use kingbus_api::retention::{GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits, LimitsChange};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 

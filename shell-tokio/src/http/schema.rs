@@ -5,9 +5,9 @@ use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::schema::KnownTable;
-use kingbus_core::rows::Selection;
+use kingbus_api::refusal::Refusal;
+use kingbus_api::schema::KnownTable;
+use kingbus_rows::Selection;
 use serde::Deserialize;
 use tracing::info;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::response::Response;
-use kingbus_core::api::status::Status;
-use kingbus_core::api::streams::{DEFAULT, Overview, StreamState};
+use kingbus_api::status::Status;
+use kingbus_api::streams::{DEFAULT, Overview, StreamState};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -3,15 +3,15 @@
 use axum::Json;
 use axum::extract::Path;
 use axum::response::Response;
-use kingbus_core::api::cdc::SinkStatus;
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::sink_settings::SinkSettings;
-use kingbus_core::api::stream_position::{Job, Progress, StreamPosition};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::state::catalog::Catalog;
-use kingbus_core::log::state::cdc::{CdcChange, Checkpoint, SinkChange};
-use kingbus_core::sink::{Config, check_name, merge};
+use kingbus_api::cdc::SinkStatus;
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::sink_settings::SinkSettings;
+use kingbus_api::stream_position::{Job, Progress, StreamPosition};
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::catalog::Catalog;
+use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange};
+use kingbus_sink::{Config, check_name, merge};
 use serde::{Deserialize, Serialize};
 
 use super::errors::Failure;

@@ -3,13 +3,13 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::failover::judge_test;
+use kingbus_api::refusal::Refusal;
+use kingbus_failover::judge_test;
 
-use kingbus_core::api::status::{SourceStatus, Status};
-use kingbus_core::log::state::catalog::Catalog;
-use kingbus_core::protocol::encryption::PublicKey;
-use kingbus_core::source::settings::SourceChange;
+use kingbus_api::status::{SourceStatus, Status};
+use kingbus_log::state::catalog::Catalog;
+use kingbus_protocol::encryption::PublicKey;
+use kingbus_source::settings::SourceChange;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use axum::{Extension, Json};
-use kingbus_core::api::alert::{AlertStatus, Kind};
-use kingbus_core::api::status::Status;
-use kingbus_core::api::streams::Overview;
+use kingbus_api::alert::{AlertStatus, Kind};
+use kingbus_api::status::Status;
+use kingbus_api::streams::Overview;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 

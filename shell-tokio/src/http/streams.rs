@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Path;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::streams::{Overview, StreamOverview};
-use kingbus_core::base::types::NodeId;
-use kingbus_core::host::{NodeChoice, View};
-use kingbus_core::log::members::configured;
-use kingbus_core::log::state::catalog::Catalog;
-use kingbus_core::log::state::streams::{RegistryChange, Stream, StreamChange};
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::streams::{Overview, StreamOverview};
+use kingbus_base::types::NodeId;
+use kingbus_host::{NodeChoice, View};
+use kingbus_log::members::configured;
+use kingbus_log::state::catalog::Catalog;
+use kingbus_log::state::streams::{RegistryChange, Stream, StreamChange};
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use kingbus_core::api::completeness::Completeness;
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::search::{FoundTransaction, SearchKey};
-use kingbus_core::api::status::Status;
-use kingbus_core::archive::{Manifest, RetainedStart, TimeSearch, Transaction};
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::state::commit_times::CommitTimes;
+use kingbus_api::completeness::Completeness;
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::search::{FoundTransaction, SearchKey};
+use kingbus_api::status::Status;
+use kingbus_archive::{Manifest, RetainedStart, TimeSearch, Transaction};
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::commit_times::CommitTimes;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::extract::{Query, Request};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
-use kingbus_core::log::state::consumers::ARCHIVE;
+use kingbus_log::state::consumers::ARCHIVE;
 use tokio::time::Instant;
 use tracing::warn;
 

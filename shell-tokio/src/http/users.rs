@@ -4,12 +4,12 @@ use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
-use kingbus_core::base::text::printable;
-use kingbus_core::protocol::account_name;
-use kingbus_core::protocol::accounts::{
+use kingbus_base::text::printable;
+use kingbus_protocol::account_name;
+use kingbus_protocol::accounts::{
     Account, AccountChange, AccountOperation, AllAccounts, PasswordHash, Privileges, Requires,
 };
-use kingbus_core::protocol::auth::{Password, Plugin};
+use kingbus_protocol::auth::{Password, Plugin};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
@@ -222,7 +222,7 @@ fn altered(
 }
 
 fn kept(plugin: Plugin, password: &str) -> Result<PasswordHash, String> {
-    kingbus_core::protocol::auth::crypt::check_length(password.as_bytes())?;
+    kingbus_protocol::auth::crypt::check_length(password.as_bytes())?;
     match password.is_empty() {
         true => {
             Err("password: must not be empty, because anyone could then read the binlog".to_owned())

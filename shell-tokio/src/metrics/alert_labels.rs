@@ -6,7 +6,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use kingbus_core::api::alert::AlertStatus;
+use kingbus_api::alert::AlertStatus;
 use tokio::time::Instant;
 
 /// The numbers in a text are refreshed after this long.
@@ -51,7 +51,7 @@ fn is_similar(a: &AlertStatus, b: &AlertStatus) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::api::alert::{Alert, Kind};
+    use kingbus_api::alert::{Alert, Kind};
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kingbus_core::api::status::Status;
+use kingbus_api::status::Status;
 use serde::Serialize;
 
 /// One hour of samples, each under 100 bytes.

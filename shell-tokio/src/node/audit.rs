@@ -3,8 +3,8 @@
 //! Each port runs a client's request [`on_behalf_of`] that client. Requests of background tasks have no
 //! actor, and are not recorded.
 
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::node::io::{Action, AdminInput};
+use kingbus_api::refusal::Refusal;
+use kingbus_node::io::{Action, AdminInput};
 use tokio::time::Instant;
 
 use super::journal::Journal;

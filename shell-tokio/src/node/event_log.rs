@@ -1,7 +1,7 @@
 //! Writes a server log line for each of the node's events that matters to a DBA.
 
-use kingbus_core::api::states::{DiskState, SourceState};
-use kingbus_core::node::io::Event;
+use kingbus_api::states::{DiskState, SourceState};
+use kingbus_node::io::Event;
 use tracing::{error, info, warn};
 
 /// Returns the span that names a stream in its log lines, at every log level.

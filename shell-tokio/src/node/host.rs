@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use kingbus_core::base::buffers::Buffers;
-use kingbus_core::base::types::NodeId;
-use kingbus_core::host::Host;
+use kingbus_base::buffers::Buffers;
+use kingbus_base::types::NodeId;
+use kingbus_host::Host;
 use tokio::sync::Notify;
 
 use crate::node::logins::Logins;

@@ -6,8 +6,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use kingbus_core::base::types::StreamId;
-use kingbus_core::binlog::gtid::Uuid;
+use kingbus_base::types::StreamId;
+use kingbus_binlog::gtid::Uuid;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 

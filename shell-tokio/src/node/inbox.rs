@@ -1,6 +1,6 @@
 //! Queues inputs for the node.
 
-use kingbus_core::node::io::{AdminInput, DiskInput, Input, PeerInput, ReplicaInput, SourceInput};
+use kingbus_node::io::{AdminInput, DiskInput, Input, PeerInput, ReplicaInput, SourceInput};
 use tokio::sync::mpsc;
 
 /// Capacity of the input queue. Senders wait when it is full.

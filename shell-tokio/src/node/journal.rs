@@ -7,11 +7,11 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::api::timeline::{EVENTS_MAX, NewEvent, Timeline, TimelineEvent, TimelineMessage};
-use kingbus_core::base::types::NodeId;
-use kingbus_core::node::io::{AdminInput, Event};
-use kingbus_core::node::timeline::Observer;
+use kingbus_api::status::Status;
+use kingbus_api::timeline::{EVENTS_MAX, NewEvent, Timeline, TimelineEvent, TimelineMessage};
+use kingbus_base::types::NodeId;
+use kingbus_node::io::{AdminInput, Event};
+use kingbus_node::timeline::Observer;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tracing::warn;
@@ -217,8 +217,8 @@ fn write(file: &StateFile, events: &[TimelineEvent], replaces: bool) -> Result<(
 mod tests {
     use std::fs;
 
-    use kingbus_core::api::alert::Severity;
-    use kingbus_core::api::timeline::{EVENTS_PER_KIND_MAX, EventKind};
+    use kingbus_api::alert::Severity;
+    use kingbus_api::timeline::{EVENTS_PER_KIND_MAX, EventKind};
 
     use super::*;
 

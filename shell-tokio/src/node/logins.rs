@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::log::state::failover_state::Server;
-use kingbus_core::source::{Failure, LoginBackoff};
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::failover_state::Server;
+use kingbus_source::{Failure, LoginBackoff};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::Instant;
 

@@ -14,10 +14,10 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use kingbus_core::log::Recovered;
-use kingbus_core::node::io::{Effect, Input};
-use kingbus_core::node::recording::Recorder;
-use kingbus_core::node::{Config, Node};
+use kingbus_log::Recovered;
+use kingbus_node::io::{Effect, Input};
+use kingbus_node::recording::Recorder;
+use kingbus_node::{Config, Node};
 use tracing::{info, warn};
 
 use crate::config::Record;
@@ -180,10 +180,10 @@ fn write(file: File, path: &Path, frames: &Receiver<Bytes>, waiting: &AtomicU64)
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::base::types::NodeId;
-    use kingbus_core::binlog::gtid::Uuid;
-    use kingbus_core::log::members::{Member, Members};
-    use kingbus_core::node::recording::{Part, RecordingReader};
+    use kingbus_base::types::NodeId;
+    use kingbus_binlog::gtid::Uuid;
+    use kingbus_log::members::{Member, Members};
+    use kingbus_node::recording::{Part, RecordingReader};
 
     use super::*;
 
@@ -201,7 +201,7 @@ mod tests {
             recent_rows_max: 16,
             limits: Default::default(),
             options: Default::default(),
-            supported_version: kingbus_core::base::version::Version::LAST,
+            supported_version: kingbus_base::version::Version::LAST,
         }
     }
 

@@ -5,8 +5,8 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::node::members::rejoin::configured;
+use kingbus_base::types::NodeId;
+use kingbus_node::members::rejoin::configured;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kingbus_core::api::status::Status;
+use kingbus_api::status::Status;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::handle::NodeHandle;

@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use kingbus_core::node::io::Serving;
+use kingbus_node::io::Serving;
 use tokio::sync::Notify;
 
 /// The error that clients get until the log is open.

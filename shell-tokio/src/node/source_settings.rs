@@ -1,9 +1,9 @@
 //! Changes the source's settings on behalf of HTTP, SQL and the configuration file.
 
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::state::catalog::{Catalog, SourceDefinition};
-use kingbus_core::source::settings::{NamedSettings, SourceChange};
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::catalog::{Catalog, SourceDefinition};
+use kingbus_source::settings::{NamedSettings, SourceChange};
 use tracing::warn;
 
 use super::handle::NodeHandle;

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use kingbus_core::node::io::Event;
+use kingbus_node::io::Event;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -101,7 +101,7 @@ impl Subscription {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use kingbus_core::api::states::NodeRole;
+    use kingbus_api::states::NodeRole;
 
     use super::*;
 

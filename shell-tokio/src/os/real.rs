@@ -13,8 +13,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::serve::Listener;
 use bytes::Bytes;
-use kingbus_core::base::buffers::BLOCK_BYTES;
-use kingbus_core::node::links::TcpSample;
+use kingbus_base::buffers::BLOCK_BYTES;
+use kingbus_node::links::TcpSample;
 use rand::distr::{Distribution, StandardUniform};
 use rustix::fs::{FallocateFlags, Mode, OFlags};
 use rustix::io::Errno;

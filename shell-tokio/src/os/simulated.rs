@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::serve::Listener;
-use kingbus_core::node::links::TcpSample;
+use kingbus_node::links::TcpSample;
 use object_store::ObjectStore;
 use rand::distr::{Distribution, StandardUniform};
 use rand::rngs::StdRng;

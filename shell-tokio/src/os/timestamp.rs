@@ -3,9 +3,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub use kingbus_core::api::input::time::format as text;
-use kingbus_core::api::input::time::{self, Clock};
-use kingbus_core::api::input::zone::Zone;
+pub use kingbus_api::input::time::format as text;
+use kingbus_api::input::time::{self, Clock};
+use kingbus_api::input::zone::Zone;
 
 /// Returns the current time, formatted by [`text`].
 pub fn now() -> String {

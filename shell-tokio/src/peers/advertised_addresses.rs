@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::log::members::ADDRESS_BYTES_MAX;
+use kingbus_base::types::NodeId;
+use kingbus_log::members::ADDRESS_BYTES_MAX;
 
 /// Maximum number of remembered peers.
 const CALLERS_MAX: usize = 64;

@@ -11,9 +11,9 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
-use kingbus_core::log::members::Members;
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_log::members::Members;
 use rustls::client::{Resumption, verify_server_name};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, ServerName};

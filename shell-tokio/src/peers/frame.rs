@@ -15,10 +15,10 @@ use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kingbus_core::base::buffers::Buffers;
-use kingbus_core::base::checksum::crc32c_append;
-use kingbus_core::node::envelope::MESSAGE_ENTRIES_MAX;
-use kingbus_core::node::links::{Channel, SHORT_FRAME_BYTES_MAX, SILENT_MS};
+use kingbus_base::buffers::Buffers;
+use kingbus_base::checksum::crc32c_append;
+use kingbus_node::envelope::MESSAGE_ENTRIES_MAX;
+use kingbus_node::links::{Channel, SHORT_FRAME_BYTES_MAX, SILENT_MS};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 

@@ -14,8 +14,8 @@
 
 use std::sync::Arc;
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::binlog::gtid::Uuid;
+use kingbus_base::types::NodeId;
+use kingbus_binlog::gtid::Uuid;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::encryption::Encryption;

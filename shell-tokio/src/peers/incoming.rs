@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Buf as _;
-use kingbus_core::base::buffers::Buffers;
-use kingbus_core::base::types::{NodeId, StreamId};
-use kingbus_core::log::members::configured;
-use kingbus_core::node::envelope::Envelope;
-use kingbus_core::node::io::PeerInput;
+use kingbus_base::buffers::Buffers;
+use kingbus_base::types::{NodeId, StreamId};
+use kingbus_log::members::configured;
+use kingbus_node::envelope::Envelope;
+use kingbus_node::io::PeerInput;
 use tokio::io::BufReader;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::unconstrained;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::log::members::configured;
-use kingbus_core::node::links::{Channel, LinkState, Meter, TcpSample};
+use kingbus_base::types::NodeId;
+use kingbus_log::members::configured;
+use kingbus_node::links::{Channel, LinkState, Meter, TcpSample};
 use tokio::time::Instant;
 
 /// The meters of the peers that have an open connection.

@@ -21,11 +21,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
-use kingbus_core::log::members::Members;
-use kingbus_core::node::envelope::{Envelope, Frame};
-use kingbus_core::node::members::rejoin::{REJOIN_STEP, configured};
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_log::members::Members;
+use kingbus_node::envelope::{Envelope, Frame};
+use kingbus_node::members::rejoin::{REJOIN_STEP, configured};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tracing::Instrument as _;

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_core::base::types::NodeId;
-use kingbus_core::node::envelope::{Body, Frame};
-use kingbus_core::node::links::IDLE_MS_MAX;
+use kingbus_base::types::NodeId;
+use kingbus_node::envelope::{Body, Frame};
+use kingbus_node::links::IDLE_MS_MAX;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};

@@ -12,11 +12,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_core::base::types::{NodeId, StreamId};
-use kingbus_core::log::members::configured;
-use kingbus_core::log::state::streams::Addresses;
-use kingbus_core::node::envelope::{Body, Envelope, Frame};
-use kingbus_core::node::links::{BulkOrder, SHORT_FRAME_BYTES_MAX};
+use kingbus_base::types::{NodeId, StreamId};
+use kingbus_log::members::configured;
+use kingbus_log::state::streams::Addresses;
+use kingbus_node::envelope::{Body, Envelope, Frame};
+use kingbus_node::links::{BulkOrder, SHORT_FRAME_BYTES_MAX};
 use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::time::Instant;
 

@@ -1,9 +1,9 @@
 //! Tests the connections between nodes.
 
-use kingbus_core::base::types::Index;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::members::Member;
-use kingbus_core::node::io::{Input, PeerInput};
+use kingbus_base::types::Index;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::members::Member;
+use kingbus_node::io::{Input, PeerInput};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tokio::net::TcpListener;
 use tokio::time::timeout;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::source::number;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_source::number;
 use tokio::time::{Instant, sleep};
 
 use super::sql_client::SqlClient;

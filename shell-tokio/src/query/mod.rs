@@ -8,11 +8,11 @@ pub mod sql_client;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::server::{UpstreamLogin, password_probes};
-use kingbus_core::source::Reply;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_server::{UpstreamLogin, password_probes};
+use kingbus_source::Reply;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::api::cdc::{CdcReport, QueryServerHealth};
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::node::io::Event;
+use kingbus_api::cdc::{CdcReport, QueryServerHealth};
+use kingbus_api::refusal::Refusal;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_node::io::Event;
 use tokio::time::Instant;
 
 use super::{QuerySession, not_configured, position};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use kingbus_core::api::completeness::Completeness;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::Coordinate;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_api::completeness::Completeness;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::status::Status;
+use kingbus_base::types::Coordinate;
+use kingbus_binlog::gtid::GtidSet;
 use tokio::time::Instant;
 
 use crate::archive::Archive;

@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use kingbus_core::binlog::Flavor;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::protocol::auth::Password;
-use kingbus_core::protocol::encryption::SslMode;
-use kingbus_core::rows::snapshot::Rows;
-use kingbus_core::server::UpstreamLogin;
-use kingbus_core::source::{Client, ClientOutput, Failure, Reply, SESSION_SETUP, Settings};
+use kingbus_binlog::Flavor;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_protocol::auth::Password;
+use kingbus_protocol::encryption::SslMode;
+use kingbus_rows::snapshot::Rows;
+use kingbus_server::UpstreamLogin;
+use kingbus_source::{Client, ClientOutput, Failure, Reply, SESSION_SETUP, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 

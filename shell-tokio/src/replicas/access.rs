@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use kingbus_core::protocol::auth::Password;
-use kingbus_core::protocol::compression::Algorithms;
-use kingbus_core::server::{Account, StoredAccounts, Tls};
+use kingbus_protocol::auth::Password;
+use kingbus_protocol::compression::Algorithms;
+use kingbus_server::{Account, StoredAccounts, Tls};
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::Replicas;

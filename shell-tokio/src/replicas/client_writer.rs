@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use kingbus_core::base::types::Slice;
-use kingbus_core::node::config::REPLICA_DRAINED_BYTES;
-use kingbus_core::node::io::ReplicaEffect;
-use kingbus_core::server::Session;
+use kingbus_base::types::Slice;
+use kingbus_node::config::REPLICA_DRAINED_BYTES;
+use kingbus_node::io::ReplicaEffect;
+use kingbus_server::Session;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{Mutex, MutexGuard, oneshot};
@@ -226,14 +226,14 @@ pub(super) mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use kingbus_core::base::checksum::crc32c;
-    use kingbus_core::base::types::{Index, ReplicaId, SegmentId, Span, Term};
-    use kingbus_core::binlog::gtid::Uuid;
-    use kingbus_core::log::{Kind, RECORD_HEADER_LEN, RecordHeader};
-    use kingbus_core::protocol::auth::{Password, Plugin, scramble};
-    use kingbus_core::protocol::compression::Algorithms;
-    use kingbus_core::protocol::packet::write_packet;
-    use kingbus_core::server::{Account, Greeting, Identity, Input, Output, Tls};
+    use kingbus_base::checksum::crc32c;
+    use kingbus_base::types::{Index, ReplicaId, SegmentId, Span, Term};
+    use kingbus_binlog::gtid::Uuid;
+    use kingbus_log::{Kind, RECORD_HEADER_LEN, RecordHeader};
+    use kingbus_protocol::auth::{Password, Plugin, scramble};
+    use kingbus_protocol::compression::Algorithms;
+    use kingbus_protocol::packet::write_packet;
+    use kingbus_server::{Account, Greeting, Identity, Input, Output, Tls};
     use socket2::SockRef;
     use tokio::io::AsyncReadExt;
     use tokio::time::timeout;

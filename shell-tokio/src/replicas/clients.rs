@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_core::server::{Client, ClientDump, Clients as Known, Registration};
+use kingbus_server::{Client, ClientDump, Clients as Known, Registration};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;

@@ -4,17 +4,17 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::dump_errors::{DumpError, FATAL_ERROR_READING_BINLOG};
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::search::SearchKey;
-use kingbus_core::base::budget::{Reservation, Share};
-use kingbus_core::base::types::{Coordinate, ReplicaId};
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
-use kingbus_core::node::io::{ReplicaEffect, ReplicaInput};
-use kingbus_core::rows::resume;
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::{DumpError, FATAL_ERROR_READING_BINLOG};
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::search::SearchKey;
+use kingbus_base::budget::{Reservation, Share};
+use kingbus_base::types::{Coordinate, ReplicaId};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_node::config::REPLICA_CREDIT_BYTES;
+use kingbus_node::io::{ReplicaEffect, ReplicaInput};
+use kingbus_rows::resume;
 use tokio::sync::{oneshot, watch};
 
 use super::Registry;

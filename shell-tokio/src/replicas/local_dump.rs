@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::base::budget::Share;
-use kingbus_core::base::types::{ReplicaId, Slice, Span};
-use kingbus_core::binlog::event::FileExtractor;
-use kingbus_core::node::io::ReplicaEffect;
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::DumpError;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::budget::Share;
+use kingbus_base::types::{ReplicaId, Slice, Span};
+use kingbus_binlog::event::FileExtractor;
+use kingbus_node::io::ReplicaEffect;
 
 use super::client_writer;
 use super::feed::{Feed, Feeds};

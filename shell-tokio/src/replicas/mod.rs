@@ -23,10 +23,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use kingbus_core::base::budget::Budget;
-use kingbus_core::base::types::ReplicaId;
-use kingbus_core::node::io::{ReplicaEffect, Serving};
-use kingbus_core::server::{Greeting, Identity, ServerKey, StoredAccounts};
+use kingbus_base::budget::Budget;
+use kingbus_base::types::ReplicaId;
+use kingbus_node::io::{ReplicaEffect, Serving};
+use kingbus_server::{Greeting, Identity, ServerKey, StoredAccounts};
 use tokio::sync::{OnceCell, Semaphore, SetOnce, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -311,7 +311,7 @@ impl Port {
             hostname: self.place.0.clone(),
             port: self.place.1,
             connection_id,
-            scramble: kingbus_core::protocol::auth::nonce(os::random()),
+            scramble: kingbus_protocol::auth::nonce(os::random()),
             seed: os::random(),
             compression: access.compression.clone(),
             tls: access.tls,
@@ -338,11 +338,11 @@ fn prepare(stream: &TcpStream) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::binlog::gtid::Uuid;
-    use kingbus_core::protocol::auth::{Password, Plugin, scramble};
-    use kingbus_core::protocol::compression::Algorithms;
-    use kingbus_core::protocol::packet::write_packet;
-    use kingbus_core::server::{Account, Tls};
+    use kingbus_binlog::gtid::Uuid;
+    use kingbus_protocol::auth::{Password, Plugin, scramble};
+    use kingbus_protocol::compression::Algorithms;
+    use kingbus_protocol::packet::write_packet;
+    use kingbus_server::{Account, Tls};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::task::JoinHandle;
     use tokio::time::timeout;
@@ -418,7 +418,7 @@ mod tests {
         write_packet(&mut packet, &mut 1, &login);
         stream.write_all(&packet).await.expect("written");
         let mut last = payload(&mut stream).await;
-        if last == kingbus_core::protocol::auth::FAST_AUTH_OK {
+        if last == kingbus_protocol::auth::FAST_AUTH_OK {
             last = payload(&mut stream).await;
         }
         (stream, last)

@@ -4,11 +4,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::api::gtid_position;
-use kingbus_core::archive::{Manifest, Next, Replay, RetainedStart};
-use kingbus_core::base::budget::Reservation;
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::DumpError;
+use kingbus_api::gtid_position;
+use kingbus_archive::{Manifest, Next, Replay, RetainedStart};
+use kingbus_base::budget::Reservation;
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 

@@ -7,8 +7,8 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_core::base::types::Slice;
-use kingbus_core::server::{Extent, Packets};
+use kingbus_base::types::Slice;
+use kingbus_server::{Extent, Packets};
 use tokio::io::AsyncWrite;
 use tokio::time::timeout;
 
@@ -137,7 +137,7 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use std::sync::atomic::Ordering;
 
-    use kingbus_core::base::types::{SegmentId, Span};
+    use kingbus_base::types::{SegmentId, Span};
     use tokio::io::AsyncReadExt;
 
     use super::super::outbox::tests::connection;

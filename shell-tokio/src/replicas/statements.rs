@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::base::budget::Share;
-use kingbus_core::base::types::Coordinate;
-use kingbus_core::node::io::ListedFile;
-use kingbus_core::protocol::accounts::AccountOperation;
-use kingbus_core::protocol::encryption::SslMode;
-use kingbus_core::server::{
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::DumpError;
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::budget::Share;
+use kingbus_base::types::Coordinate;
+use kingbus_node::io::ListedFile;
+use kingbus_protocol::accounts::AccountOperation;
+use kingbus_protocol::encryption::SslMode;
+use kingbus_server::{
     EventRows, Events, FileSize, NewSource, NodeReply, NodeRequest, USER_LIMIT_REACHED,
 };
-use kingbus_core::source::number;
+use kingbus_source::number;
 use tokio::time::Instant;
 use tracing::info;
 

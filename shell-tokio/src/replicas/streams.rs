@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use kingbus_core::api::streams::DEFAULT;
-use kingbus_core::host::Absence;
-use kingbus_core::server::{Account, Greeting, Identity};
+use kingbus_api::streams::DEFAULT;
+use kingbus_host::Absence;
+use kingbus_server::{Account, Greeting, Identity};
 use tracing::Span;
 
 use super::access::Access;

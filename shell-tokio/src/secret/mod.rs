@@ -9,7 +9,7 @@ use std::iter;
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use hmac::{Hmac, Mac};
-use kingbus_core::base::sealed::Sealed;
+use kingbus_base::sealed::Sealed;
 use sha2::Sha256;
 use zeroize::Zeroizing;
 

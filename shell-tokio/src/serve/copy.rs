@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kingbus_core::host::Share;
-use kingbus_core::node::io::DiskInput;
+use kingbus_host::Share;
+use kingbus_node::io::DiskInput;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tracing::info;
 

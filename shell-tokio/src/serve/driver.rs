@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::base::types::TICK_MS;
-use kingbus_core::node::io::{Effect, Event, Input, PeerInput};
-use kingbus_core::node::links::LINK_TICKS;
-use kingbus_core::node::{Node, Ticker};
-use kingbus_core::server::StoredAccounts;
+use kingbus_base::types::TICK_MS;
+use kingbus_node::io::{Effect, Event, Input, PeerInput};
+use kingbus_node::links::LINK_TICKS;
+use kingbus_node::{Node, Ticker};
+use kingbus_server::StoredAccounts;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 

@@ -5,13 +5,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kingbus_core::api::streams::CopyStatus;
-use kingbus_core::base::types::{NodeId, StreamId};
-use kingbus_core::host::{
-    Action, CopyId, CopyState, Endpoints, Observation, ROUND_MS, Report, Saved,
-};
-use kingbus_core::log::state::streams::Addresses;
-use kingbus_core::node::io::AdminInput;
+use kingbus_api::streams::CopyStatus;
+use kingbus_base::types::{NodeId, StreamId};
+use kingbus_host::{Action, CopyId, CopyState, Endpoints, Observation, ROUND_MS, Report, Saved};
+use kingbus_log::state::streams::Addresses;
+use kingbus_node::io::AdminInput;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};

@@ -15,11 +15,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
-use kingbus_core::host::{Host, Saved};
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::node;
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_host::{Host, Saved};
+use kingbus_log::members::{Member, Members};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
@@ -276,10 +275,10 @@ fn peer_tls(config: &Config, keys: &Keys) -> Encryption {
 }
 
 /// Builds the core's configuration for this node.
-pub fn node_config(config: &Config, identity: &Identity) -> node::Config {
+pub fn node_config(config: &Config, identity: &Identity) -> kingbus_node::Config {
     let uuid = identity.server_uuid;
     let [a, b, c, d, e, f, g, h, ..] = uuid.0;
-    node::Config {
+    kingbus_node::Config {
         id: NodeId(config.node()),
         members: initial_members(config),
         cluster: uuid,
@@ -287,11 +286,11 @@ pub fn node_config(config: &Config, identity: &Identity) -> node::Config {
         seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
         opening: os::random(),
         segment_bytes: config.segment_bytes,
-        long_body_bytes: node::config::LONG_BODY_BYTES_DEFAULT,
-        checkpoint_bytes: node::config::CHECKPOINT_BYTES_DEFAULT,
+        long_body_bytes: kingbus_node::config::LONG_BODY_BYTES_DEFAULT,
+        checkpoint_bytes: kingbus_node::config::CHECKPOINT_BYTES_DEFAULT,
         recent_rows_max: match config.stream {
             Some(_) => STREAM_RECENT_ROWS_MAX,
-            None => node::config::RECENT_ROWS_MAX_DEFAULT,
+            None => kingbus_node::config::RECENT_ROWS_MAX_DEFAULT,
         },
         limits: config.limits,
         options: config.options,

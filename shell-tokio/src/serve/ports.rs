@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::api::streams::login_name;
-use kingbus_core::base::budget::Budget;
-use kingbus_core::node::io::Serving;
-use kingbus_core::server::{self, StoredAccounts};
+use kingbus_api::status::Status;
+use kingbus_api::streams::login_name;
+use kingbus_base::budget::Budget;
+use kingbus_node::io::Serving;
+use kingbus_server::StoredAccounts;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -238,8 +238,8 @@ impl StreamPorts {
     }
 }
 
-fn shown(identity: &Identity) -> server::Identity {
-    server::Identity {
+fn shown(identity: &Identity) -> kingbus_server::Identity {
+    kingbus_server::Identity {
         server_id: identity.server_id,
         server_uuid: identity.server_uuid,
     }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::api::alert::Severity;
-use kingbus_core::api::timeline::{EventKind, NewEvent};
-use kingbus_core::log::Recovered;
-use kingbus_core::node::Node;
+use kingbus_api::alert::Severity;
+use kingbus_api::timeline::{EventKind, NewEvent};
+use kingbus_log::Recovered;
+use kingbus_node::Node;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

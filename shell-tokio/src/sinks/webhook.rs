@@ -3,9 +3,9 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use hmac::{Hmac, Mac};
-use kingbus_core::api::sink_settings::SinkSettings;
-use kingbus_core::base::types::Index;
-use kingbus_core::sink::{Failure, Record};
+use kingbus_api::sink_settings::SinkSettings;
+use kingbus_base::types::Index;
+use kingbus_sink::{Failure, Record};
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, Identity, Url};

@@ -1,10 +1,10 @@
 //! Tests the connection to a source and reports what the operator should know before starting the
 //! node.
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::doctor;
-use kingbus_core::source::{Failure, Misconfiguration, Release, mariadb};
+use kingbus_api::facts::SourceFacts;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_node::doctor;
+use kingbus_source::{Failure, Misconfiguration, Release, mariadb};
 
 use crate::config::Config;
 use crate::secret::Keys;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::io::Event;
-use kingbus_core::protocol::compression::CompressionSettings;
-use kingbus_core::source::configured::{self, Decision, Fingerprints, Setting, Store};
+use kingbus_api::refusal::Refusal;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_node::io::Event;
+use kingbus_protocol::compression::CompressionSettings;
+use kingbus_source::configured::{self, Decision, Fingerprints, Setting, Store};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -177,7 +177,7 @@ fn log_ignored(why: &str) {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::log::state::catalog::Start;
+    use kingbus_log::state::catalog::Start;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::process::Stdio;
 use std::time::Duration;
 
-use kingbus_core::failover::{HOOK_TIMEOUT_MS, Hook};
+use kingbus_failover::{HOOK_TIMEOUT_MS, Hook};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt};

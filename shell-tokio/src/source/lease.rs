@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use kingbus_core::base::types::Epoch;
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::io::SourceInput;
-use kingbus_core::source::lease::{Claim, Lease, Permission, Step};
+use kingbus_base::types::Epoch;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_node::io::SourceInput;
+use kingbus_source::lease::{Claim, Lease, Permission, Step};
 
 use tokio::sync::watch;
 use tokio::time::timeout;

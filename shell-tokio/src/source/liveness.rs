@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::source::Failure;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_source::Failure;
 
 use crate::node::logins::Logins;
 use crate::os;

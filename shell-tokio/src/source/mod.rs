@@ -25,13 +25,13 @@ use std::time::Duration;
 
 use bytes::BufMut as _;
 use bytes::BytesMut;
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::io::{SourceEffect, SourceInput};
+use kingbus_base::types::Epoch;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_node::io::{SourceEffect, SourceInput};
 
-use kingbus_core::source::lease::{Claim, Permission};
-use kingbus_core::source::{Failure, Input, Output, Retry, Session, Settings, Window};
+use kingbus_source::lease::{Claim, Permission};
+use kingbus_source::{Failure, Input, Output, Retry, Session, Settings, Window};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval, timeout};
@@ -550,7 +550,7 @@ async fn read(stream: &mut Stream, session: &mut Session, bytes_max: usize) -> i
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::node::io::Input;
+    use kingbus_node::io::Input;
 
     use super::*;
     use crate::node::inbox;

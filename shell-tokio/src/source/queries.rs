@@ -1,11 +1,11 @@
 //! Runs short-lived connections that query a server's state, and deliver no binlog to the node.
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::Flavor;
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::source::{Failure, HeaderReader, Input, Output, Session};
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::Flavor;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_source::{Failure, HeaderReader, Input, Output, Session};
 use tokio::time::timeout;
 
 use super::{

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::log::state::catalog::{Catalog, SourceUpdate};
+use kingbus_log::state::catalog::{Catalog, SourceUpdate};
 use tokio::time::sleep;
 use tracing::{info, warn};
 

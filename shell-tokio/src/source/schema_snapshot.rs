@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::api::status::Status;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::state::schemas::NO_HISTORY;
-use kingbus_core::rows::schema::{
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::schemas::NO_HISTORY;
+use kingbus_rows::schema::{
     Access, Draft, History, Name, Outcome, Read, Reply, Scope, Snapshot, SnapshotError,
 };
-use kingbus_core::source;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::schema_tracker::{SchemaTracker, status, write};
@@ -235,9 +234,11 @@ impl Session<'_> {
             )
         };
         Ok(match reply.map_err(late)?? {
-            source::Reply::Done => Ok(Vec::new()),
-            source::Reply::Rows { rows, .. } => Ok(rows),
-            source::Reply::Error { code, message } => Err(SnapshotError::Server(code, message)),
+            kingbus_source::Reply::Done => Ok(Vec::new()),
+            kingbus_source::Reply::Rows { rows, .. } => Ok(rows),
+            kingbus_source::Reply::Error { code, message } => {
+                Err(SnapshotError::Server(code, message))
+            }
         })
     }
 }

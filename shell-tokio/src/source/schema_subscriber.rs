@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::node::io::Event;
-use kingbus_core::rows::Changes;
-use kingbus_core::rows::schema::definition_wait_ms;
+use kingbus_binlog::scn::Scn;
+use kingbus_node::io::Event;
+use kingbus_rows::Changes;
+use kingbus_rows::schema::definition_wait_ms;
 use tokio::time::Instant;
 
 use super::schema_tracker::SchemaTracker;

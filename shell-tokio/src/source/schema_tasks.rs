@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::api::schema::SchemaReport;
-use kingbus_core::api::states::NodeRole;
-use kingbus_core::api::status::Status;
-use kingbus_core::log::state::schemas::Schemas;
-use kingbus_core::node::io::Event;
-use kingbus_core::rows::schema::{Conditions, Outcome, Schedule, SnapshotError};
+use kingbus_api::schema::SchemaReport;
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::Status;
+use kingbus_log::state::schemas::Schemas;
+use kingbus_node::io::Event;
+use kingbus_rows::schema::{Conditions, Outcome, Schedule, SnapshotError};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 

@@ -3,17 +3,15 @@
 
 use std::sync::Arc;
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::status::Status;
-use kingbus_core::archive::{Manifest, RetainedStart};
-use kingbus_core::base::types::{Index, Span};
-use kingbus_core::base::version::Version;
-use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::schemas::{NewSchemas, Schemas};
-use kingbus_core::rows::resume;
-use kingbus_core::rows::schema::{
-    Draft, History, Lookup, SnapshotError, SourceTraits, Tracker, Update,
-};
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::status::Status;
+use kingbus_archive::{Manifest, RetainedStart};
+use kingbus_base::types::{Index, Span};
+use kingbus_base::version::Version;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::schemas::{NewSchemas, Schemas};
+use kingbus_rows::resume;
+use kingbus_rows::schema::{Draft, History, Lookup, SnapshotError, SourceTraits, Tracker, Update};
 use tokio::sync::Mutex;
 use tracing::warn;
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_log::state::catalog::SourceDefinition;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::failover::mysql::VisitResult;
-use kingbus_core::failover::{Task, TaskResult};
-use kingbus_core::node::io::SourceInput;
+use kingbus_failover::mysql::VisitResult;
+use kingbus_failover::{Task, TaskResult};
+use kingbus_node::io::SourceInput;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use tracing::Instrument as _;

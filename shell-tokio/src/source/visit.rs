@@ -3,12 +3,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use kingbus_core::api::streams::login_name;
-use kingbus_core::failover::mysql::{
+use kingbus_api::streams::login_name;
+use kingbus_failover::mysql::{
     Conversation, Details, Next, Observation, StoreAccount, Visit, VisitResult,
 };
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::protocol::compression::Algorithm;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_protocol::compression::Algorithm;
 use tokio::time::{Instant, timeout_at};
 
 use super::tasks::Permit;

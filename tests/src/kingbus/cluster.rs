@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::GtidSet;
 use serde_json::{Value, json};
 
 use super::{Node, SECRET};

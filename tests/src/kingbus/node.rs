@@ -6,8 +6,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
-use kingbus_core::api::refusal::ErrorCode;
-use kingbus_core::base::version::Version;
+use kingbus_api::refusal::ErrorCode;
+use kingbus_base::version::Version;
 use rustix::process::Signal;
 use serde_json::Value;
 

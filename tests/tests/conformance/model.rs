@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kingbus_core::source::Reply;
 use kingbus_sim::failover::model::{self, Options, Server, SessionId};
+use kingbus_source::Reply;
 use kingbus_tests::mysqld::Version;
 
 use super::player::{Response, Subject};

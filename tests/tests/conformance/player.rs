@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kingbus_core::binlog::gtid::{Gtid, Tsid};
-use kingbus_core::failover::mysql::{
+use kingbus_binlog::gtid::{Gtid, Tsid};
+use kingbus_failover::mysql::{
     Action, Change, ChangeError, Conversation, Details, FOREVER_MS, Next, Observation,
     StoreAccount, Visit,
 };
-use kingbus_core::log::state::intents::SemiSyncSettings;
-use kingbus_core::source::Reply;
+use kingbus_log::state::intents::SemiSyncSettings;
+use kingbus_source::Reply;
 use kingbus_tests::mysqld::Version;
 use kingbus_tests::wait;
 

@@ -7,11 +7,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::failover::mysql::StoreAccount;
-use kingbus_core::protocol::auth::Password;
-use kingbus_core::protocol::encryption::{PublicKey, SslMode};
-use kingbus_core::source::{Client, ClientOutput, Reply, Settings};
+use kingbus_binlog::gtid::Uuid;
+use kingbus_failover::mysql::StoreAccount;
+use kingbus_protocol::auth::Password;
+use kingbus_protocol::encryption::{PublicKey, SslMode};
+use kingbus_source::{Client, ClientOutput, Reply, Settings};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server, Version};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};

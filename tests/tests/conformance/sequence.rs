@@ -1,7 +1,7 @@
 //! Generates sequences: fixed episodes in a random order, with random steps between and within them.
 
-use kingbus_core::failover::mysql::{Action, Threads};
-use kingbus_core::log::state::intents::{Persisted, SemiSyncSettings};
+use kingbus_failover::mysql::{Action, Threads};
+use kingbus_log::state::intents::{Persisted, SemiSyncSettings};
 use kingbus_sim::rng::Rng;
 use kingbus_tests::mysqld::Version;
 

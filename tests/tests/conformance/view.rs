@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_core::failover::mysql::{Channel, Observation};
+use kingbus_failover::mysql::{Channel, Observation};
 use kingbus_tests::mysqld::Version;
 
 /// Values by name.

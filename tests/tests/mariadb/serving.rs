@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_tests::cdc::{Stage, login};
 use kingbus_tests::check::follow;
 use kingbus_tests::load::{self, Load};

@@ -7,8 +7,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kingbus_core::base::buffers::BLOCK_BYTES;
-use kingbus_core::log::{Kind, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
+use kingbus_base::buffers::BLOCK_BYTES;
+use kingbus_log::{Kind, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
 use kingbus_tests::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_tests::disk;
 use kingbus_tests::kingbus::Node;

@@ -12,7 +12,7 @@ use fuser::{
     BackgroundSession, FileAttr, FileType, Filesystem, ReplyAttr, ReplyData, ReplyEmpty,
     ReplyWrite, Request,
 };
-use kingbus_core::base::buffers::BLOCK_BYTES;
+use kingbus_base::buffers::BLOCK_BYTES;
 use kingbus_tests::disk;
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::report;

@@ -233,7 +233,7 @@ fn a_standalone_node_is_repaired_from_the_archive() {
                 corruption_matrix::body(bytes, &header).to_vec(),
             )
         });
-        all.filter(|(_, body)| kingbus_core::log::chunk::Chunk::parse(body).is_ok())
+        all.filter(|(_, body)| kingbus_log::chunk::Chunk::parse(body).is_ok())
             .collect::<Vec<_>>()
     };
     for (nth, (offset, _)) in bodies(&before).iter().enumerate() {

@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version;
 use kingbus_tests::wait;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use kingbus_core::api::streams::Overview;
+use kingbus_api::streams::Overview;
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::scratch::Scratch;

@@ -1,7 +1,7 @@
 //! Models the locks that backup tools take on a whole server.
 
-use kingbus_core::failover::mysql::Lock;
-use kingbus_core::source::Reply;
+use kingbus_failover::mysql::Lock;
+use kingbus_source::Reply;
 
 use super::commits::Work;
 use super::{Server, SessionId, Version, error, syntax_error};

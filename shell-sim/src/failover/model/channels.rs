@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Uuid};
-use kingbus_core::source::Reply;
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_source::Reply;
 
 use super::commits::{Commit, Work};
 use super::{Change, Server, SessionId, Version, error, rows};

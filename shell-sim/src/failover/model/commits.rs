@@ -3,9 +3,9 @@
 //! `SET read_only` needs the global read lock. It waits for running writes and for commits, and new
 //! writes queue behind it. A transaction that is idle does not hold it up, and fails at its commit.
 
-use kingbus_core::binlog::gtid::{Gtid, Tsid};
-use kingbus_core::failover::mysql::Lock;
-use kingbus_core::source::Reply;
+use kingbus_binlog::gtid::{Gtid, Tsid};
+use kingbus_failover::mysql::Lock;
+use kingbus_source::Reply;
 
 use super::variables::{ENABLED, TIMEOUT, WAIT_COUNT, WAIT_NO_REPLICA, WAIT_POINT};
 use super::{Entry, Server, SessionId, error, value};

@@ -17,8 +17,8 @@ mod xa;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_core::binlog::gtid::{Gtid, GtidSet, Uuid};
-use kingbus_core::source::Reply;
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_source::Reply;
 use serde::{Deserialize, Serialize};
 
 pub use self::channels::Channel;

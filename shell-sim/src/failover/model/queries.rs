@@ -1,6 +1,6 @@
 //! Answers the queries that observe a server.
 
-use kingbus_core::source::Reply;
+use kingbus_source::Reply;
 
 use super::commits::Work;
 use super::variables::WAIT_POINT;

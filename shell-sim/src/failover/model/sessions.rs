@@ -1,8 +1,8 @@
 //! Models logins, privileges and the life of a session, which can outlast its connection.
 
-use kingbus_core::binlog::gtid::{Gtid, Uuid};
-use kingbus_core::failover::mysql::Lock;
-use kingbus_core::source::Reply;
+use kingbus_binlog::gtid::{Gtid, Uuid};
+use kingbus_failover::mysql::Lock;
+use kingbus_source::Reply;
 use serde::{Deserialize, Serialize};
 
 use super::commits::Work;

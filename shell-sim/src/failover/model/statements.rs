@@ -1,6 +1,6 @@
 //! Parses statements, and rejects those that a MySQL version does not have.
 
-use kingbus_core::source::Reply;
+use kingbus_source::Reply;
 
 use super::commits::Work;
 use super::{Server, SessionId, Version, error, rows, syntax_error};

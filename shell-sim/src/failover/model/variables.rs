@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_core::source::Reply;
+use kingbus_source::Reply;
 
 use super::commits::Work;
 use super::{Change, Server, SessionId, Version, error, on_off};

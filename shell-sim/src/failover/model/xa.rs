@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::source::Reply;
+use kingbus_source::Reply;
 
 use super::commits::Work;
 use super::variables::WAIT_POINT;

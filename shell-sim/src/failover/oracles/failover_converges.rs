@@ -1,9 +1,9 @@
 //! Guarantee 5: once the faults are over, exactly one server is writable, it is the source, and
 //! semi-sync is as it was. If no server can be the source, a critical alert is raised.
 
-use kingbus_core::api::alert::Severity;
-use kingbus_core::api::states::SourceState;
-use kingbus_core::api::status::Status;
+use kingbus_api::alert::Severity;
+use kingbus_api::states::SourceState;
+use kingbus_api::status::Status;
 
 use super::{World, name};
 use crate::failover::plan::{Restart, What};

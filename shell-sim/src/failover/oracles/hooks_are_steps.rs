@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_core::failover::{Hook, HookEvent};
+use kingbus_failover::{Hook, HookEvent};
 
 use super::{World, name};
 

@@ -11,7 +11,7 @@ mod outcome_is_proved;
 mod tasks_are_current;
 mod write_stalls_are_short;
 
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 use super::Counts;
 use super::model::{Change, Version};

@@ -1,6 +1,6 @@
 //! Guarantee 3: neither the store nor a new source has a transaction that the primary did not have.
 
-use kingbus_core::binlog::gtid::Gtid;
+use kingbus_binlog::gtid::Gtid;
 
 use super::{World, name};
 

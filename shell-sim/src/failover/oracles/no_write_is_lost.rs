@@ -7,8 +7,8 @@
 
 use std::collections::VecDeque;
 
-use kingbus_core::base::types::TICK_MS;
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_base::types::TICK_MS;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 use super::{World, name};
 

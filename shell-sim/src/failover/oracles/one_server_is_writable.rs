@@ -8,9 +8,9 @@
 //! * MySQL 5.7 cannot persist `read_only`, so a fenced server whose option file does not set it comes
 //!   back writable.
 
-use kingbus_core::api::failover::Step;
-use kingbus_core::base::types::TICK_MS;
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_api::failover::Step;
+use kingbus_base::types::TICK_MS;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 use super::{Quirk, World, name};
 

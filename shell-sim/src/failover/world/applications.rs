@@ -1,6 +1,6 @@
 //! Plays the applications: two write to the server that a node names, and one to any that lets it.
 
-use kingbus_core::source::Reply;
+use kingbus_source::Reply;
 
 use super::World;
 use super::servers::APPLICATION;

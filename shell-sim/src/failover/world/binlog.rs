@@ -1,8 +1,8 @@
 //! Encodes a model server's binlog as the events that a dump sends.
 
 use bytes::Bytes;
-use kingbus_core::binlog::event::{make_heartbeat_v2, make_rotate};
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::event::{make_heartbeat_v2, make_rotate};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 use crate::failover::model::Entry;
 use crate::source::events::{EventContext, format_description, previous_gtids, rotate};

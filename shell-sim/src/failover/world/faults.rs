@@ -1,7 +1,7 @@
 //! Starts and ends the faults of the plan.
 
-use kingbus_core::binlog::gtid::{Gtid, Tsid};
-use kingbus_core::node::io::{AdminInput, Input};
+use kingbus_binlog::gtid::{Gtid, Tsid};
+use kingbus_node::io::{AdminInput, Input};
 
 use super::{KINGBUS, World};
 use crate::failover::model::Slots;

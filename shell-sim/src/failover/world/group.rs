@@ -1,6 +1,6 @@
 //! Plays a single-primary replication group, which elects its primary and readmits its members.
 
-use kingbus_core::binlog::gtid::Gtid;
+use kingbus_binlog::gtid::Gtid;
 
 use super::{World, name};
 use crate::failover::model::{Entry, Group};

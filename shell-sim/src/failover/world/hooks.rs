@@ -1,6 +1,6 @@
 //! Plays the operator's hooks, which succeed, fail or hang. A hook outlives the node that started it.
 
-use kingbus_core::failover::{HOOK_TIMEOUT_MS, Hook, HookEvent};
+use kingbus_failover::{HOOK_TIMEOUT_MS, Hook, HookEvent};
 
 use super::World;
 use super::servers::{MYSQL_PORT, semi_sync_variables};

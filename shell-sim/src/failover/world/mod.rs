@@ -18,8 +18,8 @@ mod visits;
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
 
-use kingbus_core::base::types::TICK_MS;
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_base::types::TICK_MS;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 use self::applications::Application;
 use self::faults::Faults;

@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_core::api::failover::Step;
-use kingbus_core::api::states::NodeRole;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::NodeId;
-use kingbus_core::base::version::Version;
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::log::state::index::{Content, IndexOp};
-use kingbus_core::node::config::NodeOptions;
-use kingbus_core::node::envelope::Envelope;
-use kingbus_core::node::io::{
+use kingbus_api::failover::Step;
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::Status;
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_log::members::{Member, Members};
+use kingbus_log::state::index::{Content, IndexOp};
+use kingbus_node::config::NodeOptions;
+use kingbus_node::envelope::Envelope;
+use kingbus_node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Event, Input, PeerInput, Serving,
 };
-use kingbus_core::node::{Config, Node};
-use kingbus_core::source::LoginBackoff;
+use kingbus_node::{Config, Node};
+use kingbus_source::LoginBackoff;
 
 use super::streams::Stream;
 use super::{Process, World};

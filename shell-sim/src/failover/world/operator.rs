@@ -1,11 +1,11 @@
 //! Plays the operator, who configures the cluster and requests the planned switchovers. After the
 //! faults, the operator does what an alert says, and only where kingbus cannot be expected to.
 
-use kingbus_core::api::alert::{AlertStatus, Kind};
-use kingbus_core::api::status::Status;
-use kingbus_core::failover::{Request, Switchover};
-use kingbus_core::log::state::failover_state::{Candidate, FailoverChange};
-use kingbus_core::node::io::{AdminEffect, AdminInput, Input};
+use kingbus_api::alert::{AlertStatus, Kind};
+use kingbus_api::status::Status;
+use kingbus_failover::{Request, Switchover};
+use kingbus_log::state::failover_state::{Candidate, FailoverChange};
+use kingbus_node::io::{AdminEffect, AdminInput, Input};
 
 use super::World;
 use super::servers::{definition, semi_sync_variables};

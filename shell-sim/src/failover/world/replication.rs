@@ -1,6 +1,6 @@
 //! Plays the receiver threads of the servers, which replicate from a node or from another server.
 
-use kingbus_core::binlog::gtid::Gtid;
+use kingbus_binlog::gtid::Gtid;
 
 use super::World;
 use super::servers::{FOREIGN_CHANNEL, NODE_PORT, ROOT};

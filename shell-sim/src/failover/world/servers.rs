@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::failover::mysql::Lock;
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::source::{Failure, Misconfiguration, Reply, Retry};
+use kingbus_base::sealed::Sealed;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_failover::mysql::Lock;
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_source::{Failure, Misconfiguration, Reply, Retry};
 
 use super::World;
 use super::binlog::Binlog;

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::node::io::{Input, SourceEffect, SourceInput};
-use kingbus_core::source::{Assembler, Failure, History};
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_node::io::{Input, SourceEffect, SourceInput};
+use kingbus_source::{Assembler, Failure, History};
 
 use super::{Process, World};
 use crate::failover::model::{SessionId, Version};

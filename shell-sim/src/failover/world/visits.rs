@@ -1,9 +1,9 @@
 //! Plays the shell's part of the reconciler's tasks: permits, time limits, and the statements of a visit.
 
-use kingbus_core::failover::mysql::{Conversation, Next, StoreAccount, VisitResult};
-use kingbus_core::failover::{self, Hook, TaskResult};
-use kingbus_core::node::io::{Input, SourceInput};
-use kingbus_core::source::Reply;
+use kingbus_failover::mysql::{Conversation, Next, StoreAccount, VisitResult};
+use kingbus_failover::{Hook, TaskResult};
+use kingbus_node::io::{Input, SourceInput};
+use kingbus_source::Reply;
 
 use super::servers::NODE_PORT;
 use super::{Process, World, name};
@@ -38,18 +38,23 @@ struct Visit {
 }
 
 impl World {
-    pub(super) fn start_task(&mut self, process: Process, number: u64, task: failover::Task) {
+    pub(super) fn start_task(
+        &mut self,
+        process: Process,
+        number: u64,
+        task: kingbus_failover::Task,
+    ) {
         let (node, id) = (process.node, self.last_event);
         let is_new = self.hosts[node].running.insert(number);
         self.judge_task(node, number, is_new);
         let work = match task {
-            failover::Task::Resolve(_) => unreachable!("no candidate is an SRV name"),
-            failover::Task::Test(_) => unreachable!("the operator tests no settings"),
-            failover::Task::Hook(hook) => {
+            kingbus_failover::Task::Resolve(_) => unreachable!("no candidate is an SRV name"),
+            kingbus_failover::Task::Test(_) => unreachable!("the operator tests no settings"),
+            kingbus_failover::Task::Hook(hook) => {
                 self.in_process(0, process, move |world| world.ask_permit(id));
                 Work::Hook(hook)
             }
-            failover::Task::Visit(definition, visit) => {
+            kingbus_failover::Task::Visit(definition, visit) => {
                 let (server, is_changing) =
                     (self.server_at(&definition.host), visit.change.is_some());
                 let (host, user) = (format!("node{}", node + 1), "replica".to_owned());

@@ -1,10 +1,10 @@
 //! Generates focused schedules. Each profile repeats the operations of one area against a quiet
 //! background, so that they meet each other and the timeouts that a mixed schedule cuts short.
 
-use kingbus_core::base::buffers::CHUNK_BYTES_MAX;
-use kingbus_core::binlog::event::{CHECKSUM_LEN, HEADER_LEN};
-use kingbus_core::protocol::packet::PACKET_BYTES_MAX;
-use kingbus_core::source::WHOLE_EVENT_BYTES_MAX;
+use kingbus_base::buffers::CHUNK_BYTES_MAX;
+use kingbus_binlog::event::{CHECKSUM_LEN, HEADER_LEN};
+use kingbus_protocol::packet::PACKET_BYTES_MAX;
+use kingbus_source::WHOLE_EVENT_BYTES_MAX;
 
 use super::{SOURCE_CUT, archiver, disk, members, misbehavior, target, upstream};
 use crate::rng::Rng;

@@ -10,11 +10,11 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kingbus_core::api::input::duration;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::stream_position::StreamPosition;
-use kingbus_core::base::text::printable;
-use kingbus_core::rows::Format;
+use kingbus_api::input::duration;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::stream_position::StreamPosition;
+use kingbus_base::text::printable;
+use kingbus_rows::Format;
 use serde_json::json;
 
 use self::printer::Printer;

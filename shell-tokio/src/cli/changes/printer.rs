@@ -2,10 +2,10 @@
 
 use std::io::{self, BufRead, Write};
 
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::stream_position::StreamPosition;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::rows::resume::LinePosition;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::stream_position::StreamPosition;
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::resume::LinePosition;
 use serde::Deserialize;
 
 use super::Failure;

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
+use kingbus_api::refusal::{ErrorCode, Refusal};
 
 use super::{Client, Method};
 use crate::cli::progress;

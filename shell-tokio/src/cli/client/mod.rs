@@ -8,7 +8,7 @@ use std::sync::Once;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use reqwest::redirect::Policy;

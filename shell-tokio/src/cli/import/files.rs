@@ -4,12 +4,12 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::archive::{FileScanner, Manifest, ObjectKind, ObjectName};
-use kingbus_core::binlog::event::Checksum;
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::rows::schema::History;
-use kingbus_core::source::number;
+use kingbus_api::facts::SourceFacts;
+use kingbus_archive::{FileScanner, Manifest, ObjectKind, ObjectName};
+use kingbus_binlog::event::Checksum;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_rows::schema::History;
+use kingbus_source::number;
 
 use crate::archive::{ArchiveError, Bucket, Download};
 use crate::cli::archive::{EMPTY, listed, open};

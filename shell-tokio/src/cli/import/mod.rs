@@ -7,8 +7,8 @@ mod offline;
 use std::path::PathBuf;
 
 use clap::Args;
-use kingbus_core::base::version::Version;
-use kingbus_core::source::number;
+use kingbus_base::version::Version;
+use kingbus_source::number;
 use serde_json::json;
 
 use self::files::{File, Files};

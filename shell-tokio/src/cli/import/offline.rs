@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::api::retention::Limits;
-use kingbus_core::api::states::NodeRole;
-use kingbus_core::api::status::Status;
-use kingbus_core::archive::Import;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{Epoch, Index, TICK_MS};
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::log::members::Members;
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::log::state::schemas::NewSchemas;
-use kingbus_core::node::Node;
-use kingbus_core::node::io::{
+use kingbus_api::facts::SourceFacts;
+use kingbus_api::refusal::Refusal;
+use kingbus_api::retention::Limits;
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::Status;
+use kingbus_archive::Import;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{Epoch, Index, TICK_MS};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::members::Members;
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::schemas::NewSchemas;
+use kingbus_node::Node;
+use kingbus_node::io::{
     AdminEffect, AdminInput, DiskInput, Effect, Input, SourceEffect, SourceInput,
 };
 use tokio::sync::mpsc::{self, UnboundedReceiver};

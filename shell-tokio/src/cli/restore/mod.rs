@@ -1,5 +1,5 @@
 //! Implements `kingbus restore`, which brings a server that holds a backup to a point in time and
-//! verifies the result. `kingbus_core::restore` decides the steps.
+//! verifies the result. `kingbus_restore` decides the steps.
 
 mod server_args;
 mod steps;
@@ -11,11 +11,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kingbus_core::api::completeness::Completeness;
-use kingbus_core::api::input::position::Position;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::restore::{self, Progress, Restore, Server, Settings};
+use kingbus_api::completeness::Completeness;
+use kingbus_api::input::position::Position;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_restore::{Progress, Restore, Server, Settings};
 use serde_json::json;
 
 use self::server_args::{ChannelArgs, ServerArgs};
@@ -85,7 +85,7 @@ impl RestoreArgs {
         let server = self.server.definition(&keys)?;
         // Searches and prompts can take long, so each phase has a connection of its own.
         let (executed, local) = session(&server, &keys, &client, |server, local| {
-            restore::check_channels(&server)?;
+            kingbus_restore::check_channels(&server)?;
             Ok((server.observation().executed.clone(), local))
         })?;
         let point = self.point.resolve(&client, &executed)?;
@@ -98,7 +98,7 @@ impl RestoreArgs {
             allows_local_changes: self.allow_local_changes,
         };
         session(&server, &keys, &client, |mut server, _| {
-            restore::check(&mut server, &target, &settings)
+            kingbus_restore::check(&mut server, &target, &settings)
         })?;
         let plan = plan(&server, &point, &point.executed.minus(&executed), &settings)
             + "The checks have created and removed a stopped replication channel, to see the filters.\n";

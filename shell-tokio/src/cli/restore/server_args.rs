@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use kingbus_core::api::dump::user_until;
-use kingbus_core::api::streams::{DEFAULT, login_name};
-use kingbus_core::failover::mysql::StoreAccount;
-use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_api::dump::user_until;
+use kingbus_api::streams::{DEFAULT, login_name};
+use kingbus_failover::mysql::StoreAccount;
+use kingbus_log::state::catalog::SourceDefinition;
 
 use crate::cli::node_args::NodeArgs;
 use crate::cli::option_files::{prompt, secret};

@@ -1,11 +1,11 @@
 //! Implements `kingbus restore-point`, which prints a restore as SQL for an operator to run.
 
 use clap::Args;
-use kingbus_core::api::dump::user_until;
-use kingbus_core::api::input::position::Position;
-use kingbus_core::binlog::Flavor;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::restore::{arrival_guard, guards};
+use kingbus_api::dump::user_until;
+use kingbus_api::input::position::Position;
+use kingbus_binlog::Flavor;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_restore::{arrival_guard, guards};
 use serde_json::json;
 
 use super::target;

@@ -1,11 +1,11 @@
 //! Asks a node for the target of a restore, and for the binlog that leads to it.
 
-use kingbus_core::api::input::position::Position;
-use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::archive::FileScanner;
-use kingbus_core::binlog::gtid::{Gtid, GtidSet};
-use kingbus_core::restore::Target;
-use kingbus_core::source::Release;
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_archive::FileScanner;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_restore::Target;
+use kingbus_source::Release;
 
 use crate::cli::client::{Client, encoded};
 use crate::cli::find::{locate, position_text};

@@ -6,10 +6,10 @@
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use kingbus_core::api::inspection::TableFacts;
-use kingbus_core::base::text::printable;
-use kingbus_core::rows::schema::Name;
-use kingbus_core::rows::undo::{self, Change, OnConflict, Plan, Script};
+use kingbus_api::inspection::TableFacts;
+use kingbus_base::text::printable;
+use kingbus_rows::schema::Name;
+use kingbus_rows::undo::{self, Change, OnConflict, Plan, Script};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;

@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::Args;
-use kingbus_core::api::inspection::TableFacts;
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::base::fingerprint::Fingerprint;
-use kingbus_core::rows::scan::LineBuffer;
-use kingbus_core::rows::undo::{Obstacle, OnConflict, Plan, Script};
+use kingbus_api::inspection::TableFacts;
+use kingbus_api::refusal::Refusal;
+use kingbus_base::fingerprint::Fingerprint;
+use kingbus_rows::scan::LineBuffer;
+use kingbus_rows::undo::{Obstacle, OnConflict, Plan, Script};
 use serde_json::json;
 
 use self::apply::{Journal, Server};

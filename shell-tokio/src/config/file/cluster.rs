@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use kingbus_core::node::members::rejoin::REJOIN_STEP;
+use kingbus_node::members::rejoin::REJOIN_STEP;
 
 use super::ConfigReader;
 use crate::config::sections::ClusterSection;

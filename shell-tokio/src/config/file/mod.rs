@@ -11,13 +11,13 @@ use std::cell::RefCell;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::failover::{HookOptions, LoginRules};
-use kingbus_core::node::config::{
+use kingbus_binlog::gtid::Uuid;
+use kingbus_failover::{HookOptions, LoginRules};
+use kingbus_node::config::{
     AmbiguousKeys, NodeOptions, REPLICA_PASSWORD_BYTES_MAX, SEGMENT_BYTES_DEFAULT,
 };
-use kingbus_core::node::members::rejoin::REJOIN_STEP;
-use kingbus_core::protocol::compression::{Algorithms, CompressionSettings};
+use kingbus_node::members::rejoin::REJOIN_STEP;
+use kingbus_protocol::compression::{Algorithms, CompressionSettings};
 
 use super::sections::{
     AdminSection, File, IdentitySection, OperatorSection, ReplicasSection, SourceSection,

@@ -1,8 +1,8 @@
 //! Reads the top-level keys that are sizes or durations.
 
-use kingbus_core::api::input::{InputError, duration, is_unlimited, size};
-use kingbus_core::api::retention::{GRACE_BYTES_DEFAULT, Limits};
-use kingbus_core::node::config::{AmbiguousKeys, LEARNER_BYTES_S_DEFAULT, SCRUB_S_DEFAULT};
+use kingbus_api::input::{InputError, duration, is_unlimited, size};
+use kingbus_api::retention::{GRACE_BYTES_DEFAULT, Limits};
+use kingbus_node::config::{AmbiguousKeys, LEARNER_BYTES_S_DEFAULT, SCRUB_S_DEFAULT};
 use toml::Value;
 
 use super::ConfigReader;

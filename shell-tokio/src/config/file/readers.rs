@@ -1,8 +1,8 @@
 //! Parses `admin.readers`, the tokens that can only read row changes.
 
-use kingbus_core::api::streams::{DEFAULT, parse_name};
-use kingbus_core::log::state::consumers::ARCHIVE;
-use kingbus_core::rows::Selection;
+use kingbus_api::streams::{DEFAULT, parse_name};
+use kingbus_log::state::consumers::ARCHIVE;
+use kingbus_rows::Selection;
 
 use super::ConfigReader;
 use crate::config::sections::ReaderEntry;

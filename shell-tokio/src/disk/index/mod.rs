@@ -10,11 +10,11 @@ mod volume;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use kingbus_core::base::types::Index as LogIndex;
-use kingbus_core::base::version::Unreadable;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
-use kingbus_core::log::state::search::last_within;
+use kingbus_base::types::Index as LogIndex;
+use kingbus_base::version::Unreadable;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_log::state::search::last_within;
 
 use self::volume::{Items, KINDS, Volume};
 use super::retry::retry_on_emfile;

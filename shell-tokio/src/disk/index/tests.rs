@@ -1,8 +1,8 @@
 //! Tests the index on real files.
 
-use kingbus_core::base::types::{SegmentId, Span, Term};
-use kingbus_core::log::state::applied::Applied;
-use kingbus_core::log::state::index::Content;
+use kingbus_base::types::{SegmentId, Span, Term};
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::index::Content;
 use proptest::prelude::*;
 
 use super::*;

@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use kingbus_core::base::checksum::crc32c;
+use kingbus_base::checksum::crc32c;
 
 use crate::disk::retry::retry_on_emfile;
 use crate::os::read_buffer;

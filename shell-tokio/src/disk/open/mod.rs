@@ -7,12 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kingbus_core::base::types::{Index as LogIndex, SegmentId};
-use kingbus_core::base::version::Version;
-use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::state::index::{Checkpoint, IndexOp, Row};
-use kingbus_core::log::{Corruption, Recovered, Recovery, find_log_start};
-use kingbus_core::node::config::CHECKPOINT_BYTES_DEFAULT;
+use kingbus_base::types::{Index as LogIndex, SegmentId};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::index::{Checkpoint, IndexOp, Row};
+use kingbus_log::{Corruption, Recovered, Recovery, find_log_start};
+use kingbus_node::config::CHECKPOINT_BYTES_DEFAULT;
 use tracing::{info, warn};
 
 use crate::disk::files::{Files, read_at};

@@ -4,13 +4,13 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use kingbus_core::api::states::NodeRole;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::NodeId;
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::node::config::{LONG_BODY_BYTES_DEFAULT, RECENT_ROWS_MAX_DEFAULT};
-use kingbus_core::node::{Config, Node};
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::Status;
+use kingbus_base::types::NodeId;
+use kingbus_log::members::{Member, Members};
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_node::config::{LONG_BODY_BYTES_DEFAULT, RECENT_ROWS_MAX_DEFAULT};
+use kingbus_node::{Config, Node};
 use tokio::sync::oneshot;
 
 use super::*;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use kingbus_core::server::{PACKETS_BUFFER_MIN, Session};
+use kingbus_server::{PACKETS_BUFFER_MIN, Session};
 use tokio::time::{Instant, timeout};
 
 use super::super::client_writer::ClientWriter;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_core::api::streams::DEFAULT;
-use kingbus_core::host::Absence;
-use kingbus_core::server::{Input, Route};
+use kingbus_api::streams::DEFAULT;
+use kingbus_host::Absence;
+use kingbus_server::{Input, Route};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::info;

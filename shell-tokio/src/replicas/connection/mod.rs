@@ -13,11 +13,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::base::types::{Coordinate, ReplicaId};
-use kingbus_core::node::config::REPLICA_DRAINED_BYTES;
-use kingbus_core::node::io::ReplicaEffect;
-use kingbus_core::server::{
+use kingbus_api::dump::DumpRequest;
+use kingbus_base::types::{Coordinate, ReplicaId};
+use kingbus_node::config::REPLICA_DRAINED_BYTES;
+use kingbus_node::io::ReplicaEffect;
+use kingbus_server::{
     ClientDump, IDLE_SECONDS_MAX, Input, Output, RESPONSES_BYTES_MAX, ServerKey, Session,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -453,9 +453,9 @@ mod tests {
     use std::task::{Context, Waker};
 
     use bytes::Bytes;
-    use kingbus_core::base::types::{SegmentId, Slice, Span};
-    use kingbus_core::binlog::gtid::GtidSet;
-    use kingbus_core::node::io::DiskInput;
+    use kingbus_base::types::{SegmentId, Slice, Span};
+    use kingbus_binlog::gtid::GtidSet;
+    use kingbus_node::io::DiskInput;
     use tokio::net::TcpListener;
     use tokio::sync::mpsc;
 

@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 
-use kingbus_core::server::{Input, NodeReply, NodeRequest};
+use kingbus_server::{Input, NodeReply, NodeRequest};
 use tokio::io::AsyncReadExt;
 use tracing::{Instrument as _, info_span};
 

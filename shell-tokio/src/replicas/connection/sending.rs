@@ -1,7 +1,7 @@
 //! Sends events from the log to a client.
 
-use kingbus_core::base::types::{Slice, Span};
-use kingbus_core::server::{PACKETS_BUFFER_MIN, Packets};
+use kingbus_base::types::{Slice, Span};
+use kingbus_server::{PACKETS_BUFFER_MIN, Packets};
 use tokio::time::timeout;
 
 use super::super::client_writer::ClientWriter;

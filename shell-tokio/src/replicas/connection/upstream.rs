@@ -3,10 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use kingbus_core::api::refusal::Refusal;
-use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::server::{Input, Output, PositionOf, UpstreamReply, UpstreamRequest};
-use kingbus_core::source::Reply;
+use kingbus_api::refusal::Refusal;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_server::{Input, Output, PositionOf, UpstreamReply, UpstreamRequest};
+use kingbus_source::Reply;
 use tokio::io::AsyncReadExt;
 
 use super::super::client_writer::ClientWriter;

@@ -8,7 +8,7 @@ use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rsa::{
     OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, OaepPublicEncryptingKey, PublicEncryptingKey,
 };
-use kingbus_core::protocol::auth::{self, AuthError, NONCE_LEN, Password, ServerKey};
+use kingbus_protocol::auth::{self, AuthError, NONCE_LEN, Password, ServerKey};
 use pem::{EncodeConfig, LineEnding, Pem};
 
 const PEM_LABEL: &str = "PUBLIC KEY";
@@ -61,7 +61,7 @@ pub fn check_public_key(pem: &str) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::protocol::auth::{Nonce, encrypt_password};
+    use kingbus_protocol::auth::{Nonce, encrypt_password};
 
     use super::*;
 

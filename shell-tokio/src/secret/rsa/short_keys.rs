@@ -1,7 +1,7 @@
 //! Encrypts for source keys of fewer than 2048 bits, which MySQL accepts and aws-lc does not.
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
-use kingbus_core::protocol::auth::AuthError;
+use kingbus_protocol::auth::AuthError;
 use num_bigint::BigUint;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
 use x509_parser::public_key::PublicKey;
@@ -61,7 +61,7 @@ fn mask(bytes: &mut [u8], seed: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::protocol::auth::Password;
+    use kingbus_protocol::auth::Password;
 
     use super::*;
 

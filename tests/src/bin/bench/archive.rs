@@ -62,7 +62,7 @@ pub fn transfer(arguments: &Arguments, figures: &mut Results) {
             node.log().find(&format!("Archived {last} "))
         });
         figures.add("archive_upload_mbs", "MB/s", rate(bytes, began.elapsed()));
-        cluster.purge(&kingbus_core::source::raised(&last, 1));
+        cluster.purge(&kingbus_source::raised(&last, 1));
         read(&backlog, &cluster.nodes[0], &replica, "bucket", figures);
     }
 }

@@ -1,6 +1,6 @@
 //! Benchmarks a single reader with protocol compression, against a node and against the source.
 
-use kingbus_core::protocol::compression::{Method, ZSTD_LEVEL_DEFAULT};
+use kingbus_protocol::compression::{Method, ZSTD_LEVEL_DEFAULT};
 use kingbus_tests::backlog::{self, Size};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;

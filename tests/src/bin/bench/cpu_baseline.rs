@@ -15,7 +15,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use kingbus_core::base::checksum::crc32c;
+use kingbus_base::checksum::crc32c;
 use kingbus_tests::scratch::Scratch;
 use rustix::fs::{FallocateFlags, OFlags, fallocate};
 use rustix::time::{ClockId, clock_gettime};

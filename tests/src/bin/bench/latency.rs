@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use kingbus_core::binlog::gtid::{Gtid, Tsid, Uuid};
+use kingbus_binlog::gtid::{Gtid, Tsid, Uuid};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load;

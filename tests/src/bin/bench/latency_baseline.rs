@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use kingbus::os;
-use kingbus_core::binlog::gtid::{Gtid, Tsid, Uuid};
+use kingbus_binlog::gtid::{Gtid, Tsid, Uuid};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::process::Process;
 use kingbus_tests::{ports, wait};

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use kingbus_core::node::config::SCRUB_S_DEFAULT;
-use kingbus_core::protocol::compression::{Method, ZSTD_LEVEL_DEFAULT};
+use kingbus_node::config::SCRUB_S_DEFAULT;
+use kingbus_protocol::compression::{Method, ZSTD_LEVEL_DEFAULT};
 use kingbus_tests::backlog::{self, Size};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::failover::median;

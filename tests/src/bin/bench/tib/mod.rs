@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use kingbus_core::binlog::gtid::{GtidSet, Tsid};
+use kingbus_binlog::gtid::{GtidSet, Tsid};
 use kingbus_tests::dump::{Dump, Event};
 use kingbus_tests::kingbus::{Cluster, Node, SERVER_UUID};
 use kingbus_tests::process::Process;

@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use kingbus::disk::{index_directory, log_directory};
-use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::gtid::Uuid;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::gtid::Uuid;
 use kingbus_tests::scratch::cache;
 
 use super::node::LogWriter;

@@ -8,22 +8,22 @@ use std::path::Path;
 use bytes::Bytes;
 use kingbus::disk::index::Index;
 use kingbus::disk::{Files, index_directory, log_directory};
-use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::base::sealed::Sealed;
-use kingbus_core::base::types::{Epoch, NodeId};
-use kingbus_core::binlog::gtid::{GtidSet, Uuid};
-use kingbus_core::log::Recovered;
-use kingbus_core::log::members::{Member, Members};
-use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::log::state::index::IndexOp;
-use kingbus_core::node::config::{
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{Epoch, NodeId};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::Recovered;
+use kingbus_log::members::{Member, Members};
+use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::index::IndexOp;
+use kingbus_node::config::{
     CHECKPOINT_BYTES_DEFAULT, LONG_BODY_BYTES_DEFAULT, RECENT_ROWS_MAX_DEFAULT,
     SEGMENT_BYTES_DEFAULT,
 };
-use kingbus_core::node::io::{
+use kingbus_node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, SourceEffect, SourceInput,
 };
-use kingbus_core::node::{Config, Node};
+use kingbus_node::{Config, Node};
 
 use kingbus_tests::synthetic::{SOURCE, VERSION};
 
@@ -67,7 +67,7 @@ impl LogWriter {
             recent_rows_max: RECENT_ROWS_MAX_DEFAULT,
             limits: Default::default(),
             options: Default::default(),
-            supported_version: kingbus_core::base::version::Version::LAST,
+            supported_version: kingbus_base::version::Version::LAST,
         };
         let mut writing = LogWriter {
             node: Node::new(config, Recovered::default()),
