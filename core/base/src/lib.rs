@@ -10,6 +10,7 @@ pub mod fingerprint;
 pub mod injected;
 pub mod reader;
 pub mod sealed;
+pub mod sql;
 pub mod text;
 pub mod types;
 pub mod version;

@@ -13,7 +13,7 @@
 #![forbid(unsafe_code)]
 
 mod checks;
-mod guards;
+pub mod guards;
 mod mariadb;
 mod run;
 mod server;

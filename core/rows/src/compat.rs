@@ -5,11 +5,11 @@
 use num_bigint::BigInt;
 use time::{Date, Month};
 
-use super::line::Format;
 use super::table::{Column, Kind};
 use super::text::{close, put_base64, put_signed, put_text};
 use super::value::{Written, set_members};
 use super::{geometry, selected};
+use crate::format::Format;
 
 const DAY_US: i64 = 86_400_000_000;
 

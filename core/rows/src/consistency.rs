@@ -3,8 +3,7 @@
 
 use super::charset::Charset;
 use super::table::{Column, Kind};
-use crate::mariadb::Encoding;
-use crate::schema::{self, Family};
+use crate::schema::{self, Encoding, Family};
 
 /// Spatial types by their code in a table map.
 const GEOMETRY_TYPES: [&str; 8] = [

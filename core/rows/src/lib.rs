@@ -15,12 +15,14 @@
 #![forbid(unsafe_code)]
 
 mod blocks;
+mod catch_up;
 mod charset;
 mod compat;
 mod consistency;
 mod debezium_schema;
 mod decimal;
 mod filter;
+mod format;
 mod geometry;
 mod image;
 mod json;
@@ -31,6 +33,7 @@ mod patch;
 pub mod resume;
 mod row;
 pub mod scan;
+mod scanner;
 pub mod schema;
 mod selected;
 pub mod snapshot;
@@ -44,8 +47,9 @@ mod time;
 pub mod undo;
 mod value;
 
+pub use self::format::Format;
+pub use catch_up::CatchUp;
 pub use compat::Decimals;
 pub use filter::{InvalidPattern, Selection, exact_pattern};
 pub use key::RowKey;
-pub use line::Format;
 pub use stream::{Changes, StreamOptions, Unreadable};

@@ -6,37 +6,11 @@ use std::borrow::Cow;
 use kingbus_binlog::event::mariadb::Deflated;
 use kingbus_binlog::gtid::Uuid;
 
-use crate::schema::{Definition, Family};
+use crate::schema::{Definition, Encoding, Family};
 use crate::table::{Column, Kind, MetadataLevel, Table};
 
 /// The longest value of a `COMPRESSED` column, which is MariaDB's default `max_allowed_packet`.
 const INFLATED_BYTES_MAX: usize = 16 << 20;
-
-/// What the bytes of a string column stand for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Encoding {
-    Plain,
-    Compressed,
-    /// A table map shows these two as BINARY.
-    Uuid,
-    Inet,
-}
-
-impl Encoding {
-    /// Returns the encoding and the length of a type that is stored as BINARY.
-    pub(crate) fn of_type(name: &str) -> Option<(Encoding, u16)> {
-        match name {
-            "uuid" => Some((Encoding::Uuid, 16)),
-            "inet4" => Some((Encoding::Inet, 4)),
-            "inet6" => Some((Encoding::Inet, 16)),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn is_shown_as_text(self) -> bool {
-        matches!(self, Encoding::Uuid | Encoding::Inet)
-    }
-}
 
 impl Column {
     /// Returns the value of a `COMPRESSED` column, and any other value as it is.

@@ -4,10 +4,10 @@
 use super::charset::Charset;
 use super::compat;
 use super::image::Cell;
-use super::line::Format;
 use super::table::{MetadataLevel, Table};
 use super::text::{close, put_base64, put_name, put_string, put_text};
 use super::value::{Written, put_value};
+use crate::format::Format;
 
 /// The change of one row. A missing image is empty.
 pub(super) struct Row<'a> {

@@ -6,18 +6,14 @@
 use std::io::Write;
 
 use kingbus_base::reader::Reader;
+pub use kingbus_base::sql::identifier;
 
-use crate::charset::Charset;
 use crate::json::{self, Decoder, Stored, opaque};
 use crate::schema::Name;
 use crate::selected;
 use crate::table::{Column, Kind};
 use crate::text::{HEX, close, put_unsigned};
 use crate::value::{little_endian, put_value};
-
-pub(crate) fn identifier(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
 
 pub(crate) fn table((database, table): &Name) -> String {
     format!("{}.{}", identifier(database), identifier(table))
@@ -83,12 +79,6 @@ pub(crate) fn is_plain(bytes: &[u8]) -> bool {
     bytes.iter().fold(true, |all, byte| {
         all & matches!(byte, b' '..=b'&' | b'('..=b'[' | b']'..=b'~')
     })
-}
-
-impl Charset {
-    fn extends_ascii(self) -> bool {
-        matches!(self.name(), "utf8mb4" | "windows-1252" | "ascii")
-    }
 }
 
 fn put_plain(out: &mut Vec<u8>, bytes: &[u8]) {

@@ -15,8 +15,7 @@ use super::consistency::{geometry_type, is_consistent};
 use super::decimal::Shape;
 use super::text::put_text;
 use super::time::fraction_len;
-use crate::mariadb::Encoding;
-use crate::schema::Definition;
+use crate::schema::{Definition, Encoding};
 
 /// MySQL's limit on columns per table.
 const COLUMNS_MAX: usize = 4_096;

@@ -19,10 +19,10 @@ use kingbus_base::reader::Reader;
 use super::charset::Charset;
 use super::decimal::put_decimal;
 use super::json::put_json;
-use super::mariadb::Encoding;
 use super::table::{Column, Kind};
 use super::text::{put_base64, put_escaped, put_real, put_signed, put_text, put_unsigned};
 use super::time;
+use crate::schema::Encoding;
 
 /// How a value was written, which determines the notes on its line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

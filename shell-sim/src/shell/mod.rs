@@ -19,7 +19,7 @@ mod node;
 mod operator;
 pub mod plan;
 mod replica;
-mod run;
+pub mod run;
 mod source;
 mod storage;
 mod wire;

@@ -10,8 +10,8 @@ use kingbus_base::types::{Index, Span};
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
-use kingbus_rows::resume;
 use kingbus_rows::schema::{Draft, History, Lookup, SnapshotError, SourceTraits, Tracker, Update};
+use kingbus_rows::{CatchUp, resume};
 use tokio::sync::Mutex;
 use tracing::warn;
 
@@ -118,9 +118,9 @@ impl SchemaTracker {
         draft: Draft,
     ) -> Result<Arc<History>, String> {
         let status = status(requests).await?;
-        let (until, mut catch_up) = match draft.update(status.first_scn, status.scn) {
+        let (until, mut catch_up) = match draft.update(status.scn) {
             Update::Current(history) => return Ok(history),
-            Update::Behind(until, catch_up) => (until, catch_up),
+            Update::Behind(until, history) => (until, CatchUp::new(history, status.first_scn)),
         };
         let mut executed = self
             .dumps

@@ -9,7 +9,7 @@ mod election;
 pub mod envelope;
 mod fingerprint;
 mod follower_commit;
-mod force_new_cluster;
+pub(crate) mod force_new_cluster;
 mod in_flight;
 mod learner_throttle;
 mod log_writes;

@@ -24,6 +24,11 @@ pub(super) enum Charset {
 }
 
 impl Charset {
+    /// Whether ASCII text has the same bytes in this character set.
+    pub(crate) fn extends_ascii(self) -> bool {
+        matches!(self.name(), "utf8mb4" | "windows-1252" | "ascii")
+    }
+
     /// Returns the character set of a collation ID.
     pub(super) fn of_collation(number: u64) -> Charset {
         let found = u32::try_from(number).ok().and_then(charset);

@@ -7,6 +7,8 @@ pub(crate) mod shadow;
 
 use std::borrow::Cow;
 
+use kingbus_base::sql::identifier;
+
 pub use self::pattern::InvalidPattern;
 use self::pattern::{Glob, Pattern, parse_list};
 use crate::schema::{History, Name, fold_case};
@@ -248,7 +250,9 @@ pub fn exact_pattern((database, table): &Name) -> String {
                 "*",
             )
     };
-    crate::sql::table(&(escaped(database), escaped(table)))
+    [database, table]
+        .map(|name| identifier(&escaped(name)))
+        .join(".")
 }
 
 impl TablePattern {

@@ -16,41 +16,15 @@ use kingbus_binlog::scn::Scn;
 use super::image::Cell;
 use super::resume::LinePosition;
 use super::row::Row;
-use super::scan::{Scan, Scanner};
+use super::scanner::Scanner;
 use super::stream::{StreamOptions, Unreadable};
 use super::tables::SelectedTable;
 use super::text::{put_name, put_number, put_string, put_unsigned};
 use super::time::DateTimeParts;
+use crate::format::Format;
 
 /// Longest text of a statement in a line.
 const TEXT_BYTES_MAX: usize = 1 << 20;
-
-/// The output format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Format {
-    /// The native format.
-    #[default]
-    Kingbus,
-    /// Debezium's envelope.
-    Debezium,
-    /// Maxwell's.
-    Maxwell,
-}
-
-impl std::str::FromStr for Format {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Format, String> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "kingbus" => Ok(Format::Kingbus),
-            "debezium" => Ok(Format::Debezium),
-            "maxwell" => Ok(Format::Maxwell),
-            _ => Err(format!(
-                "unknown format `{text}`; expected kingbus, debezium or maxwell"
-            )),
-        }
-    }
-}
 
 /// The fields shared by all lines of a transaction.
 #[derive(Debug, Default)]
@@ -62,6 +36,16 @@ pub(super) struct Transaction {
     pub(super) server_id: u32,
     /// The XA ID. The changes take effect only when it is committed.
     pub(super) xa: Option<String>,
+}
+
+impl Transaction {
+    pub(crate) fn gtid_text(&self) -> String {
+        self.gtid.map(|gtid| gtid.to_string()).unwrap_or_default()
+    }
+
+    pub(crate) fn time_text(&self) -> String {
+        kingbus_api::input::time::format(self.committed_us)
+    }
 }
 
 /// The operation of a line that belongs to a transaction, but is not a row.
@@ -152,7 +136,7 @@ impl Lines {
             rows_only: options.rows_only,
             is_event_stream: options.is_event_stream,
             tolerant: options.tolerant,
-            scanner: options.scan.clone().map(Scan::into_scanner),
+            scanner: options.scan.as_ref().map(|scan| scan.new_scanner()),
             splits_key_changes: options.splits_key_changes,
             server_name: options.server_name().to_owned(),
             progress: options

@@ -2,11 +2,13 @@
 //!
 //! A line is `H[ordinal, had_key, has_key, change]`, or `K"text"` if the key does not fit the table.
 
-use super::{Scanner, drops_database, put_tagged, shortened};
+use super::{drops_database, put_tagged, shortened};
+use crate::format::Format;
 use crate::image::Cell;
 use crate::key::RowKey;
-use crate::line::{Format, Op, Transaction};
+use crate::line::{Op, Transaction};
 use crate::row::Row;
+use crate::scanner::Scanner;
 use crate::schema::Name;
 use crate::tables::SelectedTable;
 use crate::text::{close, put_string, put_text};

@@ -15,10 +15,11 @@ use kingbus_api::refusal::Refusal;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_binlog::scn::Scn;
 
-use super::{Scanner, drops_database, malformed, stream_line};
+use super::{drops_database, malformed, stream_line};
 use crate::image::Cell;
 use crate::key::{self, RowKey};
 use crate::line::{Op, Transaction};
+use crate::scanner::Scanner;
 use crate::schema::Name;
 use crate::tables::SelectedTable;
 use crate::text::put_unsigned;

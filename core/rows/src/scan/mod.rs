@@ -8,22 +8,17 @@ pub mod index;
 mod lineage;
 mod top;
 
-use std::fmt::Debug;
+use std::sync::Arc;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
 pub use self::lineage::Lineage;
-use crate::image::Cell;
 use crate::key::RowKey;
-use crate::line::{Op, Transaction};
+use crate::scanner::{NewScanner, STATEMENT_BYTES_SHOWN, Scanner};
 use crate::schema::Name;
-use crate::tables::SelectedTable;
 use crate::{StreamOptions, undo};
-
-/// A statement is cut at this length.
-pub(crate) const STATEMENT_BYTES_SHOWN: usize = 1_024;
 
 #[derive(Clone, Debug)]
 pub enum Scan {
@@ -37,56 +32,21 @@ pub enum Scan {
     Index,
 }
 
-/// Receives a stream's changes.
-pub(crate) trait Scanner: Debug + Send + Sync {
-    fn begin(&mut self, _: &Transaction) {}
-
-    /// Whether the current transaction's rows need to be decoded.
-    fn wants_rows(&self) -> bool {
-        true
-    }
-
-    /// Takes the SQL text of the following rows.
-    fn statement(&mut self, _: &[u8]) {}
-
-    fn row(
-        &mut self,
-        out: &mut Vec<u8>,
-        of: &Transaction,
-        table: &SelectedTable,
-        before: &[Cell<'_>],
-        after: &[Cell<'_>],
-    );
-
-    /// Takes an event without rows, with its database and table.
-    fn other(
-        &mut self,
-        out: &mut Vec<u8>,
-        of: &Transaction,
-        op: Op,
-        name: (&str, Option<&str>),
-        text: Option<&str>,
-    );
-
-    /// May be called again before the next transaction.
-    fn end(&mut self, _out: &mut Vec<u8>, _: &Transaction) {}
-
-    fn finish(&mut self, _out: &mut Vec<u8>) {}
-}
-
 impl Scan {
     /// Returns the options of a stream that runs this scan.
     pub fn options(self) -> StreamOptions {
         StreamOptions {
-            scan: Some(self),
+            scan: Some(Arc::new(self)),
             tolerant: true,
             xa_at_commit: true,
             ..StreamOptions::default()
         }
     }
+}
 
-    pub(crate) fn into_scanner(self) -> Box<dyn Scanner> {
-        match self {
+impl NewScanner for Scan {
+    fn new_scanner(&self) -> Box<dyn Scanner> {
+        match self.clone() {
             Scan::Undo(scope) => Box::new(undo::Extractor::new(scope)),
             Scan::Top(limit) => Box::new(top::Counter::new(limit)),
             Scan::History(name, key) => Box::new(history::Finder::new(name, key)),
@@ -177,14 +137,4 @@ pub(crate) fn drops_database(text: Option<&str>) -> bool {
             .windows(2)
             .any(|pair| pair[0] == "drop" && ["database", "schema"].contains(&&*pair[1]))
     })
-}
-
-impl Transaction {
-    pub(crate) fn gtid_text(&self) -> String {
-        self.gtid.map(|gtid| gtid.to_string()).unwrap_or_default()
-    }
-
-    pub(crate) fn time_text(&self) -> String {
-        kingbus_api::input::time::format(self.committed_us)
-    }
 }

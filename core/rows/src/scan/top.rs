@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use kingbus_api::inspection::{TableChanges, Top, TopTransaction};
 use kingbus_binlog::scn::Scn;
 
-use super::{STATEMENT_BYTES_SHOWN, Scanner, drops_database, put_tagged, shortened};
+use super::{drops_database, put_tagged, shortened};
 use crate::image::Cell;
 use crate::line::{Op, Transaction};
+use crate::scanner::{STATEMENT_BYTES_SHOWN, Scanner};
 use crate::schema::Name;
 use crate::tables::SelectedTable;
 

@@ -6,7 +6,7 @@ use super::charsets::{char_bytes_max, is_same_name};
 use super::grammar::{ColumnClause, Shape};
 use super::members;
 use super::statement::Statement;
-use crate::mariadb::Encoding;
+use crate::schema::Encoding;
 
 /// A longer VARCHAR becomes a TEXT type.
 const VARCHAR_BYTES_MAX: u32 = 65_535;

@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kingbus_binlog::Flavor;
 use kingbus_binlog::scn::Scn;
 
 use super::{Definition, History, Name, Statement};
-use crate::table::{self, Table};
 
 /// A consumer applies DDL to its own copy of a history with up to this many databases and tables.
 /// With more, it asks for the node's updated history instead, which all consumers share.
@@ -18,6 +16,14 @@ const ASKED_MAX: usize = 256;
 
 /// Limit on the table maps that a scan remembers as checked.
 const CHECKED_BYTES_MAX: usize = 1 << 20;
+
+/// The body of a TABLE_MAP event, and the fields that identify its table.
+pub(crate) struct TableMap<'a> {
+    pub id: u64,
+    pub database: &'a [u8],
+    pub table: &'a [u8],
+    pub body: &'a [u8],
+}
 
 /// The schema at a stream's position.
 #[derive(Debug)]
@@ -112,21 +118,29 @@ impl SchemaFollower {
         }
     }
 
-    /// Makes a table unknown if the body of its table map does not match the history.
-    pub(crate) fn check_table_map(&mut self, number: u64, body: &[u8], flavor: Flavor) {
-        let history = self.history.as_mut().filter(|_| number > self.followed);
-        let Some((history, (id, database, table))) = history.zip(table::names(body)) else {
+    /// Makes a table unknown if its table map `contradicts` the definition in the history.
+    pub(crate) fn check_table_map(
+        &mut self,
+        number: u64,
+        map: TableMap<'_>,
+        contradicts: impl FnOnce(&Definition) -> bool,
+    ) {
+        let Some(history) = self.history.as_mut().filter(|_| number > self.followed) else {
             return;
         };
+        let TableMap {
+            id,
+            database,
+            table,
+            body,
+        } = map;
         if self.checked.get(&id).is_some_and(|checked| checked == body) {
             return;
         }
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let name = (text(database), text(table));
         let is_news = match history.at(&name, number).0 {
-            Some(definition) => {
-                Table::parse(body, flavor).is_ok_and(|table| !table.fits(definition))
-            }
+            Some(definition) => contradicts(definition),
             None => !history.is_listed_unknown(&name),
         };
         if is_news {

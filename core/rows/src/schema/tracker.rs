@@ -11,7 +11,6 @@ use kingbus_base::types::Index;
 use kingbus_binlog::scn::Scn;
 
 use super::{History, Snapshot};
-use crate::{Changes, Unreadable};
 
 /// A new history covers the stored binlog too, unless there is more to scan than this.
 const FIRST_SCAN_BYTES_MAX: u64 = 1 << 30;
@@ -65,7 +64,7 @@ pub enum Update {
     /// Nothing: it covers every stored transaction.
     Current(Arc<History>),
     /// The binlog after this transaction.
-    Behind(Scn, Box<CatchUp>),
+    Behind(Scn, Arc<History>),
 }
 
 impl Draft {
@@ -85,8 +84,8 @@ impl Draft {
         Draft::stored(Arc::new(snapshot.empty_history(start)))
     }
 
-    /// Compares the draft with a store that retains the transactions `first` to `last`.
-    pub fn update(mut self, first: Scn, last: Scn) -> Update {
+    /// Compares the draft with a store whose last transaction is `last`.
+    pub fn update(mut self, last: Scn) -> Update {
         if self.history.until >= last.number() {
             if self.history.coverage.generation < Some(last.generation()) {
                 Arc::make_mut(&mut self.history).continue_after(last.number(), last);
@@ -94,35 +93,7 @@ impl Draft {
             return Update::Current(self.history);
         }
         let after = Scn::new(last.generation(), self.history.until);
-        let changes = Changes::for_history(self.history);
-        Update::Behind(after, Box::new(CatchUp { changes, first }))
-    }
-}
-
-/// Applies the DDL in a binlog dump to a history.
-pub struct CatchUp {
-    changes: Changes,
-    /// The first retained transaction.
-    first: Scn,
-}
-
-impl CatchUp {
-    /// Takes the next bytes of the dump.
-    pub fn take(&mut self, mut events: &[u8]) -> Result<(), Unreadable> {
-        while !events.is_empty() || self.changes.has_more() {
-            events = &events[self.changes.take(events, &mut Vec::new())?..];
-        }
-        Ok(())
-    }
-
-    /// Returns the history, without the versions that only purged transactions need.
-    pub fn finish(self) -> Arc<History> {
-        let mut history = self
-            .changes
-            .into_history()
-            .expect("it was created with one");
-        history.forget_before(self.first.number());
-        Arc::new(history)
+        Update::Behind(after, self.history)
     }
 }
 
@@ -164,7 +135,7 @@ mod tests {
 
     #[test]
     fn binlog_is_read_only_if_the_history_is_behind() {
-        let update = |last| Draft::stored(history(5)).update(Scn(1), Scn::new(2, last));
+        let update = |last| Draft::stored(history(5)).update(Scn::new(2, last));
         assert!(matches!(update(5), Update::Current(_)));
         assert!(matches!(update(6), Update::Behind(after, _) if after == Scn::new(2, 5)));
     }

@@ -12,8 +12,7 @@ use crate::consistency::geometry_type;
 use crate::decimal::Shape;
 use crate::image::Cell;
 use crate::key::{Part, RowKey};
-use crate::mariadb::Encoding;
-use crate::schema::{Name, string_literals};
+use crate::schema::{Encoding, Name, string_literals};
 use crate::table::{Column, Kind, MetadataLevel, Table};
 use crate::{selected, sql};
 

@@ -13,10 +13,11 @@ use super::xa::Xa;
 use super::{StreamOptions, Unreadable, ddl};
 use crate::image::table_id;
 use crate::line::{Lines, Op, Transaction};
-use crate::scan::STATEMENT_BYTES_SHOWN;
-use crate::schema::{Ddl, SchemaFollower, Statement};
+use crate::scanner::STATEMENT_BYTES_SHOWN;
+use crate::schema::{Ddl, SchemaFollower, Statement, TableMap};
 use crate::snapshot::Snapshot;
 use crate::statement::{StatementKind, classify, statement};
+use crate::table::{self, Table};
 use crate::tables::{Mapping, Tables};
 
 /// Longest event that is decoded. Only an event with a single huge row is longer.
@@ -313,8 +314,18 @@ impl Decoder {
 
     fn table_map(&mut self, body: &[u8]) -> Result<(), String> {
         let number = self.xa.replayed().unwrap_or(self.scn()).number();
-        if self.purpose == Purpose::History {
-            self.schema.check_table_map(number, body, self.flavor);
+        if self.purpose == Purpose::History
+            && let Some((id, database, table)) = table::names(body)
+        {
+            let map = TableMap {
+                id,
+                database,
+                table,
+                body,
+            };
+            self.schema.check_table_map(number, map, |definition| {
+                Table::parse(body, self.flavor).is_ok_and(|table| !table.fits(definition))
+            });
         }
         if let Some(name) = self
             .tables

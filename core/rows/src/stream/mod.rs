@@ -28,10 +28,10 @@ use self::decoder::{Decoder, Purpose};
 use self::input::Input;
 pub(crate) use self::memory::OUT_BYTES;
 use super::filter::Selection;
-use super::line::Format;
 use crate::compat::Decimals;
+use crate::format::Format;
 use crate::resume::LinePosition;
-use crate::scan::Scan;
+use crate::scanner::NewScanner;
 use crate::schema::{History, SourceTraits};
 use crate::snapshot::{Reply, Request, SnapshotOptions};
 
@@ -75,7 +75,7 @@ pub struct StreamOptions {
     pub server_name: Option<String>,
     pub decimals: Decimals,
     /// Write the result of this scan instead of the changes.
-    pub scan: Option<Scan>,
+    pub scan: Option<Arc<dyn NewScanner>>,
 }
 
 impl StreamOptions {

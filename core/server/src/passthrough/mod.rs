@@ -8,7 +8,7 @@ mod exposure;
 mod guard;
 mod readings;
 mod response;
-mod route;
+pub(crate) mod route;
 
 use std::collections::BTreeMap;
 
