@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kingbus_base::budget::Budget;
 use kingbus_binlog::event::{kind, make_scn_event};
-use kingbus_rows::schema::{History, Statement};
-use kingbus_rows::{Changes, StreamOptions, Unreadable};
+use kingbus_cdc::{Changes, StreamOptions, Unreadable};
+use kingbus_schema::{History, Statement};
 use serde_json::Value;
 
 use crate::support::binlog::Binlog;

@@ -7,8 +7,9 @@ use kingbus_api::refusal::Refusal;
 use kingbus_base::version::Version;
 use kingbus_binlog::event::{HEADER_LEN, Header, flags, kind, make_scn_event};
 use kingbus_binlog::scn::Scn;
-use kingbus_rows::schema::{History, Statement};
-use kingbus_rows::{Changes, Format, StreamOptions, Unreadable};
+use kingbus_cdc::{Changes, StreamOptions, Unreadable};
+use kingbus_rows::Format;
+use kingbus_schema::{History, Statement};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 

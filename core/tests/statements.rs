@@ -4,8 +4,8 @@
 use kingbus_api::refusal::Refusal;
 use kingbus_archive::TextSearch;
 use kingbus_binlog::event::{MAGIC, kind};
-use kingbus_rows::schema::History;
-use kingbus_rows::{Changes, StreamOptions};
+use kingbus_cdc::{Changes, StreamOptions};
+use kingbus_schema::History;
 use serde_json::Value;
 
 use crate::support::binlog::Binlog;

@@ -4,11 +4,11 @@ use kingbus_base::reader::Reader;
 use kingbus_binlog::event::kind;
 
 use super::patch::Patches;
-use super::table::{Kind, Table};
+use crate::table_map::{Kind, Table};
 
 /// One value of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cell<'a> {
+pub enum Cell<'a> {
     /// The image does not have the column.
     Absent,
     Null,
@@ -19,7 +19,7 @@ pub(super) enum Cell<'a> {
 }
 
 impl<'a> Cell<'a> {
-    pub(super) fn value(self) -> Option<&'a [u8]> {
+    pub fn value(self) -> Option<&'a [u8]> {
         match self {
             Cell::Value(bytes) => Some(bytes),
             Cell::Absent | Cell::Null | Cell::Patched(_) => None,
@@ -37,7 +37,7 @@ enum Operation {
 
 /// The rows of an event.
 #[derive(Debug)]
-pub(super) struct Rows<'a> {
+pub struct Rows<'a> {
     operation: Operation,
     /// Column bitmaps of the before and after images.
     columns: [&'a [u8]; 2],
@@ -47,19 +47,19 @@ pub(super) struct Rows<'a> {
 }
 
 /// Returns the table ID in an event's body.
-pub(super) fn table_id(body: &[u8]) -> Option<u64> {
+pub fn table_id(body: &[u8]) -> Option<u64> {
     Reader::new(body).u48()
 }
 
 /// Whether these are the last rows of their statement.
-pub(super) fn ends_statement(body: &[u8]) -> bool {
+pub fn ends_statement(body: &[u8]) -> bool {
     body.get(6).is_some_and(|flags| flags & 1 != 0)
 }
 
 impl<'a> Rows<'a> {
     /// Parses the header of a rows event of this kind. Returns None if it is truncated or does not
     /// match the table.
-    pub(super) fn parse(of: u8, body: &'a [u8], table: &Table) -> Option<Rows<'a>> {
+    pub fn parse(of: u8, body: &'a [u8], table: &Table) -> Option<Rows<'a>> {
         let (operation, has_extra) = match of {
             kind::WRITE_ROWS_V1 => (Operation::Insert, false),
             kind::UPDATE_ROWS_V1 => (Operation::Update, false),
@@ -94,24 +94,24 @@ impl<'a> Rows<'a> {
     }
 
     /// Returns the length of the unread rows.
-    pub(super) fn unread_bytes(&self) -> usize {
+    pub fn unread_bytes(&self) -> usize {
         self.rest.len()
     }
 
     /// Skips rows until `unread_bytes` are left, to resume where an earlier reader stopped.
-    pub(super) fn resume(&mut self, unread_bytes: usize) {
+    pub fn resume(&mut self, unread_bytes: usize) {
         self.rest
             .bytes(self.rest.len().saturating_sub(unread_bytes));
     }
 
     /// Whether there is no further row.
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
     /// Reads the next row's images into `before` and `after`, leaving an absent one empty. Returns
     /// None if the row is truncated or does not match the table.
-    pub(super) fn next(
+    pub fn next(
         &mut self,
         table: &Table,
         before: &mut Vec<Cell<'a>>,

@@ -6,11 +6,11 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kingbus_base::fingerprint::Fingerprint;
+use kingbus_schema::fold_case;
 use serde_json::Value;
 
 use crate::image::Cell;
-use crate::schema::fold_case;
-use crate::table::{Column, Kind, MetadataLevel, Table};
+use crate::table_map::{Column, Kind, MetadataLevel, Table};
 use crate::value::put_value;
 
 /// MySQL's limit on the columns of a key.
@@ -19,7 +19,7 @@ const PARTS_MAX: usize = 16;
 /// A key is looked up in the row index under at most this many readings.
 const READINGS_MAX: usize = 64;
 
-pub(crate) const NAMES_UNKNOWN: &str = "the columns are unknown. Grant REFERENCES to the \
+pub const NAMES_UNKNOWN: &str = "the columns are unknown. Grant REFERENCES to the \
     replication account, and run `kingbus schema snapshot`";
 
 /// The values of a key: `7`, `7,abc`, `id=7,code=abc`, or a JSON array or object.
@@ -27,12 +27,12 @@ pub(crate) const NAMES_UNKNOWN: &str = "the columns are unknown. Grant REFERENCE
 pub struct RowKey(Vec<Part>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Part {
+pub struct Part {
     /// In lower case.
     column: Option<String>,
-    pub(crate) text: String,
+    pub text: String,
     /// What the text stands for in a binary column, if it is `0x` hex, a UUID or base64.
-    pub(crate) bytes: Option<Vec<u8>>,
+    pub bytes: Option<Vec<u8>>,
 }
 
 impl FromStr for RowKey {
@@ -124,10 +124,7 @@ impl Part {
 
 impl RowKey {
     /// Returns the value for each of the first columns of a table's key. Fails if a value has no such column.
-    pub(crate) fn prefix_of<'a>(
-        &self,
-        table: &'a Table,
-    ) -> Result<Vec<(&'a Column, &Part)>, String> {
+    pub fn prefix_of<'a>(&self, table: &'a Table) -> Result<Vec<(&'a Column, &Part)>, String> {
         let pairs = self.0.iter().enumerate().map(|(nth, by_position)| {
             let column = &table.columns[*table.key.get(nth)?];
             match by_position.column {
@@ -143,7 +140,7 @@ impl RowKey {
     }
 
     /// Returns the key with its values in the order of the table's key, for [`Self::matches`].
-    pub(crate) fn ordered_for(&self, table: &Table) -> Result<RowKey, String> {
+    pub fn ordered_for(&self, table: &Table) -> Result<RowKey, String> {
         match self.0.len() == table.key.len() {
             true => Ok(RowKey(
                 self.prefix_of(table)?
@@ -155,12 +152,12 @@ impl RowKey {
         }
     }
 
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         Vec::from_iter(self.0.iter().map(|part| &*part.text)).join(",")
     }
 
     /// Whether the row has exactly this key. Columns that `cells` lacks are taken from `fallback`.
-    pub(crate) fn matches(&self, table: &Table, cells: &[Cell<'_>], fallback: &[Cell<'_>]) -> bool {
+    pub fn matches(&self, table: &Table, cells: &[Cell<'_>], fallback: &[Cell<'_>]) -> bool {
         self.0
             .iter()
             .zip(values(table, cells, fallback))
@@ -173,7 +170,7 @@ impl RowKey {
     }
 
     /// Returns the [`hash`] of each reading of this key, unless there are too many.
-    pub(crate) fn hashes(&self) -> Option<Vec<u64>> {
+    pub fn hashes(&self) -> Option<Vec<u64>> {
         self.0.iter().try_fold(vec![0_u64], |sums, part| {
             let number = shortest_number(&part.text).filter(|number| *number != part.text);
             let readings = part
@@ -192,7 +189,7 @@ impl RowKey {
 }
 
 /// Hashes a row's key, whatever the order of its columns. Returns `None` if the row lacks it.
-pub(crate) fn hash(table: &Table, cells: &[Cell<'_>], fallback: &[Cell<'_>]) -> Option<u64> {
+pub fn hash(table: &Table, cells: &[Cell<'_>], fallback: &[Cell<'_>]) -> Option<u64> {
     table.key.first()?;
     values(table, cells, fallback).try_fold(0_u64, |sum, value| {
         Some(sum.wrapping_add(Fingerprint::of(&&*value?.0)))

@@ -1,24 +1,25 @@
 //! Writes the row-specific fields of a line: the operation, the images, and notes on missing
 //! information.
 
-use super::charset::Charset;
-use super::compat;
+use kingbus_schema::charset::Charset;
+
 use super::image::Cell;
-use super::table::{MetadataLevel, Table};
 use super::text::{close, put_base64, put_name, put_string, put_text};
 use super::value::{Written, put_value};
-use crate::format::Format;
+use crate::Format;
+use crate::table_map::{MetadataLevel, Table};
+use crate::value::compat;
 
 /// The change of one row. A missing image is empty.
-pub(super) struct Row<'a> {
-    pub(super) format: Format,
+pub struct Row<'a> {
+    pub format: Format,
     /// Whether Debezium and Maxwell lines have the primary key. Native lines always have it.
-    pub(super) with_keys: bool,
+    pub with_keys: bool,
     /// The key's Kafka Connect schema; empty unless a Debezium line is the payload of one.
-    pub(super) key_schema: &'a [u8],
-    pub(super) table: &'a Table,
-    pub(super) before: &'a [Cell<'a>],
-    pub(super) after: &'a [Cell<'a>],
+    pub key_schema: &'a [u8],
+    pub table: &'a Table,
+    pub before: &'a [Cell<'a>],
+    pub after: &'a [Cell<'a>],
 }
 
 /// Collects what a line has to say about its values.
@@ -35,7 +36,7 @@ struct Notes {
 impl Row<'_> {
     /// Returns the operation of each line to write. For Debezium, a primary key change is a delete
     /// and a create.
-    pub(super) fn operations(&self) -> &'static [&'static str] {
+    pub fn operations(&self) -> &'static [&'static str] {
         match (self.format, self.before, self.after) {
             (Format::Debezium, [], _) => &["c"],
             (Format::Debezium, _, []) => &["d"],
@@ -48,7 +49,7 @@ impl Row<'_> {
     }
 
     /// Appends the fields after the line's prefix. The error names the malformed value.
-    pub(super) fn put(&self, out: &mut Vec<u8>, op: &str) -> Result<(), String> {
+    pub fn put(&self, out: &mut Vec<u8>, op: &str) -> Result<(), String> {
         put_string(
             out,
             if self.format == Format::Maxwell {
@@ -173,17 +174,17 @@ impl Row<'_> {
         Ok(())
     }
 
-    pub(super) fn changes_key(&self) -> bool {
+    pub fn changes_key(&self) -> bool {
         !self.before.is_empty()
             && !self.after.is_empty()
             && self.table.key.iter().any(|at| self.has_changed(*at))
     }
 
-    pub(super) fn has_changed(&self, at: usize) -> bool {
+    pub fn has_changed(&self, at: usize) -> bool {
         self.after[at] != Cell::Absent && self.after[at] != self.before[at]
     }
 
-    pub(super) fn newest(&self, at: usize) -> Cell<'_> {
+    pub fn newest(&self, at: usize) -> Cell<'_> {
         let after = self.after.get(at).filter(|cell| **cell != Cell::Absent);
         after
             .or(self.before.get(at))

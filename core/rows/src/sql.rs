@@ -7,27 +7,26 @@ use std::io::Write;
 
 use kingbus_base::reader::Reader;
 pub use kingbus_base::sql::identifier;
+use kingbus_schema::Name;
 
-use crate::json::{self, Decoder, Stored, opaque};
-use crate::schema::Name;
-use crate::selected;
-use crate::table::{Column, Kind};
+use crate::table_map::{Column, Kind};
 use crate::text::{HEX, close, put_unsigned};
-use crate::value::{little_endian, put_value};
+use crate::value::json::{self, Decoder, Stored, opaque};
+use crate::value::{little_endian, put_value, selected};
 
-pub(crate) fn table((database, table): &Name) -> String {
+pub fn table((database, table): &Name) -> String {
     format!("{}.{}", identifier(database), identifier(table))
 }
 
 /// Returns a literal for Unicode text.
-pub(crate) fn text(text: &str) -> String {
+pub fn text(text: &str) -> String {
     let mut out = Vec::new();
     put_unicode(&mut out, text.as_bytes());
     String::from_utf8(out).expect("a literal is ASCII")
 }
 
 /// Appends a value. Returns `None` if it is malformed, or if SQL cannot express it.
-pub(crate) fn put_literal(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Option<()> {
+pub fn put_literal(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Option<()> {
     let bytes = &*column.inflated(bytes)?;
     let (start, mut r) = (out.len(), Reader::new(bytes));
     match column.kind {
@@ -51,7 +50,7 @@ pub(crate) fn put_literal(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> O
         }
         Kind::Decimal(_) => {
             put_value(out, column, bytes)?;
-            crate::compat::unquote(out, start);
+            crate::value::compat::unquote(out, start);
         }
         Kind::Date
         | Kind::Time(_)
@@ -68,13 +67,13 @@ pub(crate) fn put_literal(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> O
 }
 
 /// Appends an expression for the document with this JSON text.
-pub(crate) fn put_json_text(out: &mut Vec<u8>, text: &[u8]) {
+pub fn put_json_text(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(b"CAST(");
     put_unicode(out, text);
     out.extend_from_slice(b" AS JSON)");
 }
 
-pub(crate) fn is_plain(bytes: &[u8]) -> bool {
+pub fn is_plain(bytes: &[u8]) -> bool {
     // Without an early exit, the compiler can vectorize this loop.
     bytes.iter().fold(true, |all, byte| {
         all & matches!(byte, b' '..=b'&' | b'('..=b'[' | b']'..=b'~')

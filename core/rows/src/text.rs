@@ -7,39 +7,39 @@ pub(super) const HEX: &[u8; 16] = b"0123456789abcdef";
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /// Appends a comma and a field name, which must not need escaping.
-pub(super) fn put_name(out: &mut Vec<u8>, name: &str) {
+pub fn put_name(out: &mut Vec<u8>, name: &str) {
     out.extend_from_slice(b",\"");
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b"\":");
 }
 
 /// Appends a string field.
-pub(super) fn put_string(out: &mut Vec<u8>, name: &str, text: &str) {
+pub fn put_string(out: &mut Vec<u8>, name: &str, text: &str) {
     put_name(out, name);
     put_text(out, text);
 }
 
 /// Appends a numeric field.
-pub(super) fn put_number(out: &mut Vec<u8>, name: &str, number: u64) {
+pub fn put_number(out: &mut Vec<u8>, name: &str, number: u64) {
     put_name(out, name);
     put_unsigned(out, number);
 }
 
 /// Ends an array or object whose items were each followed by a comma.
-pub(super) fn close(out: &mut Vec<u8>, bracket: u8) {
+pub fn close(out: &mut Vec<u8>, bracket: u8) {
     out.pop_if(|last| *last == b',');
     out.push(bracket);
 }
 
 /// Appends a quoted string.
-pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
+pub fn put_text(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     put_escaped(out, text);
     out.push(b'"');
 }
 
 /// Appends an escaped string without quotes.
-pub(super) fn put_escaped(out: &mut Vec<u8>, text: &str) {
+pub fn put_escaped(out: &mut Vec<u8>, text: &str) {
     let bytes = text.as_bytes();
     // Without an early exit, the compiler can vectorize this loop.
     if !bytes.iter().fold(false, |found, byte| {
@@ -97,7 +97,7 @@ pub(super) fn put_base64_digits(out: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-pub(super) fn put_unsigned(out: &mut Vec<u8>, mut number: u64) {
+pub fn put_unsigned(out: &mut Vec<u8>, mut number: u64) {
     let mut digits = [0; 20];
     let mut at = digits.len();
     loop {

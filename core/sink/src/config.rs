@@ -2,8 +2,10 @@
 
 use kingbus_api::input::{named, size};
 use kingbus_api::sink_settings::SinkSettings;
+use kingbus_cdc::StreamOptions;
 use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX};
-use kingbus_rows::{Decimals, Format, Selection, StreamOptions};
+use kingbus_rows::{Decimals, Format};
+use kingbus_schema::Selection;
 use serde_json::{Map, Value, json};
 
 const TOPIC_BYTES_MAX: usize = 249;

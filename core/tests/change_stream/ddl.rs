@@ -1,7 +1,7 @@
 //! Tests what a consumer learns about DDL.
 
 use kingbus_rows::Format;
-use kingbus_rows::schema::SourceTraits;
+use kingbus_schema::SourceTraits;
 use serde_json::json;
 
 use super::*;

@@ -1,8 +1,8 @@
 //! Tests that no transaction is too large to stream or to resume.
 
 use kingbus_base::budget::Budget;
+use kingbus_cdc::resume::LinePosition;
 use kingbus_rows::Format;
-use kingbus_rows::resume::LinePosition;
 
 use super::*;
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use kingbus_binlog::event::{kind, make_scn_event};
 use kingbus_binlog::scn::Scn;
-use kingbus_rows::schema::History;
-use kingbus_rows::{Changes, StreamOptions, Unreadable};
+use kingbus_cdc::{Changes, StreamOptions, Unreadable};
+use kingbus_schema::History;
 use serde_json::Value;
 
 use crate::support::binlog::{Binlog, event};

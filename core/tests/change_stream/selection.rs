@@ -1,6 +1,7 @@
 //! Tests that what a request or a token excludes appears nowhere in the stream.
 
-use kingbus_rows::{Format, Selection};
+use kingbus_rows::Format;
+use kingbus_schema::Selection;
 
 use super::*;
 

@@ -8,8 +8,8 @@ use kingbus_base::budget::Share;
 use kingbus_binlog::event::{kind, make_scn_event};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
-use kingbus_rows::snapshot::{Chunk, Found, Layout, Read, Reply, Request, SnapshotOptions};
-use kingbus_rows::{Changes, StreamOptions};
+use kingbus_cdc::snapshot::{Chunk, Found, Layout, Read, Reply, Request, SnapshotOptions};
+use kingbus_cdc::{Changes, StreamOptions};
 use proptest::prelude::*;
 use serde_json::Value;
 

@@ -4,7 +4,7 @@
 use kingbus_api::search::FoundTransaction;
 use kingbus_api::status::Status;
 use kingbus_binlog::scn::Scn;
-use kingbus_rows::resume;
+use kingbus_cdc::resume;
 
 use super::{OneHistory, Violation};
 

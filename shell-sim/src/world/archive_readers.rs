@@ -8,7 +8,7 @@ use kingbus_api::status::Status;
 use kingbus_archive::{Inventory, Next, Replay, RetainedStart};
 use kingbus_base::types::{Coordinate, Index};
 use kingbus_binlog::scn::Scn;
-use kingbus_rows::{Changes, StreamOptions, resume};
+use kingbus_cdc::{Changes, StreamOptions, resume};
 
 use super::World;
 use super::consumer::decode;

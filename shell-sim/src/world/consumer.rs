@@ -8,9 +8,9 @@ use kingbus_api::status::Status;
 use kingbus_base::types::ReplicaId;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
+use kingbus_cdc::resume::{self, ResumeError};
+use kingbus_cdc::{Changes, StreamOptions};
 use kingbus_node::io::{AdminInput, Input, ReplicaEffect, ReplicaInput};
-use kingbus_rows::resume::{self, ResumeError};
-use kingbus_rows::{Changes, StreamOptions};
 
 use super::{Event, World};
 use crate::operator::FIND_TOKENS;

@@ -9,7 +9,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use kingbus_archive::{Manifest, ObjectKind, ObjectName, Part};
 use kingbus_base::buffers::CHUNK_BYTES_MAX;
-use kingbus_rows::schema::History;
+use kingbus_schema::History;
 use object_store::{Error, GetOptions, GetResultPayload, ObjectStoreExt};
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;

@@ -25,9 +25,9 @@ use kingbus_api::status::Status;
 use kingbus_archive::{Backlog, Contents, Inventory, LogState, Lookup, RetainedStart};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
+use kingbus_cdc::resume::{self, ResumeError};
 use kingbus_log::state::consumers::ARCHIVE;
 use kingbus_node::io::ListedFile;
-use kingbus_rows::resume::{self, ResumeError};
 use tokio::sync::watch::Receiver;
 
 pub use self::bucket::Bucket;

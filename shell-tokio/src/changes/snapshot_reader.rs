@@ -6,11 +6,11 @@ use std::time::Duration;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::budget::Share;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
-use kingbus_rows::StreamOptions;
-use kingbus_rows::schema::Name;
-use kingbus_rows::snapshot::{
+use kingbus_cdc::StreamOptions;
+use kingbus_cdc::snapshot::{
     self, Chunk, Found, LISTINGS, Layout, Read, Request, Rows, SESSION, Target, failure,
 };
+use kingbus_schema::Name;
 use kingbus_source::{Reply, RowReader};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

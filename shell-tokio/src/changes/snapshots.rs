@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kingbus_api::refusal::Refusal;
+use kingbus_cdc::snapshot::Reply;
+use kingbus_cdc::{Changes, StreamOptions};
 use kingbus_node::io::Event;
-use kingbus_rows::snapshot::Reply;
-use kingbus_rows::{Changes, StreamOptions};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -157,7 +157,7 @@ pub struct ChangeReader {
     /// The token that it sends instead of `admin.token`.
     pub token: Secret,
     /// The tables and columns that it may read.
-    pub tables: kingbus_rows::Selection,
+    pub tables: kingbus_schema::Selection,
 }
 
 /// The configured part of the identity that the cluster presents to replicas and the source. The

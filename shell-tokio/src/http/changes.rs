@@ -10,11 +10,12 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
+use kingbus_cdc::StreamOptions;
+use kingbus_cdc::resume::LinePosition;
+use kingbus_cdc::snapshot::SnapshotOptions;
 use kingbus_log::state::catalog::Catalog;
-use kingbus_rows::resume::LinePosition;
-use kingbus_rows::schema::SourceTraits;
-use kingbus_rows::snapshot::SnapshotOptions;
-use kingbus_rows::{Format, Selection, StreamOptions};
+use kingbus_rows::Format;
+use kingbus_schema::{Selection, SourceTraits};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 

@@ -7,9 +7,10 @@ use axum::{Extension, Json};
 use kingbus_api::status::ConsumerStatus;
 use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_binlog::scn::Scn;
+use kingbus_cdc::StreamOptions;
 use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange};
-use kingbus_rows::{Selection, StreamOptions};
+use kingbus_schema::Selection;
 use kingbus_sink::Config;
 use serde::Deserialize;
 

@@ -9,9 +9,10 @@ use kingbus_api::input::position::Position;
 use kingbus_api::inspection::{RowHistory, Top};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_binlog::scn::Scn;
+use kingbus_cdc::StreamOptions;
 use kingbus_log::state::cdc::CdcChange;
-use kingbus_rows::scan::{self, Lineage, Scan};
-use kingbus_rows::{Selection, StreamOptions};
+use kingbus_schema::Selection;
+use kingbus_undo::scan::{self, Lineage, Scan};
 use serde::{Deserialize, Serialize};
 
 use super::errors::Failure;

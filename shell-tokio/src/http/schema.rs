@@ -7,7 +7,7 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::schema::KnownTable;
-use kingbus_rows::Selection;
+use kingbus_schema::Selection;
 use serde::Deserialize;
 use tracing::info;
 

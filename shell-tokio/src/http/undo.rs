@@ -11,10 +11,10 @@ use kingbus_api::input::position::Position;
 use kingbus_api::inspection::TableFacts;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_rows::StreamOptions;
-use kingbus_rows::scan::Scan;
-use kingbus_rows::schema::{Name, SourceTraits};
-use kingbus_rows::undo::{self, Plan, Scope};
+use kingbus_cdc::StreamOptions;
+use kingbus_schema::{Name, SourceTraits};
+use kingbus_undo::scan::Scan;
+use kingbus_undo::{Plan, Scope};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -166,12 +166,14 @@ async fn facts(streams: &Streams, name: &Name) -> Result<TableFacts, Refusal> {
                 Options::default(),
             )
             .await?;
-            let results = client.rows_of_each(undo::statements_for_facts(name)).await;
+            let results = client
+                .rows_of_each(kingbus_undo::statements_for_facts(name))
+                .await;
             client.close().await;
             results
         });
         if let Ok(Ok(results)) = asked.await {
-            undo::add_facts(&mut facts, name, results);
+            kingbus_undo::add_facts(&mut facts, name, results);
         }
     }
     Ok(facts)

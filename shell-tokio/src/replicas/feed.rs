@@ -12,9 +12,9 @@ use kingbus_base::budget::{Reservation, Share};
 use kingbus_base::types::{Coordinate, ReplicaId};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
+use kingbus_cdc::resume;
 use kingbus_node::config::REPLICA_CREDIT_BYTES;
 use kingbus_node::io::{ReplicaEffect, ReplicaInput};
-use kingbus_rows::resume;
 use tokio::sync::{oneshot, watch};
 
 use super::Registry;

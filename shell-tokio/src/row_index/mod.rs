@@ -9,9 +9,9 @@ mod store;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use kingbus_rows::scan::index;
-use kingbus_rows::schema::Name;
-use kingbus_rows::{RowKey, Selection};
+use kingbus_rows::RowKey;
+use kingbus_schema::{Name, Selection};
+use kingbus_undo::scan::index;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

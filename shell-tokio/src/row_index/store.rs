@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use kingbus_rows::scan::index::{BucketKey, bucket_key, search};
+use kingbus_undo::scan::index::{BucketKey, bucket_key, search};
 use rocksdb::{DB, DBCompressionType, LogLevel, MergeOperands, Options, WriteBatch};
 
 use super::Coverage;
@@ -118,7 +118,7 @@ fn append(_key: &[u8], value: Option<&[u8]>, operands: &MergeOperands) -> Option
 
 #[cfg(test)]
 mod tests {
-    use kingbus_rows::scan::index::Batch;
+    use kingbus_undo::scan::index::Batch;
 
     use super::*;
 

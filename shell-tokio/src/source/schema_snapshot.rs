@@ -8,7 +8,7 @@ use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::schemas::NO_HISTORY;
-use kingbus_rows::schema::{
+use kingbus_schema::{
     Access, Draft, History, Name, Outcome, Read, Reply, Scope, Snapshot, SnapshotError,
 };
 use tokio::time::{Instant, sleep, timeout};

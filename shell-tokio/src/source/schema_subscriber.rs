@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_binlog::scn::Scn;
+use kingbus_cdc::Changes;
 use kingbus_node::io::Event;
-use kingbus_rows::Changes;
-use kingbus_rows::schema::definition_wait_ms;
+use kingbus_schema::definition_wait_ms;
 use tokio::time::Instant;
 
 use super::schema_tracker::SchemaTracker;

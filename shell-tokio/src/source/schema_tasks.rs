@@ -9,7 +9,7 @@ use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
 use kingbus_log::state::schemas::Schemas;
 use kingbus_node::io::Event;
-use kingbus_rows::schema::{Conditions, Outcome, Schedule, SnapshotError};
+use kingbus_schema::{Conditions, Outcome, Schedule, SnapshotError};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 

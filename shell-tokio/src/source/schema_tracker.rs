@@ -8,10 +8,10 @@ use kingbus_api::status::Status;
 use kingbus_archive::{Manifest, RetainedStart};
 use kingbus_base::types::{Index, Span};
 use kingbus_base::version::Version;
+use kingbus_cdc::{CatchUp, resume};
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
-use kingbus_rows::schema::{Draft, History, Lookup, SnapshotError, SourceTraits, Tracker, Update};
-use kingbus_rows::{CatchUp, resume};
+use kingbus_schema::{Draft, History, Lookup, SnapshotError, SourceTraits, Tracker, Update};
 use tokio::sync::Mutex;
 use tracing::warn;
 

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Write};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_binlog::scn::Scn;
-use kingbus_rows::resume::LinePosition;
+use kingbus_cdc::resume::LinePosition;
 use serde::Deserialize;
 
 use super::Failure;

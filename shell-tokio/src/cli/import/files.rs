@@ -8,7 +8,7 @@ use kingbus_api::facts::SourceFacts;
 use kingbus_archive::{FileScanner, Manifest, ObjectKind, ObjectName};
 use kingbus_binlog::event::Checksum;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
-use kingbus_rows::schema::History;
+use kingbus_schema::History;
 use kingbus_source::number;
 
 use crate::archive::{ArchiveError, Bucket, Download};

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use kingbus_api::inspection::TableFacts;
 use kingbus_base::text::printable;
-use kingbus_rows::schema::Name;
-use kingbus_rows::undo::{self, Change, OnConflict, Plan, Script};
+use kingbus_schema::Name;
+use kingbus_undo::{Change, OnConflict, Plan, Script};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
@@ -87,11 +87,13 @@ impl Server {
     }
 
     pub(super) fn add_facts(&mut self, facts: &mut TableFacts, name: &Name) -> Result<(), String> {
-        undo::add_facts(
+        kingbus_undo::add_facts(
             facts,
             name,
-            self.runtime
-                .block_on(self.writer.rows_of_each(undo::statements_for_facts(name)))?,
+            self.runtime.block_on(
+                self.writer
+                    .rows_of_each(kingbus_undo::statements_for_facts(name)),
+            )?,
         );
         Ok(())
     }

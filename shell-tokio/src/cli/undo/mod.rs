@@ -12,8 +12,8 @@ use clap::Args;
 use kingbus_api::inspection::TableFacts;
 use kingbus_api::refusal::Refusal;
 use kingbus_base::fingerprint::Fingerprint;
-use kingbus_rows::scan::LineBuffer;
-use kingbus_rows::undo::{Obstacle, OnConflict, Plan, Script};
+use kingbus_undo::scan::LineBuffer;
+use kingbus_undo::{Obstacle, OnConflict, Plan, Script};
 use serde_json::json;
 
 use self::apply::{Journal, Server};

@@ -2,7 +2,7 @@
 
 use kingbus_api::streams::{DEFAULT, parse_name};
 use kingbus_log::state::consumers::ARCHIVE;
-use kingbus_rows::Selection;
+use kingbus_schema::Selection;
 
 use super::ConfigReader;
 use crate::config::sections::ReaderEntry;

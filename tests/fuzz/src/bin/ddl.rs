@@ -3,7 +3,7 @@
 #![no_main]
 
 use kingbus_base::version::Version;
-use kingbus_rows::schema::{History, Statement};
+use kingbus_schema::{History, Statement};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = History::decode(bytes);

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use kingbus_base::budget::Budget;
-use kingbus_rows::{Changes, Format, StreamOptions, Unreadable};
+use kingbus_cdc::{Changes, StreamOptions, Unreadable};
+use kingbus_rows::Format;
 
 libfuzzer_sys::fuzz_target!(|file: &[u8]| {
     let formats = [Format::Kingbus, Format::Debezium, Format::Maxwell];

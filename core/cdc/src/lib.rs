@@ -1,0 +1,28 @@
+//! Decodes binlog events into row changes as JSON, for change data capture consumers such as caches
+//! and search indexes.
+//!
+//! ```text
+//! binlog fragments ──> Changes::take ──> whole events ──> TABLE_MAP: Table
+//!                                                         rows: Rows
+//!                                                            │
+//!                                                            v
+//!                                               JSON, one line per change
+//! ```
+//!
+//! The bytes are untrusted and stored as the source sent them, so no parser here may panic on any
+//! input.
+
+#![forbid(unsafe_code)]
+
+mod catch_up;
+mod debezium_schema;
+pub mod line;
+pub mod resume;
+pub mod scanner;
+pub mod snapshot;
+mod statement;
+mod stream;
+pub mod table_cache;
+
+pub use catch_up::CatchUp;
+pub use stream::{Changes, StreamOptions, Unreadable};

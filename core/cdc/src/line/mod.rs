@@ -1,0 +1,503 @@
+//! Writes the change stream as JSON lines: the envelope around each row.
+//!
+//! ```json
+//! {"scn":1207,"gtid":"3e11...:5","at":"2026-12-22T18:00:00.123456Z","database":"shop","table":"orders",
+//!  "op":"update","key":{"id":7},"before":{"id":7,"state":"new"},"after":{"id":7,"state":"paid"},"last":true}
+//! ```
+//!
+//! A line stays open until the next event shows whether it is the last of its transaction.
+
+mod notes;
+
+use kingbus_api::stream_position::Progress;
+use kingbus_binlog::gtid::{Gtid, Tsid};
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::Format;
+use kingbus_rows::image::Cell;
+use kingbus_rows::row::Row;
+use kingbus_rows::text::{put_name, put_number, put_string, put_unsigned};
+use kingbus_rows::value::time::DateTimeParts;
+
+use super::resume::LinePosition;
+use super::scanner::Scanner;
+use super::stream::{StreamOptions, Unreadable};
+use crate::table_cache::SelectedTable;
+
+/// Longest text of a statement in a line.
+const TEXT_BYTES_MAX: usize = 1 << 20;
+
+/// The fields shared by all lines of a transaction.
+#[derive(Debug, Default)]
+pub struct Transaction {
+    pub scn: u64,
+    pub gtid: Option<Gtid>,
+    /// In microseconds since 1970.
+    pub(crate) committed_us: u64,
+    pub(crate) server_id: u32,
+    /// The XA ID. The changes take effect only when it is committed.
+    pub(crate) xa: Option<String>,
+}
+
+impl Transaction {
+    pub fn gtid_text(&self) -> String {
+        self.gtid.map(|gtid| gtid.to_string()).unwrap_or_default()
+    }
+
+    pub fn time_text(&self) -> String {
+        kingbus_api::input::time::format(self.committed_us)
+    }
+}
+
+/// The operation of a line that belongs to a transaction, but is not a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Op {
+    Ddl,
+    Truncate,
+    Statement,
+    XaCommit,
+    XaRollback,
+    Rollback,
+    Incident,
+    Unreadable,
+}
+
+impl Op {
+    pub fn name(self) -> &'static str {
+        match self {
+            Op::Ddl => "ddl",
+            Op::Truncate => "truncate",
+            Op::Statement => "statement",
+            Op::XaCommit => "xa commit",
+            Op::XaRollback => "xa rollback",
+            Op::Rollback => "rollback",
+            Op::Incident => "incident",
+            Op::Unreadable => "unreadable",
+        }
+    }
+
+    /// Whether it says that rows are void or lost, which even a consumer of only rows must learn.
+    fn is_essential(self) -> bool {
+        !matches!(self, Op::Ddl | Op::Truncate | Op::Statement)
+    }
+}
+
+/// A point in the output to which it can be reset.
+#[derive(Clone, Copy)]
+pub(crate) struct Mark {
+    len: usize,
+    count: u64,
+    is_wrapped: bool,
+}
+
+/// Writes the lines of one consumer.
+#[derive(Debug, Default)]
+pub(crate) struct Lines {
+    format: Format,
+    with_keys: bool,
+    rows_only: bool,
+    is_event_stream: bool,
+    tolerant: bool,
+    splits_key_changes: bool,
+    server_name: String,
+    /// Takes the changes in place of lines.
+    pub(crate) scanner: Option<Box<dyn Scanner>>,
+    /// What follows the SCN in a position, if the consumer has had a snapshot.
+    progress: Option<String>,
+    /// Whether the rows come from a snapshot.
+    is_reading: bool,
+    /// Whether the transaction has voided, lost or committed rows other than by its own row images.
+    pub(crate) is_irregular: bool,
+    /// Where the consumer resumes, until that transaction starts.
+    after_line: Option<LinePosition>,
+    /// The current transaction.
+    pub(crate) transaction: Transaction,
+    /// The binlog file.
+    pub(crate) file: String,
+    /// The position of the next row's event in the file, and the row's index in that event.
+    pub(crate) place: (u32, u64),
+    /// Lines of the transaction so far, and how many of them the consumer already has.
+    count: u64,
+    skipped: u64,
+    /// Whether the open line is the payload of a schema.
+    is_wrapped: bool,
+    /// The common prefix of the transaction's lines.
+    head: Vec<u8>,
+    /// The last GTID's TSID and its cached text.
+    tsid: Option<(Tsid, String)>,
+    /// A change of this transaction that is not delivered because it has no rows.
+    omission: Option<String>,
+}
+
+impl Lines {
+    pub(crate) fn new(options: &StreamOptions) -> Lines {
+        Lines {
+            format: options.format,
+            with_keys: options.with_keys,
+            rows_only: options.rows_only,
+            is_event_stream: options.is_event_stream,
+            tolerant: options.tolerant,
+            scanner: options.scan.as_ref().map(|scan| scan.new_scanner()),
+            splits_key_changes: options.splits_key_changes,
+            server_name: options.server_name().to_owned(),
+            progress: options
+                .snapshot
+                .as_ref()
+                .and_then(|one| one.progress.as_ref())
+                .map(Progress::suffix),
+            after_line: options.after_line,
+            ..Lines::default()
+        }
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub(crate) fn begin(&mut self, transaction: Transaction) {
+        let after = self
+            .after_line
+            .take()
+            .filter(|after| after.scn.number() == Scn(transaction.scn).number());
+        self.skipped = after.map_or(0, |after| after.line);
+        if let Some(scanner) = &mut self.scanner {
+            scanner.begin(&transaction);
+        }
+        self.transaction = transaction;
+    }
+
+    /// Starts the rows of a chunk, which look like a transaction with the SCN of the previous one.
+    pub(crate) fn begin_reads(&mut self, unix_us: u64) {
+        self.transaction = Transaction {
+            scn: self.transaction.scn,
+            committed_us: unix_us,
+            ..Transaction::default()
+        };
+        (self.is_reading, self.place) = (true, (0, 0));
+    }
+
+    pub(crate) fn set_progress(&mut self, progress: &Progress) {
+        self.progress = Some(progress.suffix());
+    }
+
+    /// Whether the consumer has a part of a transaction that has not started yet.
+    pub(crate) fn resumes_inside(&self) -> bool {
+        self.after_line.is_some()
+    }
+
+    /// Closes the last line of the transaction.
+    pub(crate) fn end(&mut self, out: &mut Vec<u8>) {
+        if self.is_open() {
+            out.extend_from_slice(match self.format {
+                Format::Maxwell => b",\"commit\":true",
+                Format::Kingbus | Format::Debezium => b",\"last\":true",
+            });
+            self.close(out, Some(self.transaction.scn));
+        }
+        if let Some(scanner) = &mut self.scanner {
+            scanner.end(out, &self.transaction);
+        }
+        (self.count, self.skipped, self.is_reading) = (0, 0, false);
+        if let Some(what) = self.omission.take() {
+            let scn = self.transaction.scn;
+            self.comment(
+                out,
+                &format!(
+                    "the {what} in transaction {scn} is not in the output, so a copy may be stale"
+                ),
+            );
+        }
+    }
+
+    /// Writes a row change, or reports that a value is malformed.
+    pub(crate) fn row(
+        &mut self,
+        out: &mut Vec<u8>,
+        selected: &SelectedTable,
+        before: &[Cell<'_>],
+        after: &[Cell<'_>],
+    ) -> Result<(), Unreadable> {
+        if let Some(scanner) = &mut self.scanner {
+            // Savepoints refer to the count, but no line is open.
+            (self.count, self.skipped) = (self.count + 1, u64::MAX);
+            scanner.row(out, &self.transaction, selected, before, after);
+            return Ok(());
+        }
+        let (mark, table) = (self.mark(out), selected.visible());
+        let row = Row {
+            format: self.format,
+            with_keys: self.with_keys,
+            key_schema: &selected.key_schema,
+            table,
+            before,
+            after,
+        };
+        let operations: &[&str] = match (self.is_reading, self.format) {
+            (true, Format::Kingbus) => &["read"],
+            (true, Format::Debezium) => &["r"],
+            (true, Format::Maxwell) => &["bootstrap-insert"],
+            (false, Format::Kingbus | Format::Maxwell)
+                if self.splits_key_changes && row.changes_key() =>
+            {
+                let newest: Vec<_> = (0..after.len()).map(|at| row.newest(at)).collect();
+                self.row(out, selected, before, &[])?;
+                return self.row(out, selected, &[], &newest);
+            }
+            (false, _) => row.operations(),
+        };
+        for op in operations {
+            self.open(out, (&table.database, Some(&table.name)), &selected.schema);
+            if let Err(text) = row.put(out, op) {
+                self.undo(out, mark);
+                return self.unreadable(out, Some((&table.database, &table.name)), &text);
+            }
+            self.drop_if_skipped(out, mark);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn mark(&self, out: &[u8]) -> Mark {
+        Mark {
+            len: out.len(),
+            count: self.count,
+            is_wrapped: self.is_wrapped,
+        }
+    }
+
+    /// Removes the lines that were written since the mark, and returns their length.
+    pub(crate) fn undo(&mut self, out: &mut Vec<u8>, mark: Mark) -> usize {
+        (self.count, self.is_wrapped) = (mark.count, mark.is_wrapped);
+        out.drain(mark.len..).len()
+    }
+
+    /// Writes a line of the transaction that concerns no particular table.
+    pub(crate) fn put(&mut self, out: &mut Vec<u8>, op: Op, database: &str, text: Option<&str>) {
+        if op == Op::Statement {
+            self.note_omission("statement-format write");
+        }
+        self.put_with(out, op, (database, None), text, |_| {});
+    }
+
+    /// Writes a line of the transaction with more fields.
+    pub(crate) fn put_with(
+        &mut self,
+        out: &mut Vec<u8>,
+        op: Op,
+        name: (&str, Option<&str>),
+        text: Option<&str>,
+        fields: impl FnOnce(&mut Vec<u8>),
+    ) {
+        self.is_irregular |= op.is_essential();
+        if let Some(scanner) = &mut self.scanner {
+            return scanner.other(out, &self.transaction, op, name, text);
+        }
+        if self.rows_only && !op.is_essential() {
+            return;
+        }
+        let mark = self.mark(out);
+        self.open(out, name, &[]);
+        self.put_operation(out, op.name());
+        if let Some(text) = text {
+            let field = match (self.format, op) {
+                (Format::Debezium, Op::Ddl | Op::Truncate) => "ddl",
+                (Format::Maxwell, Op::Ddl | Op::Truncate | Op::Statement) => "sql",
+                _ => "text",
+            };
+            put_string(
+                out,
+                field,
+                &text[..text.floor_char_boundary(TEXT_BYTES_MAX)],
+            );
+            if text.len() > TEXT_BYTES_MAX {
+                out.extend_from_slice(b",\"cut\":true");
+            }
+        }
+        if (self.format, op) == (Format::Debezium, Op::Truncate) {
+            out.extend_from_slice(br#","op":"t","before":null,"after":null"#);
+        }
+        fields(out);
+        self.drop_if_skipped(out, mark);
+    }
+
+    /// Takes note of a change without row events, for a consumer of only rows.
+    pub(crate) fn note_omission(&mut self, what: &str) {
+        if self.rows_only {
+            self.omission.get_or_insert_with(|| what.to_owned());
+        }
+    }
+
+    /// Writes a rollback to a savepoint: only the first `kept` lines remain valid.
+    pub(crate) fn rollback(&mut self, out: &mut Vec<u8>, kept: u64) {
+        if kept < self.count {
+            self.put_with(out, Op::Rollback, ("", None), None, |out| {
+                put_number(out, "keep", kept)
+            });
+        }
+    }
+
+    /// Reports an undecodable change as a line if the consumer tolerates that, otherwise as an error.
+    pub(crate) fn unreadable(
+        &mut self,
+        out: &mut Vec<u8>,
+        table: Option<(&str, &str)>,
+        text: &str,
+    ) -> Result<(), Unreadable> {
+        if !self.tolerant {
+            return Err(Unreadable {
+                scn: self.transaction.scn,
+                text: text.to_owned(),
+            });
+        }
+        let (database, table) = table.unzip();
+        self.put_with(
+            out,
+            Op::Unreadable,
+            (database.unwrap_or_default(), table),
+            Some(text),
+            |_| {},
+        );
+        Ok(())
+    }
+
+    fn is_open(&self) -> bool {
+        self.count > self.skipped
+    }
+
+    /// Skipped lines are written first, so that a row that fails counts as it did the first time.
+    fn drop_if_skipped(&mut self, out: &mut Vec<u8>, mark: Mark) {
+        if !self.is_open() {
+            out.truncate(mark.len);
+            self.is_wrapped = false;
+        }
+    }
+
+    fn put_operation(&self, out: &mut Vec<u8>, op: &str) {
+        // Debezium consumers treat every line with `op` as a row change.
+        let field = match self.format {
+            Format::Kingbus => "op",
+            Format::Debezium | Format::Maxwell => "type",
+        };
+        put_string(out, field, op);
+    }
+
+    /// Ends the previous line and starts the next.
+    fn next(&mut self, out: &mut Vec<u8>) {
+        if self.is_open() {
+            if self.format == Format::Maxwell {
+                put_number(out, "xoffset", self.count - 1);
+            }
+            if !self.is_reading {
+                put_number(out, "line", self.count);
+            }
+            self.close(out, None);
+        }
+        if self.is_event_stream {
+            out.extend_from_slice(b"data: ");
+        }
+    }
+
+    fn close(&mut self, out: &mut Vec<u8>, id: Option<u64>) {
+        if let Some((scn, progress)) = id.zip(self.progress.as_ref()) {
+            put_string(out, "position", &format!("{scn}{progress}"));
+        }
+        if std::mem::take(&mut self.is_wrapped) {
+            out.push(b'}');
+        }
+        out.extend_from_slice(b"}\n");
+        if self.is_event_stream {
+            self.end_event(out, id);
+        }
+    }
+
+    /// Ends a server-sent event. A browser that reconnects sends the last `id` that it received.
+    fn end_event(&self, out: &mut Vec<u8>, id: Option<u64>) {
+        if let Some(id) = id {
+            out.extend_from_slice(b"id: ");
+            put_unsigned(out, id);
+            out.extend_from_slice(self.progress.as_deref().unwrap_or_default().as_bytes());
+            out.push(b'\n');
+        }
+        out.push(b'\n');
+    }
+
+    fn open(&mut self, out: &mut Vec<u8>, (database, table): (&str, Option<&str>), schema: &[u8]) {
+        self.next(out);
+        if self.count == 0 {
+            self.make_head();
+        }
+        self.count += 1;
+        if !schema.is_empty() {
+            out.extend_from_slice(b"{\"schema\":");
+            out.extend_from_slice(schema);
+            put_name(out, "payload");
+            self.is_wrapped = true;
+        }
+        out.extend_from_slice(&self.head);
+        let is_debezium = self.format == Format::Debezium;
+        if !database.is_empty() {
+            put_string(out, if is_debezium { "db" } else { "database" }, database);
+        }
+        if let Some(table) = table {
+            put_string(out, "table", table);
+        }
+        if is_debezium {
+            put_number(out, "pos", self.place.0.into());
+            put_number(out, "row", self.place.1);
+            out.push(b'}');
+        }
+    }
+
+    fn make_head(&mut self) {
+        let (head, of) = (&mut self.head, &self.transaction);
+        let us = of.committed_us;
+        head.clear();
+        head.extend_from_slice(b"{\"scn\":");
+        put_unsigned(head, of.scn);
+        if let Some(xa) = &of.xa {
+            put_string(head, "xa", xa);
+        }
+        if self.format == Format::Debezium {
+            put_times(head, us);
+            head.extend_from_slice(br#","transaction":null,"source":{"connector":"mysql""#);
+            put_string(head, "name", &self.server_name);
+        }
+        if let Some(gtid) = of.gtid {
+            self.tsid.take_if(|(tsid, _)| *tsid != gtid.tsid);
+            let text = || (gtid.tsid, format!(",\"gtid\":\"{}", gtid.tsid.prefix()));
+            head.extend_from_slice(self.tsid.get_or_insert_with(text).1.as_bytes());
+            put_unsigned(head, gtid.gno);
+            head.push(b'"');
+        }
+        match self.format {
+            Format::Kingbus => {
+                head.extend_from_slice(b",\"at\":\"");
+                DateTimeParts::of_unix(us / 1_000_000, us % 1_000_000).put_iso(head);
+                head.push(b'"');
+            }
+            Format::Debezium => {
+                put_times(head, us);
+                put_string(
+                    head,
+                    "snapshot",
+                    if self.is_reading {
+                        "incremental"
+                    } else {
+                        "false"
+                    },
+                );
+                put_number(head, "server_id", of.server_id.into());
+                put_string(head, "file", &self.file);
+            }
+            Format::Maxwell => {
+                put_number(head, "ts", us / 1_000_000);
+                put_number(head, "xid", of.scn);
+                put_number(head, "server_id", of.server_id.into());
+            }
+        }
+    }
+}
+
+fn put_times(out: &mut Vec<u8>, us: u64) {
+    put_number(out, "ts_ms", us / 1_000);
+    put_number(out, "ts_us", us);
+    put_number(out, "ts_ns", us.saturating_mul(1_000));
+}

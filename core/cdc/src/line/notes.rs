@@ -1,0 +1,104 @@
+//! Writes the lines between transactions: heartbeats, warnings, the state of a snapshot, and errors.
+
+use kingbus_api::refusal::Refusal;
+use kingbus_api::stream_position::Cursor;
+use kingbus_rows::text::{put_escaped, put_number, put_string, put_unsigned};
+use kingbus_schema::Name;
+
+use super::Lines;
+
+impl Lines {
+    /// States that a snapshot has reached this cursor, or with `None` that it is complete.
+    pub(crate) fn snapshot_state(&mut self, out: &mut Vec<u8>, cursor: Option<&Cursor>) {
+        let scn = self.transaction.scn;
+        if self.rows_only {
+            return self.heartbeat(out, scn, None);
+        }
+        self.open_note(out, scn, "snapshot", None);
+        put_string(
+            out,
+            "state",
+            if cursor.is_some() {
+                "reading"
+            } else {
+                "complete"
+            },
+        );
+        if let Some(cursor) = cursor {
+            put_string(out, "database", &cursor.table.0);
+            put_string(out, "table", &cursor.table.1);
+            put_number(out, "rows", cursor.rows);
+            put_number(out, "rows_estimated", cursor.rows_estimated);
+        }
+        self.close(out, Some(scn));
+    }
+
+    /// States that everything up to `scn` has been delivered.
+    pub(crate) fn heartbeat(&mut self, out: &mut Vec<u8>, scn: u64, warning: Option<&str>) {
+        // The consumer is already past that.
+        if self.after_line.is_some() {
+            return;
+        }
+        if !self.rows_only {
+            self.open_note(out, scn, "heartbeat", warning);
+            self.close(out, Some(scn));
+        } else if self.is_event_stream {
+            warning.inspect(|text| self.comment(out, text));
+            self.end_event(out, Some(scn));
+        }
+    }
+
+    /// Writes a warning between transactions.
+    pub(crate) fn warning(
+        &mut self,
+        out: &mut Vec<u8>,
+        code: &str,
+        table: Option<&Name>,
+        text: &str,
+    ) {
+        if self.rows_only {
+            return self.comment(out, text);
+        }
+        self.open_note(out, self.transaction.scn, "warning", Some(text));
+        put_string(out, "code", code);
+        if let Some((database, table)) = table {
+            put_string(out, "database", database);
+            put_string(out, "table", table);
+        }
+        self.close(out, None);
+    }
+
+    /// Writes the stream's last line. Everything up to `scn` has been delivered.
+    pub(crate) fn error(&mut self, out: &mut Vec<u8>, scn: u64, error: &Refusal) {
+        self.open_note(out, scn, "error", Some(&error.text));
+        put_string(out, "code", error.code.as_str());
+        self.close(out, Some(scn).filter(|scn| *scn > 0));
+    }
+
+    /// Writes white space or an empty comment, unless that could be left without a line after it.
+    pub(crate) fn keepalive(&self, out: &mut Vec<u8>) {
+        if self.is_event_stream && !self.is_open() {
+            out.extend_from_slice(b":\n\n");
+        } else if self.is_open() || !self.rows_only {
+            out.push(b' ');
+        }
+    }
+
+    /// Writes a comment, which only server-sent events have.
+    pub(super) fn comment(&self, out: &mut Vec<u8>, text: &str) {
+        if self.is_event_stream {
+            out.extend_from_slice(b": ");
+            put_escaped(out, text);
+            out.extend_from_slice(b"\n\n");
+        }
+    }
+
+    fn open_note(&mut self, out: &mut Vec<u8>, scn: u64, op: &str, text: Option<&str>) {
+        self.next(out);
+        self.count = 0;
+        out.extend_from_slice(b"{\"scn\":");
+        put_unsigned(out, scn);
+        self.put_operation(out, op);
+        text.inspect(|text| put_string(out, "text", text));
+    }
+}

@@ -1,0 +1,148 @@
+//! Writes DDL as one line for each selected table that it affects.
+
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::text::{put_name, put_string, put_text};
+use kingbus_schema::filter::shadow;
+use kingbus_schema::{
+    Ddl, DdlKind, Definition, History, Name, SchemaFollower, Statement, TableEffect, fold_case,
+};
+
+use crate::line::{Lines, Op};
+use crate::table_cache::Scope;
+
+/// The unwritten lines of a statement.
+#[derive(Debug)]
+pub(super) struct PendingDdl {
+    /// The SQL, for the first line, if the consumer may read all that it mentions.
+    text: Option<String>,
+    /// In reverse order.
+    effects: Vec<TableEffect>,
+    /// The database and kind of a statement that names no table.
+    other: Option<(String, &'static str)>,
+    /// What a CREATE TABLE tells without the schema history.
+    created: Option<Definition>,
+}
+
+impl PendingDdl {
+    pub(super) fn new(
+        statement: &Statement<'_>,
+        ddl: &Ddl<'_>,
+        scope: &Scope,
+        folds_case: bool,
+    ) -> PendingDdl {
+        let mut effects = ddl.effects();
+        let may_read = |name: &Name| {
+            scope.privileges.permits(&name.0, &name.1) && !scope.may_exclude_columns(name)
+        };
+        let has_text = match ddl {
+            Ddl::Other if statement.is_account_statement() => {
+                scope.privileges.is_all() && scope.filter.is_all()
+            }
+            Ddl::Other | Ddl::Unreadable | Ddl::Shadow(_) => scope.privileges.is_all(),
+            _ => effects.iter().all(|effect| may_read(&effect.table)),
+        };
+        let database = match folds_case {
+            true => fold_case(&statement.database),
+            false => statement.database.to_string(),
+        };
+        let is_wanted = has_text && (database.is_empty() || scope.wants_some_of(&database));
+        let other = match ddl {
+            _ if !effects.is_empty() => None,
+            // It may have changed any table.
+            Ddl::Unreadable => Some((if is_wanted { database } else { String::new() }, "unknown")),
+            _ => is_wanted.then(|| (database, ddl.database_kind().unwrap_or("other"))),
+        };
+        effects.retain(|effect| scope.wants(&effect.table));
+        let created = effects
+            .iter()
+            .find(|effect| matches!(effect.kind, DdlKind::Create | DdlKind::Replace))
+            .and_then(|_| {
+                let mut history = History::default();
+                history.follow(1, statement);
+                let (name, _) = history.tables().next()?;
+                history.at(name, 1).0.cloned()
+            });
+        effects.reverse();
+        PendingDdl {
+            text: has_text.then(|| statement.text.to_string()),
+            effects,
+            other,
+            created,
+        }
+    }
+
+    pub(super) fn tables(&self) -> impl Iterator<Item = &Name> {
+        self.effects.iter().map(|effect| &effect.table)
+    }
+
+    /// Writes one line. Returns whether there are more.
+    pub(super) fn put_next(
+        &mut self,
+        lines: &mut Lines,
+        scope: &Scope,
+        schema: &SchemaFollower,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let text = self.text.take();
+        if let Some((database, kind)) = self.other.take() {
+            lines.put_with(out, Op::Ddl, (&database, None), text.as_deref(), |out| {
+                put_string(out, "kind", kind)
+            });
+        }
+        let Some(effect) = self.effects.pop() else {
+            return false;
+        };
+        let (definition, _) = schema.at(&effect.table, Scn(lines.transaction.scn).number());
+        let (name @ (database, table), kind) = (&effect.table, effect.kind);
+        let is_cutover = effect.from.iter().chain(&effect.to).any(|other| {
+            other.0 == *database && shadow::originals(&other.1).any(|original| original == table)
+        });
+        if kind.changes_rows() && !is_cutover {
+            lines.note_omission(&format!("{} of {database}.{table}", kind.as_str()));
+        }
+        let op = if kind == DdlKind::Truncate {
+            Op::Truncate
+        } else {
+            Op::Ddl
+        };
+        lines.put_with(out, op, (database, Some(table)), text.as_deref(), |out| {
+            put_string(out, "kind", kind.as_str());
+            put_other_name(out, "from", effect.from.as_ref(), scope);
+            put_other_name(out, "to", effect.to.as_ref(), scope);
+            if is_cutover {
+                out.extend_from_slice(b",\"cutover\":true");
+            }
+            let is_gone = kind == DdlKind::Drop || kind == DdlKind::Rename && effect.from.is_none();
+            match definition.or(self.created.as_ref()) {
+                _ if is_gone || op == Op::Truncate => {}
+                Some(definition) => {
+                    put_definition(out, definition, |column| scope.wants_column(name, column))
+                }
+                None => put_string(out, "unknown", "columns"),
+            }
+        });
+        !self.effects.is_empty()
+    }
+}
+
+/// Writes the old or new name of a table. It is empty if the consumer may not read that table.
+fn put_other_name(out: &mut Vec<u8>, field: &str, name: Option<&Name>, scope: &Scope) {
+    let Some((database, table)) = name else {
+        return;
+    };
+    put_name(out, field);
+    out.push(b'{');
+    if scope.privileges.permits(database, table) {
+        out.extend_from_slice(b"\"database\":");
+        put_text(out, database);
+        put_string(out, "table", table);
+    }
+    out.push(b'}');
+}
+
+fn put_definition(out: &mut Vec<u8>, definition: &Definition, is_wanted: impl Fn(&str) -> bool) {
+    let described =
+        serde_json::to_vec(&definition.describe(is_wanted)).expect("it has only strings and lists");
+    out.push(b',');
+    out.extend_from_slice(&described[1..described.len() - 1]);
+}

@@ -1,0 +1,345 @@
+//! Converts a binlog stream into JSON lines.
+//!
+//! ```text
+//! the consumer's dump ──────> Input ─┐ whole events
+//!                                    ├──────────────> Decoder ──> Lines
+//! a prepared XA transaction ─> Input ─┘
+//! ```
+
+mod compressed;
+mod ddl;
+mod decoder;
+mod input;
+mod memory;
+mod rows;
+mod warnings;
+mod xa;
+
+use std::fmt;
+use std::sync::Arc;
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::stream_position::Job;
+use kingbus_base::budget::{Exhausted, Share};
+use kingbus_binlog::event::Checksum;
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::{Decimals, Format};
+use kingbus_schema::{History, Selection, SourceTraits};
+
+use self::decoder::{Decoder, Purpose};
+use self::input::Input;
+pub(crate) use self::memory::OUT_BYTES;
+use crate::resume::LinePosition;
+use crate::scanner::NewScanner;
+use crate::snapshot::{Reply, Request, SnapshotOptions};
+
+/// One call decodes at most this many events or blocks, even if they produce no lines.
+const STEPS_MAX: usize = 4_096;
+
+/// The options and privileges of a consumer's stream.
+#[derive(Clone, Debug, Default)]
+pub struct StreamOptions {
+    /// The requested tables and columns.
+    pub filter: Selection,
+    /// Those that the consumer may read.
+    pub privileges: Selection,
+    pub format: Format,
+    /// Add the primary key in formats that do not always have it.
+    pub with_keys: bool,
+    /// Wrap each row in its Kafka Connect schema.
+    pub with_schema: bool,
+    /// Omit all other lines, except those that report lost or rolled-back rows.
+    pub rows_only: bool,
+    /// Deliver the rows of an XA transaction with its commit.
+    pub xa_at_commit: bool,
+    /// Each line is a server-sent event.
+    pub is_event_stream: bool,
+    /// Report undecodable changes as lines instead of failing.
+    pub tolerant: bool,
+    /// The last line that the consumer has of the first transaction.
+    pub after_line: Option<LinePosition>,
+    /// The last transaction to deliver.
+    pub until: Option<Scn>,
+    /// Supplies column metadata that the binlog omits.
+    pub history: Option<Arc<History>>,
+    pub source: SourceTraits,
+    /// The consumer's share of the memory budget.
+    pub share: Share,
+    /// Set if the stream has a snapshot, or may be asked for one.
+    pub snapshot: Option<SnapshotOptions>,
+    /// Write a change of the primary key as a delete and an insert, as the Debezium format always does.
+    pub splits_key_changes: bool,
+    /// Debezium's `topic.prefix`.
+    pub server_name: Option<String>,
+    pub decimals: Decimals,
+    /// Write the result of this scan instead of the changes.
+    pub scan: Option<Arc<dyn NewScanner>>,
+}
+
+impl StreamOptions {
+    pub fn server_name(&self) -> &str {
+        self.server_name.as_deref().unwrap_or("kingbus")
+    }
+}
+
+/// The error for a change that cannot be decoded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unreadable {
+    /// The transaction's SCN.
+    pub scn: u64,
+    pub text: String,
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "transaction {}: {}", self.scn, self.text)
+    }
+}
+
+impl From<Unreadable> for Refusal {
+    fn from(error: Unreadable) -> Refusal {
+        let text = format!(
+            "{}. To continue without this change, resume with errors=skip (--skip-errors)",
+            error.to_string().trim_end_matches('.')
+        );
+        Refusal::new(ErrorCode::Rejected, text)
+    }
+}
+
+/// A consumer's change stream: binlog in, JSON lines out.
+#[derive(Debug)]
+pub struct Changes {
+    until: Option<Scn>,
+    awaits_snapshot: bool,
+    input: Input,
+    /// Set while the caller supplies [earlier binlog](Self::rewind).
+    rewound: Option<Input>,
+    decoder: Decoder,
+}
+
+impl Changes {
+    /// Creates a stream for a consumer.
+    pub fn new(options: StreamOptions) -> Changes {
+        Changes::with_purpose(options, Purpose::Consumer)
+    }
+
+    /// Creates a stream that only updates a schema history.
+    pub fn for_history(history: Arc<History>) -> Changes {
+        let options = StreamOptions {
+            privileges: "!*.*".parse().expect("a pattern"),
+            tolerant: true,
+            history: Some(history),
+            ..StreamOptions::default()
+        };
+        Changes::with_purpose(options, Purpose::History)
+    }
+
+    fn with_purpose(options: StreamOptions, purpose: Purpose) -> Changes {
+        Changes {
+            until: options.until,
+            awaits_snapshot: options
+                .snapshot
+                .as_ref()
+                .is_some_and(|one| one.extends_until),
+            input: Input::new(Checksum::Crc32),
+            rewound: None,
+            decoder: Decoder::new(options, purpose),
+        }
+    }
+
+    /// Returns the history, updated with the transactions read.
+    pub fn into_history(self) -> Option<History> {
+        self.decoder.schema.into_history()
+    }
+
+    /// Decodes input and appends lines until `out` reaches 64 KiB. Returns the number of bytes
+    /// consumed. The input may end anywhere; the next call continues it.
+    pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, Unreadable> {
+        self.decoder.memory.shortage = None;
+        self.decoder.schema.resolve(None);
+        let mut rest = bytes;
+        let result = self.run(&mut rest, out);
+        self.decoder.memory.release(out.len());
+        result.map(|()| bytes.len() - rest.len())
+    }
+
+    fn run(&mut self, bytes: &mut &[u8], out: &mut Vec<u8>) -> Result<(), Unreadable> {
+        for _ in 0..STEPS_MAX {
+            if out.len() >= OUT_BYTES || self.shortage().is_some() || self.wants_history() {
+                break;
+            } else if self.decoder.has_backlog() {
+                self.decoder.continue_backlog(out)?;
+                continue;
+            } else if self.is_done() || self.wants_rewind() {
+                break;
+            }
+            let input = self.rewound.as_mut().unwrap_or(&mut self.input);
+            if bytes.is_empty() && !input.has_more() {
+                break;
+            }
+            input.step(bytes, &mut self.decoder, out)?;
+            if self
+                .rewound
+                .take_if(|_| !self.decoder.xa.is_rewound())
+                .is_some()
+            {
+                self.decoder.memory.decompression_bytes = 0;
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether [`take`](Self::take) can make progress without more input.
+    pub fn has_more(&self) -> bool {
+        self.decoder.has_backlog() || self.rewound.as_ref().unwrap_or(&self.input).has_more()
+    }
+
+    /// Returns the SCN of the last fully delivered transaction, or 0.
+    pub fn told(&self) -> u64 {
+        self.decoder.delivered()
+    }
+
+    /// Whether the last requested transaction has been delivered. No more input is consumed then.
+    pub fn is_done(&self) -> bool {
+        self.until.is_some_and(|until| {
+            Scn(self.told()).number() >= until.number()
+                && !self.decoder.has_backlog()
+                && !(self.awaits_snapshot && self.has_snapshot())
+        })
+    }
+
+    /// Whether there are rows left to read.
+    pub fn has_snapshot(&self) -> bool {
+        self.decoder
+            .snapshot
+            .as_ref()
+            .is_some_and(|one| one.is_active())
+    }
+
+    /// Also delivers the tables that match these patterns. Call it before the first input.
+    pub fn widen(&mut self, patterns: &str) {
+        self.decoder.tables.widen(patterns);
+    }
+
+    /// Passes on a consumer's request for a snapshot. A request that is already known is ignored.
+    pub fn request_snapshot(&mut self, id: u64, job: Option<Job>) {
+        if let Some(snapshot) = &mut self.decoder.snapshot {
+            snapshot.add(id, job);
+        }
+    }
+
+    /// Returns what to read from the query server, unless a read is outstanding. An error ends the stream.
+    pub fn next_read(&mut self) -> Result<Option<Request>, Refusal> {
+        let Decoder {
+            snapshot, tables, ..
+        } = &mut self.decoder;
+        snapshot
+            .as_mut()
+            .map_or(Ok(None), |snapshot| snapshot.next_request(tables))
+    }
+
+    pub fn complete_read(&mut self, reply: Result<Reply, Refusal>) {
+        if let Some(snapshot) = &mut self.decoder.snapshot {
+            snapshot.receive(reply);
+        }
+    }
+
+    /// Says why the snapshot is waiting. Does nothing inside a transaction.
+    pub fn put_snapshot_warning(&mut self, out: &mut Vec<u8>, text: &str) {
+        if self.decoder.is_between_transactions() {
+            self.decoder
+                .lines
+                .warning(out, "snapshot_waiting", None, text);
+        }
+    }
+
+    /// Writes the last lines of a stream that has reached its end.
+    pub fn finish(&mut self, out: &mut Vec<u8>) {
+        if let Some(scanner) = &mut self.decoder.lines.scanner {
+            scanner.finish(out);
+        }
+        self.put_heartbeat(out);
+    }
+
+    /// Returns the reason if the last [`take`](Self::take) stopped because memory was denied. Calling
+    /// it again retries.
+    pub fn shortage(&self) -> Option<&Exhausted> {
+        self.decoder.memory.shortage.as_ref()
+    }
+
+    /// Whether the stream holds memory that other consumers could use.
+    pub fn holds_shared_memory(&self) -> bool {
+        self.decoder.memory.is_shared()
+    }
+
+    /// Releases the memory of lines that have been sent.
+    pub fn sent(&mut self) {
+        self.decoder.memory.release(0);
+    }
+
+    /// Whether the last [`take`](Self::take) stopped because the stream's history may be outdated.
+    /// Unless it is given a [newer one](Self::share_history), it continues with a private copy.
+    pub fn wants_history(&self) -> bool {
+        self.decoder.schema.has_deferred()
+    }
+
+    /// Whether the stream has stopped at a table that the node's history has yet to get from the source.
+    pub fn awaits_definition(&self, history: Option<&History>) -> bool {
+        self.decoder.schema.awaits_definition(history)
+    }
+
+    /// Continues with the node's current history, which all consumers share.
+    pub fn share_history(&mut self, history: Option<Arc<History>>) {
+        self.decoder.schema.resolve(history);
+    }
+
+    /// Whether the stream has stopped at the commit of an XA transaction whose rows it does not
+    /// have in memory.
+    pub fn wants_rewind(&self) -> bool {
+        self.decoder.xa.wants_rewind()
+    }
+
+    /// Returns the SCN after which a second dump must start. [`take`](Self::take) expects the events
+    /// of that dump for as long as the stream [is rewound](Self::is_rewound). Returns None if the XA
+    /// transaction was skipped, because it was prepared before `first`, the oldest stored SCN.
+    pub fn rewind(&mut self, first: Scn, out: &mut Vec<u8>) -> Result<Option<Scn>, Unreadable> {
+        // A commit is the last event of its transaction.
+        self.input.skip_compressed(&mut self.decoder);
+        let after = self.decoder.xa.rewind(first);
+        match after {
+            Some(_) => self.rewound = Some(Input::new(Checksum::Crc32)),
+            None => self.decoder.abandon_transaction(
+                "this XA transaction was prepared before the oldest stored binlog".to_owned(),
+                out,
+            )?,
+        }
+        Ok(after)
+    }
+
+    pub fn is_rewound(&self) -> bool {
+        self.rewound.is_some()
+    }
+
+    /// Writes a heartbeat with the last delivered SCN. Does nothing inside a transaction.
+    pub fn put_heartbeat(&mut self, out: &mut Vec<u8>) {
+        if self.decoder.is_between_transactions() {
+            let warning = self.decoder.warnings.no_match();
+            self.decoder
+                .lines
+                .heartbeat(out, self.decoder.delivered(), warning);
+        }
+    }
+
+    /// Writes bytes without meaning, which keep a proxy from closing the connection.
+    pub fn put_keepalive(&self, out: &mut Vec<u8>) {
+        self.decoder.lines.keepalive(out);
+    }
+
+    /// Writes the error that ends the stream.
+    pub fn put_error(&mut self, out: &mut Vec<u8>, error: &Refusal) {
+        self.decoder
+            .lines
+            .error(out, self.decoder.delivered(), error);
+    }
+}

@@ -1,0 +1,101 @@
+//! Warns a consumer of reasons why its stream may not have the rows that it expects.
+
+use std::collections::BTreeSet;
+
+use kingbus_schema::{History, Name};
+
+use super::StreamOptions;
+use crate::line::Lines;
+use crate::table_cache::Scope;
+
+/// Beyond this many tables, a warning may be repeated.
+const WARNED_MAX: usize = 10_000;
+
+#[derive(Debug)]
+pub(super) struct Warnings {
+    has_matched: bool,
+    /// Exclusions that name nothing, and have not been reported yet.
+    unmatched: Vec<String>,
+    logs_cascades: bool,
+    has_scanned: bool,
+    /// Tables with unlogged cascades, which are reported after the current transaction.
+    due: BTreeSet<Name>,
+    warned: BTreeSet<Name>,
+}
+
+impl Warnings {
+    pub(super) fn new(options: &StreamOptions, scope: &Scope) -> Warnings {
+        let history = options.history.as_deref();
+        Warnings {
+            has_matched: options.filter.is_all()
+                || options
+                    .snapshot
+                    .as_ref()
+                    .is_some_and(|one| one.progress.is_some())
+                || history
+                    .is_some_and(|history| history.tables().any(|(name, _)| scope.wants(name))),
+            unmatched: history
+                .map(|history| {
+                    scope
+                        .filter
+                        .unmatched_exclusions(history, &scope.privileges)
+                })
+                .unwrap_or_default(),
+            logs_cascades: options.source.logs_cascades,
+            has_scanned: false,
+            due: BTreeSet::new(),
+            warned: BTreeSet::new(),
+        }
+    }
+
+    /// Checks all tables once, as of transaction `number`, because a cascade changes a table that may
+    /// never have a row event.
+    pub(super) fn scan(&mut self, history: &History, number: u64, scope: &Scope) {
+        if !std::mem::replace(&mut self.has_scanned, true) {
+            for name in history
+                .cascading_at(number)
+                .filter(|name| scope.wants(name))
+            {
+                self.note_table(name, true);
+            }
+        }
+    }
+
+    /// Takes note of a selected table.
+    pub(super) fn note_table(&mut self, name: &Name, has_cascade: bool) {
+        self.has_matched = true;
+        if has_cascade && !self.logs_cascades && !self.warned.contains(name) {
+            self.due.insert(name.clone());
+        }
+    }
+
+    /// Returns the warning that heartbeats carry until a table has matched.
+    pub(super) fn no_match(&self) -> Option<&'static str> {
+        (!self.has_matched)
+            .then_some("no table has matched `tables` so far; check its spelling and case")
+    }
+
+    pub(super) fn are_due(&self) -> bool {
+        !self.due.is_empty() || !self.unmatched.is_empty()
+    }
+
+    pub(super) fn put_next(&mut self, lines: &mut Lines, out: &mut Vec<u8>) {
+        if let Some(name) = self.unmatched.pop() {
+            let text =
+                format!("{name} is excluded, but does not exist; check its spelling and case");
+            return lines.warning(out, "unmatched_exclusion", None, &text);
+        }
+        let Some(name) = self.due.pop_first() else {
+            return;
+        };
+        let text = format!(
+            "{}.{} has a foreign key with CASCADE or SET NULL. The source does not log the rows that this \
+             deletes or updates, so apply the same rule to your copy",
+            name.0, name.1
+        );
+        lines.warning(out, "unlogged_cascade", Some(&name), &text);
+        if self.warned.len() < WARNED_MAX {
+            self.warned.insert(name);
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! Caches a stream's table maps, completed from the schema history and reduced to the tables and
+//! columns that it delivers.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use kingbus_base::budget::Reservation;
+use kingbus_binlog::Flavor;
+use kingbus_rows::Decimals;
+use kingbus_rows::image::Cell;
+use kingbus_rows::table_map::{self, Column, MetadataLevel, Table};
+use kingbus_schema::{Name, SchemaFollower, Selection};
+
+use super::debezium_schema;
+use super::stream::StreamOptions;
+
+/// Maximum number of table maps cached between statements.
+const TABLES_MAX: usize = 1_024;
+
+/// Memory for cached table maps that does not count against the budget.
+const CACHE_ALLOWANCE_BYTES: usize = 64 << 10;
+
+/// What a stream delivers: the request's selection within the token's privileges.
+#[derive(Clone, Debug)]
+pub(crate) struct Scope {
+    pub(crate) folds_case: Option<bool>,
+    pub(crate) filter: Selection,
+    pub(crate) privileges: Selection,
+}
+
+impl Scope {
+    pub(crate) fn new(options: &StreamOptions) -> Scope {
+        let folds_case = options.source.folds_case;
+        Scope {
+            filter: options.filter.clone().for_source(folds_case),
+            privileges: options.privileges.clone().for_source(folds_case),
+            folds_case,
+        }
+    }
+
+    /// A shadow table that the privileges cover only through its original must be asked for.
+    pub(crate) fn wants(&self, (database, table): &Name) -> bool {
+        self.filter.wants(database, table)
+            && match self.filter.lists(database, table) {
+                true => self.privileges.permits(database, table),
+                false => self.privileges.wants(database, table),
+            }
+    }
+
+    pub(crate) fn wants_some_of(&self, database: &str) -> bool {
+        self.filter.wants_some_of(database) && self.privileges.wants_some_of(database)
+    }
+
+    pub(crate) fn wants_column(&self, (database, table): &Name, column: &str) -> bool {
+        !self.filter.excludes_column(database, table, column)
+            && !self.privileges.excludes_column(database, table, column)
+    }
+
+    pub(crate) fn may_exclude_columns(&self, (database, table): &Name) -> bool {
+        self.filter.may_exclude_columns(database, table)
+            || self.privileges.may_exclude_columns(database, table)
+    }
+}
+
+/// A table whose rows are delivered.
+#[derive(Debug)]
+pub struct SelectedTable {
+    /// The table as it is in the binlog.
+    pub logged: Table,
+    /// The table without its excluded columns, and where the others are in `logged`.
+    reduced: Option<(Table, Vec<usize>)>,
+    /// The Kafka Connect schemas of the envelope and the key, if lines carry them.
+    pub(crate) schema: Vec<u8>,
+    pub(crate) key_schema: Vec<u8>,
+    /// Differs between all tables that a stream has parsed.
+    pub serial: u64,
+}
+
+impl SelectedTable {
+    /// Returns the table as the consumer sees it.
+    pub fn visible(&self) -> &Table {
+        self.reduced
+            .as_ref()
+            .map_or(&self.logged, |(table, _)| table)
+    }
+
+    /// Removes the excluded columns from a row image.
+    pub(crate) fn reduce(&self, image: &mut Vec<Cell<'_>>) {
+        if let Some((_, kept)) = self.reduced.as_ref().filter(|_| !image.is_empty()) {
+            for (to, from) in kept.iter().enumerate() {
+                image[to] = image[*from];
+            }
+            image.truncate(kept.len());
+        }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let columns: usize = self.logged.columns.iter().map(Column::memory_bytes).sum();
+        size_of::<SelectedTable>()
+            + self.schema.len()
+            + columns * (1 + usize::from(self.reduced.is_some()))
+    }
+}
+
+/// What happens to the rows of a table.
+#[derive(Debug)]
+pub(crate) enum Mapping {
+    Skipped,
+    Selected(Box<SelectedTable>),
+    /// They are selected, but cannot be delivered for this reason.
+    Unreadable(Name, String),
+}
+
+/// A stream's table maps.
+#[derive(Debug)]
+pub(crate) struct Tables {
+    pub(crate) scope: Scope,
+    /// The server name in schemas, if lines carry them.
+    schema_name: Option<String>,
+    decimals: Decimals,
+    parsed: u64,
+    described: BTreeMap<u64, Described>,
+    /// Estimated memory of the table maps that were added since the cache was last emptied.
+    described_bytes: usize,
+    memory: Reservation,
+    /// The revision of the schema from which the cached tables were completed.
+    revision: u64,
+}
+
+/// A raw table map and its parsed form.
+#[derive(Debug)]
+struct Described {
+    body: Vec<u8>,
+    mapping: Mapping,
+    /// Transactions for which the history has the same definition.
+    valid: Range<u64>,
+}
+
+impl Tables {
+    pub(crate) fn new(options: &StreamOptions) -> Tables {
+        Tables {
+            scope: Scope::new(options),
+            schema_name: options
+                .with_schema
+                .then(|| options.server_name().to_owned()),
+            decimals: options.decimals,
+            parsed: 0,
+            described: BTreeMap::new(),
+            described_bytes: 0,
+            memory: options.share.reservation(CACHE_ALLOWANCE_BYTES),
+            revision: 0,
+        }
+    }
+
+    /// Also selects the tables that match these patterns. Call it between transactions.
+    pub(crate) fn widen(&mut self, patterns: &str) {
+        let added: Selection = patterns.parse().unwrap_or_default();
+        self.scope
+            .filter
+            .widen(added.for_source(self.scope.folds_case));
+        self.described.clear();
+    }
+
+    pub(crate) fn get(&self, id: u64) -> Option<&Mapping> {
+        self.described.get(&id).map(|described| &described.mapping)
+    }
+
+    /// Registers a table map of transaction `number`. Returns the table's name if it is selected and
+    /// was not cached.
+    pub(crate) fn describe(
+        &mut self,
+        body: &[u8],
+        flavor: Flavor,
+        number: u64,
+        schema: &mut SchemaFollower,
+    ) -> Result<Option<Name>, String> {
+        if std::mem::replace(&mut self.revision, schema.revision()) != schema.revision() {
+            // The statement's earlier table maps are still needed.
+            self.described
+                .values_mut()
+                .for_each(|known| known.valid = 0..0);
+        }
+        let (id, database, name) = table_map::names(body).ok_or("malformed table map")?;
+        let known = self.described.get(&id);
+        if known.is_some_and(|known| known.body == body && known.valid.contains(&number)) {
+            return Ok(None);
+        }
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        let name = Some((text(database), text(name))).filter(|name| self.scope.wants(name));
+        let mut described = Described {
+            body: body.to_vec(),
+            mapping: Mapping::Skipped,
+            valid: 0..u64::MAX,
+        };
+        if let Some(name) = &name {
+            self.parsed += 1;
+            let (definition, expires) = schema.at(name, number);
+            let mut is_unnamed = false;
+            let table = Table::parse(body, flavor).and_then(|mut table| {
+                definition.inspect(|definition| table.complete(definition));
+                is_unnamed = table.known < MetadataLevel::History;
+                self.select(name, table)
+            });
+            if is_unnamed {
+                schema.request(number, name);
+            }
+            self.described_bytes += table.as_ref().map_or(0, SelectedTable::memory_bytes);
+            described.valid = number..expires;
+            described.mapping = match table {
+                Ok(table) => Mapping::Selected(Box::new(table)),
+                Err(text) => Mapping::Unreadable(name.clone(), text),
+            };
+        }
+        self.described_bytes += size_of::<Described>() + body.len();
+        self.described.insert(id, described);
+        Ok(name)
+    }
+
+    /// Evicts the cache if it is too large. The next statement sends its table maps again.
+    pub(crate) fn statement_ended(&mut self) {
+        if self.described.len() > TABLES_MAX || !self.memory.resize_optional(self.described_bytes) {
+            self.described.clear();
+            self.described_bytes = 0;
+            self.memory.shrink_to(0);
+        }
+    }
+
+    fn select(&self, name: &Name, logged: Table) -> Result<SelectedTable, String> {
+        let is_reduced =
+            self.scope.may_exclude_columns(name) || logged.width() < logged.columns.len();
+        let reduced = is_reduced.then(|| self.reduce(name, &logged)).transpose()?;
+        Ok(self.prepare(logged, reduced))
+    }
+
+    /// Applies the stream's format options to a table.
+    pub(crate) fn prepare(
+        &self,
+        mut logged: Table,
+        mut reduced: Option<(Table, Vec<usize>)>,
+    ) -> SelectedTable {
+        let visible = reduced.as_mut().map_or(&mut logged, |(table, _)| table);
+        visible
+            .columns
+            .iter_mut()
+            .for_each(|column| column.decimals = self.decimals);
+        let (mut schema, mut key_schema) = (Vec::new(), Vec::new());
+        if let Some(server) = &self.schema_name {
+            debezium_schema::put_envelope(&mut schema, server, visible);
+            debezium_schema::put_key(&mut key_schema, server, visible);
+        }
+        SelectedTable {
+            logged,
+            reduced,
+            schema,
+            key_schema,
+            serial: self.parsed,
+        }
+    }
+
+    fn reduce(&self, name: &Name, logged: &Table) -> Result<(Table, Vec<usize>), String> {
+        let (database, table) = name;
+        if logged.known < MetadataLevel::History {
+            return Err(format!(
+                "columns of {database}.{table} cannot be excluded, because their names are unknown; see \
+                 `kingbus status`"
+            ));
+        }
+        let mut kept: Vec<usize> = (0..logged.width()).collect();
+        kept.retain(|at| self.scope.wants_column(name, &logged.columns[*at].name));
+        if kept.is_empty() {
+            return Err(format!(
+                "all columns of {database}.{table} are excluded; exclude the table instead"
+            ));
+        }
+        // A part of a key identifies no row.
+        let key: Option<_> = logged
+            .key
+            .iter()
+            .map(|at| kept.binary_search(at).ok())
+            .collect();
+        let mut reduced = logged.clone();
+        reduced.columns = kept.iter().map(|at| logged.columns[*at].clone()).collect();
+        reduced.key = key.unwrap_or_default();
+        Ok((reduced, kept))
+    }
+}

@@ -1,0 +1,247 @@
+//! Formats one column value as JSON.
+//!
+//! | type | JSON |
+//! |---|---|
+//! | integers, YEAR, BIT | number |
+//! | FLOAT, DOUBLE | the shortest number that round-trips |
+//! | DECIMAL | string with all digits |
+//! | DATE, TIME, DATETIME | string, as MySQL prints it |
+//! | TIMESTAMP | the same, in UTC |
+//! | CHAR, VARCHAR, TEXT | string, converted to UTF-8 |
+//! | ENUM, SET | string with the names; a number if the names are unknown |
+//! | JSON | the document |
+//! | UUID, INET4, INET6 | string |
+//! | VECTOR | array of numbers |
+//! | BINARY, BLOB, GEOMETRY | string, base64 of the stored bytes |
+
+pub(crate) mod compat;
+pub mod decimal;
+mod geometry;
+pub(crate) mod json;
+pub mod selected;
+pub mod time;
+
+use kingbus_base::reader::Reader;
+use kingbus_schema::Encoding;
+use kingbus_schema::charset::Charset;
+
+use self::decimal::put_decimal;
+use self::json::put_json;
+use super::text::{put_base64, put_escaped, put_real, put_signed, put_text, put_unsigned};
+use crate::table_map::{Column, Kind};
+
+/// How a value was written, which determines the notes on its line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Written {
+    Exact,
+    /// As base64, like all values of its column.
+    Binary,
+    /// As base64, because this value cannot be converted.
+    Unconverted,
+    /// As the number of an ENUM or SET value, because a member is unknown.
+    Number,
+    /// With U+FFFD for invalid UTF-8 inside a JSON document.
+    Lossy,
+}
+
+/// Appends the value, or returns None if it is malformed.
+pub(crate) fn put_value(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Option<Written> {
+    if column.is_textual {
+        return crate::value::selected::put_value(out, column, bytes);
+    }
+    let mut r = Reader::new(bytes);
+    let quoted = |out: &mut Vec<u8>, put: &dyn Fn(&mut Vec<u8>) -> Option<()>| {
+        out.push(b'"');
+        put(out)?;
+        out.push(b'"');
+        Some(())
+    };
+    match column.kind {
+        Kind::Int(_) => {
+            let number = little_endian(bytes);
+            if column.unsigned {
+                put_unsigned(out, number);
+            } else {
+                let unused = 64 - 8 * bytes.len() as u32;
+                put_signed(out, (number << unused) as i64 >> unused);
+            }
+        }
+        Kind::Float => put_real(out, f32::from_bits(r.u32()?)),
+        Kind::Double => put_real(out, f64::from_bits(r.u64()?)),
+        Kind::Decimal(shape) => quoted(out, &|out| put_decimal(out, shape, bytes))?,
+        Kind::Null => out.extend_from_slice(b"null"),
+        Kind::Year => match r.u8()? {
+            0 => out.push(b'0'),
+            year => put_unsigned(out, 1900 + u64::from(year)),
+        },
+        Kind::Date => quoted(out, &|out| time::put_date(out, bytes))?,
+        Kind::Time(digits) => quoted(out, &|out| time::put_time(out, bytes, digits))?,
+        Kind::DateTime(digits) => quoted(out, &|out| time::put_datetime(out, bytes, digits))?,
+        Kind::Timestamp(digits) => quoted(out, &|out| time::put_timestamp(out, bytes, digits))?,
+        Kind::OldTime => quoted(out, &|out| time::put_old_time(out, bytes))?,
+        Kind::OldDateTime => quoted(out, &|out| time::put_old_datetime(out, bytes))?,
+        Kind::OldTimestamp => quoted(out, &|out| time::put_old_timestamp(out, bytes))?,
+        Kind::Bit(_) => {
+            let number = bytes
+                .iter()
+                .fold(0, |number, byte| number << 8 | u64::from(*byte));
+            put_unsigned(out, number);
+        }
+        Kind::Enum(_) | Kind::Set(_) => {
+            let put = if matches!(column.kind, Kind::Enum(_)) {
+                put_enum
+            } else {
+                put_set
+            };
+            if column.values.is_empty() || put(out, column, bytes).is_none() {
+                put_unsigned(out, little_endian(bytes));
+                return Some(Written::Number);
+            }
+        }
+        Kind::Char(_) if column.encoding.is_shown_as_text() => {
+            put_text(out, &column.binary_as_text(bytes)?)
+        }
+        Kind::Text(_) if column.encoding == Encoding::Compressed => {
+            return Some(put_string(out, column, &column.inflated(bytes)?));
+        }
+        Kind::Char(_) if column.charset == Charset::Binary => {
+            put_base64(out, &column.padded(bytes));
+            return Some(Written::Binary);
+        }
+        Kind::Text(_) | Kind::Char(_) => return Some(put_string(out, column, bytes)),
+        Kind::Geometry(_) => {
+            put_base64(out, bytes);
+            return Some(Written::Binary);
+        }
+        Kind::Json(_) => return put_json(out, bytes),
+        Kind::Vector(_) => {
+            out.push(b'[');
+            while !r.is_empty() {
+                if r.len() < bytes.len() {
+                    out.push(b',');
+                }
+                put_real(out, f32::from_bits(r.u32()?));
+            }
+            out.push(b']');
+        }
+    }
+    Some(Written::Exact)
+}
+
+#[inline]
+fn put_string(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Written {
+    let Some(text) = column.charset.decode(bytes) else {
+        put_base64(out, bytes);
+        return if column.charset == Charset::Binary {
+            Written::Binary
+        } else {
+            Written::Unconverted
+        };
+    };
+    put_text(out, &text);
+    Written::Exact
+}
+
+pub(crate) fn little_endian(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .rev()
+        .fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+/// Appends an ENUM value, or nothing if its member is unknown. Index 0 stands for an invalid value,
+/// which MySQL shows as an empty string.
+fn put_enum(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Option<()> {
+    match usize::try_from(little_endian(bytes)).ok()? {
+        0 => put_text(out, ""),
+        number => put_text(out, column.values.get(number - 1)?.as_ref()?),
+    }
+    Some(())
+}
+
+/// Appends a SET value, or nothing if one of its members is unknown.
+fn put_set(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Option<()> {
+    let members = set_members(column, bytes)?;
+    out.push(b'"');
+    let start = out.len();
+    for member in members {
+        // MySQL writes no comma after a leading empty member.
+        if out.len() > start {
+            out.push(b',');
+        }
+        put_escaped(out, member);
+    }
+    out.push(b'"');
+    Some(())
+}
+
+/// Returns the members of a SET value, if all of them are known.
+pub(crate) fn set_members<'a>(
+    column: &'a Column,
+    bytes: &[u8],
+) -> Option<impl Iterator<Item = &'a str>> {
+    let bits = little_endian(bytes);
+    let members = (0..u64::BITS - bits.leading_zeros())
+        .filter(move |at| bits >> at & 1 != 0)
+        .map(|at| column.values.get(at as usize)?.as_deref());
+    members
+        .clone()
+        .all(|member| member.is_some())
+        .then(|| members.flatten())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The corpus files cover the other types.
+    #[test]
+    fn values_of_rare_types_are_as_the_server_prints_them() {
+        let json_time = (-(((1i64 << 12 | 2 << 6 | 3) << 24) + 500_000)).to_le_bytes();
+        let cases: [(Kind, &[u8], &str); 9] = [
+            (
+                Kind::Vector(4),
+                &[1.5f32, -2.25].map(f32::to_le_bytes).concat(),
+                "[1.5,-2.25]",
+            ),
+            (Kind::Vector(4), &[], "[]"),
+            (
+                Kind::OldTime,
+                &123_456i32.to_le_bytes()[..3],
+                r#""12:34:56""#,
+            ),
+            (
+                Kind::OldTime,
+                &(-8_385_959i32).to_le_bytes()[..3],
+                r#""-838:59:59""#,
+            ),
+            (
+                Kind::OldDateTime,
+                &20_240_229_123_456u64.to_le_bytes(),
+                r#""2024-02-29 12:34:56""#,
+            ),
+            (
+                Kind::OldTimestamp,
+                &1_000_000_000u32.to_le_bytes(),
+                r#""2001-09-09 01:46:40""#,
+            ),
+            (Kind::Char(3), b"a", r#""YQAA""#),
+            (
+                Kind::Json(4),
+                &[0x0f, 15, 1, 0xff],
+                r#""base64:type15:/w==""#,
+            ),
+            (
+                Kind::Json(4),
+                &[&[0x0f, 11, 8], &json_time[..]].concat(),
+                r#""-01:02:03.500000""#,
+            ),
+        ];
+        for (kind, bytes, said) in cases {
+            let (mut out, mut column) = (Vec::new(), Column::new(kind, "c".to_owned()));
+            column.charset = Charset::Binary;
+            put_value(&mut out, &column, bytes).expect(said);
+            assert_eq!(String::from_utf8_lossy(&out), said);
+        }
+    }
+}

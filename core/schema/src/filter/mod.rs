@@ -1,0 +1,419 @@
+//! Selects tables and columns by pattern: `shop.*,!shop.log` is all of `shop` except `log`.
+//!
+//! When in doubt, an exclusion applies and an inclusion does not.
+
+mod pattern;
+pub mod shadow;
+
+use std::borrow::Cow;
+
+use kingbus_base::sql::identifier;
+
+pub use self::pattern::InvalidPattern;
+use self::pattern::{Glob, Pattern, parse_list};
+use crate::{History, Name, fold_case};
+
+/// The tables and columns that a request asks for, or that a token may read. The default is all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Selection {
+    /// Empty means all tables.
+    included: Vec<TablePattern>,
+    excluded: Vec<TablePattern>,
+    /// Column patterns are in lower case, because MySQL ignores the case of column names.
+    excluded_columns: Vec<(TablePattern, Glob)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct TablePattern {
+    database: Glob,
+    table: Glob,
+    /// If set, both patterns are in lower case.
+    ignores_case: bool,
+}
+
+impl std::str::FromStr for Selection {
+    type Err = InvalidPattern;
+
+    fn from_str(tables: &str) -> Result<Selection, InvalidPattern> {
+        let mut selection = Selection::default();
+        for Pattern {
+            text,
+            is_negated,
+            names,
+        } in parse_list(tables)?
+        {
+            if names.len() > 2 && (is_negated || text.contains(char::is_whitespace)) {
+                return Err(InvalidPattern(format!(
+                    "{text} is not DATABASE.TABLE. Separate patterns with commas, put a name with a dot \
+                     in backticks, and exclude columns with exclude_columns"
+                )));
+            }
+            let mut names = names.into_iter();
+            let (Some(database), Some(table)) = (names.next(), names.reduce(Glob::join)) else {
+                return Err(InvalidPattern(format!(
+                    "`{text}` is not DATABASE.TABLE, such as shop.orders or shop.*"
+                )));
+            };
+            let pattern = TablePattern::new(database, table);
+            match is_negated {
+                true => selection.excluded.push(pattern),
+                false => selection.included.push(pattern),
+            }
+        }
+        Ok(selection)
+    }
+}
+
+impl Selection {
+    /// Excludes the columns that match these `DATABASE.TABLE.COLUMN` patterns.
+    pub fn without_columns(mut self, columns: &str) -> Result<Selection, InvalidPattern> {
+        for Pattern {
+            text,
+            is_negated,
+            names,
+        } in parse_list(columns)?
+        {
+            let (Ok([database, table, mut column]), false) =
+                (<[Glob; 3]>::try_from(names), is_negated)
+            else {
+                return Err(InvalidPattern(format!(
+                    "`{text}` is not DATABASE.TABLE.COLUMN, such as shop.users.email or *.*.password"
+                )));
+            };
+            column.make_lowercase();
+            self.excluded_columns
+                .push((TablePattern::new(database, table), column));
+        }
+        Ok(self)
+    }
+
+    /// Compares names as the source does. `folds_case` is None if that is unknown.
+    #[must_use]
+    pub fn for_source(mut self, folds_case: Option<bool>) -> Selection {
+        if folds_case == Some(true) {
+            self.included.iter_mut().for_each(TablePattern::ignore_case);
+        }
+        if folds_case != Some(false) {
+            let of_columns = self.excluded_columns.iter_mut().map(|(table, _)| table);
+            self.excluded
+                .iter_mut()
+                .chain(of_columns)
+                .for_each(TablePattern::ignore_case);
+        }
+        self
+    }
+
+    /// Whether a table is selected. Excluding a table also excludes its shadow tables.
+    pub fn wants(&self, database: &str, table: &str) -> bool {
+        (self.included.is_empty() || self.lists(database, table)) && !self.excludes(database, table)
+    }
+
+    /// Whether these privileges cover a table. They also cover a selected table's shadow tables.
+    pub fn permits(&self, database: &str, table: &str) -> bool {
+        let original = shadow::originals(table).next();
+        self.wants(database, table)
+            || original.is_some_and(|original| {
+                self.wants(database, original) && !self.excludes(database, table)
+            })
+    }
+
+    /// Whether any table of this database can be selected.
+    pub fn wants_some_of(&self, database: &str) -> bool {
+        let some = |pattern: &TablePattern| pattern.matches_database(database);
+        let all = |pattern: &TablePattern| some(pattern) && pattern.table.matches_all();
+        (self.included.is_empty() || self.included.iter().any(some))
+            && !self.excluded.iter().any(all)
+    }
+
+    pub fn excludes_column(&self, database: &str, table: &str, column: &str) -> bool {
+        self.excluded_columns
+            .iter()
+            .any(|(of, pattern)| of.covers(database, table) && pattern.matches(&fold_case(column)))
+    }
+
+    /// Whether any column pattern applies to this table.
+    pub fn may_exclude_columns(&self, database: &str, table: &str) -> bool {
+        self.excluded_columns
+            .iter()
+            .any(|(of, _)| of.covers(database, table))
+    }
+
+    pub fn has_exclusions(&self) -> bool {
+        !self.excluded.is_empty() || !self.excluded_columns.is_empty()
+    }
+
+    /// Returns the exclusions without wildcards that name nothing in the schema, and so may be typos.
+    /// Those outside of `privileges` are not checked, because the result would reveal what exists.
+    pub fn unmatched_exclusions(&self, history: &History, privileges: &Selection) -> Vec<String> {
+        let tables = self.excluded.iter().map(|of| (of, None));
+        let columns = self
+            .excluded_columns
+            .iter()
+            .filter_map(|(of, column)| Some((of, Some(column.literal()?))));
+        let unmatched = tables.chain(columns).filter_map(|(of, column)| {
+            let (database, table) = (of.database.literal()?, of.table.literal()?);
+            let is_visible = privileges.permits(database, table)
+                && column.is_none_or(|column| !privileges.excludes_column(database, table, column));
+            let name: Vec<_> = [database, table].into_iter().chain(column).collect();
+            (is_visible && history.lacks(&(database.into(), table.into()), column))
+                .then(|| name.join("."))
+        });
+        unmatched.collect()
+    }
+
+    /// Whether there are no patterns.
+    pub fn is_all(&self) -> bool {
+        *self == Selection::default()
+    }
+
+    /// Returns a table or database that is named explicitly, but that `privileges` do not cover.
+    pub fn outside_of(&self, privileges: &Selection) -> Option<String> {
+        self.included.iter().find_map(|pattern| {
+            let (database, table) = (pattern.database.literal()?, pattern.table.literal());
+            let is_covered = match table {
+                Some(table) => privileges.permits(database, table),
+                None => privileges.wants_some_of(database),
+            };
+            (!is_covered).then(|| format!("{database}.{}", table.unwrap_or("*")))
+        })
+    }
+
+    /// Also includes what these patterns include.
+    pub fn widen(&mut self, other: Selection) {
+        if !self.included.is_empty() {
+            self.included
+                .retain(|pattern| !other.included.contains(pattern));
+            self.included.extend(other.included);
+        }
+    }
+
+    /// Returns the table, if this names exactly one without wildcards.
+    pub fn single_table(&self) -> Option<Name> {
+        let ([only], false) = (&self.included[..], self.has_exclusions()) else {
+            return None;
+        };
+        Some((
+            only.database.literal()?.to_owned(),
+            only.table.literal()?.to_owned(),
+        ))
+    }
+
+    /// Returns each inclusion as text, with a name that it matches.
+    pub fn examples(&self) -> Vec<(String, Name)> {
+        const ANY: &str = "kingbus_probe";
+        let example = |one: &TablePattern| {
+            (
+                one.text(),
+                (one.database.filled(ANY), one.table.filled(ANY)),
+            )
+        };
+        match self.included.is_empty() {
+            true => vec![("*.*".to_owned(), (ANY.to_owned(), ANY.to_owned()))],
+            false => self.included.iter().map(example).collect(),
+        }
+    }
+
+    pub fn unmatched_inclusion(&self, tables: &[Name]) -> Option<String> {
+        let is_unmatched = |pattern: &&TablePattern| {
+            !tables
+                .iter()
+                .any(|(database, table)| pattern.matches(database, table))
+        };
+        self.included
+            .iter()
+            .find(is_unmatched)
+            .map(TablePattern::text)
+    }
+
+    /// Whether an inclusion matches the table.
+    pub fn lists(&self, database: &str, table: &str) -> bool {
+        self.included
+            .iter()
+            .any(|pattern| pattern.matches(database, table))
+    }
+
+    fn excludes(&self, database: &str, table: &str) -> bool {
+        self.excluded
+            .iter()
+            .any(|pattern| pattern.covers(database, table))
+    }
+}
+
+/// Returns the pattern for one table. It has a wildcard for each character that patterns cannot contain.
+pub fn exact_pattern((database, table): &Name) -> String {
+    let escaped = |name: &str| {
+        name.replace('\\', "\\\\")
+            .replace('*', "\\*")
+            .replace('%', "\\%")
+            .replace(
+                |c: char| c.is_control() || c == char::REPLACEMENT_CHARACTER,
+                "*",
+            )
+    };
+    [database, table]
+        .map(|name| identifier(&escaped(name)))
+        .join(".")
+}
+
+impl TablePattern {
+    fn text(&self) -> String {
+        format!("{}.{}", self.database.filled("*"), self.table.filled("*"))
+    }
+
+    fn new(database: Glob, table: Glob) -> TablePattern {
+        TablePattern {
+            database,
+            table,
+            ignores_case: false,
+        }
+    }
+
+    fn ignore_case(&mut self) {
+        self.database.make_lowercase();
+        self.table.make_lowercase();
+        self.ignores_case = true;
+    }
+
+    fn matches_database(&self, database: &str) -> bool {
+        self.database.matches(&self.fold(database))
+    }
+
+    fn matches(&self, database: &str, table: &str) -> bool {
+        self.matches_database(database) && self.table.matches(&self.fold(table))
+    }
+
+    /// Whether it matches the table, or any table of which that may be a shadow table.
+    fn covers(&self, database: &str, table: &str) -> bool {
+        let table = self.fold(table);
+        self.matches_database(database)
+            && (shadow::originals(&table)
+                .chain([&*table])
+                .any(|name| self.table.matches(name))
+                || shadow::is_truncated(&table, self.table.prefix()))
+    }
+
+    fn fold<'a>(&self, name: &'a str) -> Cow<'a, str> {
+        match self.ignores_case {
+            true => fold_case(name).into(),
+            false => name.into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::pattern::PATTERNS_MAX;
+    use super::*;
+
+    fn select(text: &str) -> Selection {
+        text.parse().expect(text)
+    }
+
+    #[test]
+    fn exclusions_override_inclusions() {
+        let shop = select("shop.*, !shop.log*,crm.customers");
+        assert!(shop.wants("shop", "orders") && shop.wants("crm", "customers"));
+        assert!(!shop.wants("shop", "logs") && !shop.wants("crm", "orders"));
+        assert!(
+            shop.wants_some_of("shop") && shop.wants_some_of("crm") && !shop.wants_some_of("x")
+        );
+        assert!(select("").is_all() && select("").wants("any", "table"));
+        let most = select("!mysql.%");
+        assert!(most.wants("shop", "orders") && !most.wants_some_of("mysql"));
+    }
+
+    #[test]
+    fn names_are_written_as_in_mysql() {
+        for (pattern, matching, other) in [
+            ("d.a*b%c", "a-b-b-c", "a-c"),
+            ("d.ab*ba", "abba", "aba"),
+            ("`d` . `a,b.c``;`", "a,b.c`;", "a"),
+            ("`d`.`card%`", "cards", "car"),
+            (r"d.a\_b\%", "a_b%", "a_bc"),
+            (r"d\.a_b", "a_b", "axb"),
+            ("d.order items", "order items", "order"),
+            ("d.v1.2", "v1.2", "v1"),
+            ("d.*\r\n! d.b\n", "a", "b"),
+        ] {
+            let selection = select(pattern);
+            assert!(
+                selection.wants("d", matching) && !selection.wants("d", other),
+                "{pattern}"
+            );
+        }
+    }
+
+    #[test]
+    fn pattern_that_would_not_mean_what_it_says_is_refused() {
+        let many = "a.b,".repeat(PATTERNS_MAX + 1);
+        for (patterns, hint) in [
+            (
+                &["shop", ".x", "shop.", "!", "a.b,c", "a.``"][..],
+                "DATABASE.TABLE",
+            ),
+            (
+                &[
+                    "!a.b;", "!'a'.'b'", "!a.b?", "a.* !a.b", "a.b a.c", "a.`b`c",
+                ],
+                "commas",
+            ),
+            (&["!a.b.c"], "exclude_columns"),
+            (&["a.`b"], "not closed"),
+            (&["!a.\u{fffd}rds", "!a.\u{1}"], "%25"),
+            (&[many.as_str()], "too many"),
+        ] {
+            for text in patterns {
+                let error = text.parse::<Selection>().expect_err(text).to_string();
+                assert!(error.contains(hint), "{error}");
+            }
+        }
+        for columns in ["email", "users.email", "!a.b.c", "a.b.c.d"] {
+            assert!(select("").without_columns(columns).is_err(), "{columns}");
+        }
+    }
+
+    #[test]
+    fn case_is_ignored_as_on_the_source_and_exclusions_win_if_that_is_unknown() {
+        for (folds_case, expected) in [
+            (Some(true), [true, false]),
+            (Some(false), [false, true]),
+            (None, [false, false]),
+        ] {
+            let wants = |text| select(text).for_source(folds_case).wants("shop", "cards");
+            assert_eq!(["Shop.Cards", "!Shop.Cards"].map(wants), expected);
+        }
+    }
+
+    #[test]
+    fn shadow_tables_have_the_privileges_of_their_table() {
+        let columns = select("").without_columns("d.cards.PAN").expect("valid");
+        for table in [
+            "_cards_gho",
+            "_cards_20261228120000_del",
+            "_cards_new",
+            "___cards_old",
+        ] {
+            assert!(!select("d.*,!d.cards").permits("d", table), "{table}");
+            assert!(
+                columns.excludes_column("d", table, "Pan")
+                    && !columns.excludes_column("d", table, "id")
+            );
+        }
+        let cards = select("d.cards");
+        assert!(cards.permits("d", "_cards_gho") && !cards.wants("d", "_cards_gho"));
+        assert!(!cards.permits("d", "cards_new") && !cards.permits("d", "_cards"));
+        let long = "x".repeat(64);
+        assert!(!select(&format!("!d.{long}")).permits("d", &format!("_{}_gho", &long[5..])));
+    }
+
+    #[test]
+    fn only_named_and_disallowed_objects_exceed_the_privileges() {
+        let outside = |wanted| select(wanted).outside_of(&select("shop.*, !shop.cards"));
+        for allowed in ["", "*.cards", "shop.*", "shop.orders", "!crm.*"] {
+            assert_eq!(outside(allowed), None, "{allowed}");
+        }
+        for forbidden in ["crm.*", "crm.customers", "shop.cards"] {
+            assert_eq!(outside(forbidden).as_deref(), Some(forbidden));
+        }
+    }
+}

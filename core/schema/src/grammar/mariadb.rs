@@ -1,0 +1,85 @@
+//! Parses the clauses that only MariaDB has.
+
+use super::Alteration;
+use crate::cursor::Cursor;
+use crate::indexes::{IndexKind, KeyPart};
+use crate::statement::Statement;
+use crate::tokens::Token::{self, Number, Symbol, Word};
+
+/// The table in which a sequence keeps its state.
+pub(crate) const SEQUENCE: &str = "(next_not_cached_value BIGINT NOT NULL, minimum_value BIGINT NOT NULL, \
+    maximum_value BIGINT NOT NULL, start_value BIGINT NOT NULL, increment BIGINT NOT NULL, \
+    cache_size BIGINT UNSIGNED NOT NULL, cycle_option TINYINT UNSIGNED NOT NULL, \
+    cycle_count BIGINT NOT NULL)";
+pub(crate) const ROW_END: &str = "row_end";
+/// The definition of an implicit column of a system-versioned table.
+static PERIOD_COLUMN: [Token<'static>; 7] = [
+    Word("TIMESTAMP"),
+    Symbol('('),
+    Number("6"),
+    Symbol(')'),
+    Word("NOT"),
+    Word("NULL"),
+    Word("INVISIBLE"),
+];
+
+impl<'a> Alteration<'a> {
+    /// Adds what `WITH SYSTEM VERSIONING` implies: two columns, the last of which ends each unique key.
+    pub(super) fn add_versioning(&mut self, statement: &Statement<'_>) -> Option<()> {
+        if self.row_end.is_none() {
+            for name in ["row_start", ROW_END] {
+                self.column(None, name, &mut Cursor(&PERIOD_COLUMN), statement)?;
+            }
+        }
+        let end = Some(KeyPart::whole(self.row_end.unwrap_or(ROW_END)));
+        for index in &mut self.indexes {
+            if index.kind != IndexKind::Other && !index.parts.contains(&end) {
+                index.parts.push(end.clone());
+            }
+        }
+        Some(())
+    }
+
+    /// Consumes `PERIOD FOR SYSTEM_TIME (start, end)`.
+    pub(super) fn system_period(&mut self, at: &mut Cursor<'a>) -> Option<()> {
+        at.require(&["PERIOD FOR SYSTEM_TIME"])?;
+        self.row_end = Some(at.group()?.list().nth(1)?.name()?);
+        Some(())
+    }
+}
+
+/// Consumes the `IF NOT EXISTS` of a new index, and returns the kind to record.
+pub(super) fn refine_kind(kind: IndexKind, at: &mut Cursor<'_>) -> Option<IndexKind> {
+    let is_hashed = at.list().next()?.contains(&["USING HASH"]);
+    match (at.take("IF NOT EXISTS"), kind) {
+        (true, IndexKind::Primary) => None,
+        (true, IndexKind::Unique) => Some(IndexKind::Doubtful),
+        (false, IndexKind::Unique) if is_hashed => Some(IndexKind::Hashed),
+        _ => Some(kind),
+    }
+}
+
+/// Consumes a whole ALTER TABLE clause if its `IF [NOT] EXISTS` on a column makes it do nothing.
+pub(super) fn skip_ineffective(
+    at: &mut Cursor<'_>,
+    has_column: &dyn Fn(&str) -> bool,
+) -> Option<bool> {
+    let mut rest = *at;
+    if !rest.take_any(&["ADD", "DROP", "MODIFY", "CHANGE", "RENAME", "ALTER"]) {
+        return Some(false);
+    }
+    rest.take("COLUMN");
+    let must_exist = rest.sees(&["IF EXISTS"]);
+    if !rest.take_any(&["IF EXISTS", "IF NOT EXISTS"])
+        || has_column(rest.unqualified()?) == must_exist
+    {
+        return Some(false);
+    }
+    // The server may still create the key of a skipped column.
+    let clause = at
+        .list()
+        .next()
+        .filter(|clause| !clause.contains(&["KEY", "UNIQUE", "SERIAL"]))?;
+    at.0 = &at.0[clause.0.len()..];
+    Some(true)
+}

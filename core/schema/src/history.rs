@@ -1,0 +1,566 @@
+//! Tracks the definitions of all tables over time. Time is the transaction number: the SCN without
+//! its generation.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kingbus_binlog::Flavor;
+use serde::{Deserialize, Serialize};
+
+use super::charsets::fold_case;
+use super::column::position;
+use super::coverage::Coverage;
+use super::cursor::Cursor;
+use super::ddl::{Ddl, Name};
+use super::definition::{Definition, Scope};
+use super::grammar::{Alteration, CharsetOption, SEQUENCE, database_charset};
+use super::statement::{Author, Statement};
+
+/// Maximum number of tracked tables; any others are unknown.
+const TABLES_MAX: usize = 100_000;
+
+/// Maximum number of databases whose completeness is tracked individually.
+const COMPLETE_DATABASES_MAX: usize = 10_000;
+
+/// Maximum versions per table; the oldest are dropped first.
+const VERSIONS_MAX: usize = 1_000;
+
+/// The table definitions from the time the source's schema was read up to `until`. Clones share
+/// their contents until one of them is changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    /// The last applied transaction.
+    pub until: u64,
+    /// Set on a history from the archive: after this transaction, a consumer asks for the next one.
+    #[serde(skip)]
+    pub replaced_after: Option<u64>,
+    /// `lower_case_table_names` is not 0.
+    pub(crate) folds_case: bool,
+    /// Whether unlisted tables are known not to exist. Otherwise `IF NOT EXISTS` may have had no
+    /// effect.
+    pub(crate) is_complete: bool,
+    /// The databases for which that is known even without `is_complete`. One that is not in
+    /// `databases` does not exist.
+    pub(crate) complete_databases: Arc<BTreeSet<String>>,
+    /// The source has logged a temporary table, which it does only in statement format.
+    pub(crate) logs_temporary_tables: bool,
+    /// Databases and their character sets, as of `until`.
+    pub(crate) databases: Arc<BTreeMap<String, Option<String>>>,
+    /// Each table's states in ascending order, with the transaction from which each applies.
+    pub(crate) tables: Arc<BTreeMap<Name, Vec<(u64, State)>>>,
+    pub(crate) coverage: Coverage,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum State {
+    Absent,
+    Unknown,
+    Known(Arc<Definition>),
+}
+
+impl State {
+    pub(crate) fn of(definition: Option<Definition>) -> State {
+        definition.map_or(State::Unknown, |known| State::Known(Arc::new(known)))
+    }
+
+    pub(crate) fn known(&self) -> Option<&Definition> {
+        match self {
+            State::Known(definition) => Some(definition),
+            State::Absent | State::Unknown => None,
+        }
+    }
+}
+
+impl History {
+    /// Loads the source's schema as of `until`: the databases with their character sets, and the
+    /// tables with their `SHOW CREATE TABLE`.
+    pub fn read(
+        &mut self,
+        flavor: Flavor,
+        folds_case: bool,
+        databases: &[(String, String)],
+        tables: &[(Name, String)],
+    ) {
+        let number = self.until + 1;
+        self.folds_case = folds_case;
+        // An account that can see this table can see all tables.
+        let is_complete = tables.iter().any(|((database, table), _)| {
+            database == "mysql" && matches!(&**table, "user" | "global_priv")
+        });
+        self.set_all(
+            number,
+            None,
+            &if is_complete {
+                State::Absent
+            } else {
+                State::Unknown
+            },
+        );
+        self.is_complete = is_complete;
+        self.complete_databases = Arc::default();
+        let databases = databases
+            .iter()
+            .map(|(name, charset)| (self.fold(name), Some(charset.clone())));
+        self.databases = Arc::new(databases.collect());
+        for (name, text) in tables {
+            let statement = Statement {
+                text: text.into(),
+                author: Author::Server,
+                flavor,
+                ..Statement::default()
+            };
+            let definition = match Ddl::parse(&statement.tokens(), &name.0) {
+                Ddl::Create { body, .. } => self.created(name, body, &statement),
+                _ => None,
+            };
+            self.set(number, name, State::of(definition));
+        }
+    }
+
+    /// Applies a statement of transaction `number`, which is after `until`.
+    pub fn follow(&mut self, number: u64, statement: &Statement<'_>) {
+        let tokens = statement.tokens();
+        let ddl = Ddl::parse(&tokens, &statement.database);
+        let may_be_temporary = self.logs_temporary_tables
+            && statement.may_use_temporary_table
+            && !matches!(ddl, Ddl::Drop(_) | Ddl::Create { like: None, .. });
+        match &ddl {
+            Ddl::Other | Ddl::Rows(..) => {}
+            Ddl::Unreadable => self.forget_all(number),
+            Ddl::Shadow(tables) => {
+                self.logs_temporary_tables |= statement.may_use_temporary_table;
+                for table in tables {
+                    if self.now(table).known().is_some() {
+                        self.set(number, table, State::Unknown);
+                    }
+                }
+            }
+            Ddl::Database { name, .. } if statement.is_uncertain => {
+                self.set_database(self.fold(name), None);
+            }
+            Ddl::DropDatabase(name) if statement.is_uncertain => {
+                self.set_database(self.fold(name), None);
+                self.set_all(number, Some(name), &State::Unknown);
+            }
+            _ if statement.is_uncertain || may_be_temporary && ddl.database_kind().is_none() => {
+                for effect in ddl.effects() {
+                    self.set(number, &effect.table, State::Unknown);
+                }
+            }
+            Ddl::Database {
+                name,
+                if_missing: true,
+                ..
+            } if self.may_have_database(name) => {}
+            Ddl::Database {
+                name, is_new, body, ..
+            } => {
+                if *is_new {
+                    self.empty_database(number, name);
+                }
+                let charset = match database_charset(*body) {
+                    Some(None) if !is_new => return,
+                    Some(option) => option
+                        .unwrap_or(CharsetOption::Default)
+                        .resolve(statement.server_charset),
+                    None => None,
+                };
+                self.set_database(self.fold(name), charset);
+            }
+            Ddl::DropDatabase(name) => {
+                let key = self.fold(name);
+                Arc::make_mut(&mut self.databases).remove(&key);
+                self.empty_database(number, name);
+            }
+            Ddl::Create {
+                table,
+                if_missing: true,
+                ..
+            } if self.now(table) != State::Absent => {}
+            Ddl::Create {
+                table,
+                is_sequence: true,
+                ..
+            } => {
+                let columns = Statement {
+                    text: SEQUENCE.into(),
+                    ..Statement::default()
+                };
+                self.set(
+                    number,
+                    table,
+                    State::of(self.created(table, Cursor(&columns.tokens()), statement)),
+                );
+            }
+            Ddl::Create {
+                table, like, body, ..
+            } => {
+                let created = match like {
+                    Some(like) => self.now(like).known().and_then(|old| old.like(statement)),
+                    None => self.created(table, *body, statement),
+                };
+                self.set(number, table, State::of(created));
+            }
+            Ddl::Alter {
+                table,
+                renamed,
+                clauses,
+            } => {
+                let before = self.now(table);
+                let has_column = |name: &str| {
+                    before
+                        .known()
+                        .is_some_and(|known| position(&known.columns, name).is_some())
+                };
+                let altered = self.altered(
+                    table,
+                    Alteration::alter_table(*clauses, statement, &has_column),
+                    statement,
+                );
+                self.set(number, table, State::Absent);
+                self.set(number, renamed.as_ref().unwrap_or(table), altered);
+            }
+            Ddl::Index {
+                table,
+                statement: at,
+            } => {
+                let altered = self.altered(table, Alteration::index_statement(*at), statement);
+                self.set(number, table, altered);
+            }
+            Ddl::Drop(tables) => tables
+                .iter()
+                .for_each(|table| self.set(number, table, State::Absent)),
+            Ddl::Rename(pairs) => {
+                for (from, to) in pairs {
+                    let moved = self.now(from);
+                    self.set(number, from, State::Absent);
+                    self.set(number, to, moved);
+                }
+            }
+        }
+    }
+
+    /// Marks all tables unknown, because statements before this transaction may have been missed.
+    pub(crate) fn forget_all(&mut self, number: u64) {
+        self.set_incomplete();
+        self.databases = Arc::default();
+        self.set_all(number, None, &State::Unknown);
+    }
+
+    /// Returns a history of the same source in which all tables are unknown.
+    pub(crate) fn emptied(&self) -> History {
+        History {
+            folds_case: self.folds_case,
+            ..History::default()
+        }
+    }
+
+    /// Returns the number of tracked databases and tables.
+    pub(crate) fn objects(&self) -> usize {
+        self.databases.len() + self.tables.len()
+    }
+
+    /// Drops the versions that only earlier transactions need.
+    pub fn forget_before(&mut self, number: u64) {
+        let is_stale = |states: &Vec<(u64, State)>| match states[..] {
+            [_, (from, _), ..] => from <= number,
+            _ => matches!(states[..], [(_, State::Absent)]),
+        };
+        if !self.tables.values().any(is_stale) {
+            return;
+        }
+        Arc::make_mut(&mut self.tables).retain(|_, states| {
+            let begun = states.partition_point(|(from, _)| *from <= number);
+            states.drain(..begun.saturating_sub(1));
+            !matches!(states[..], [(_, State::Absent)])
+        });
+    }
+
+    /// Adapts the history to an imported log. That log ends with the transaction that the history
+    /// knows as `last`, and gives it the number `renumbered`.
+    pub fn rebase(&mut self, last: u64, renumbered: u64) {
+        // The log will continue with transactions other than those that the history has seen.
+        let is_ahead = self.until > last;
+        if is_ahead {
+            self.complete_databases = Arc::default();
+        }
+        Arc::make_mut(&mut self.tables).retain(|_, states| {
+            states.retain(|(from, _)| !is_ahead || *from <= last);
+            for (from, _) in states.iter_mut() {
+                *from = from.saturating_add(renumbered).saturating_sub(last);
+            }
+            self.is_complete &= !states.is_empty();
+            !states.is_empty()
+        });
+        self.until = renumbered;
+        self.coverage = Coverage::after(Some(0), renumbered);
+    }
+
+    /// Returns the table's definition at a transaction, and the first transaction at which it
+    /// changes.
+    pub fn at(&self, name: &Name, number: u64) -> (Option<&Definition>, u64) {
+        let states = self
+            .tables
+            .get(&self.key(name))
+            .map_or(&[][..], Vec::as_slice);
+        let (begun, later) = states.split_at(states.partition_point(|(from, _)| *from <= number));
+        let known = begun.last().and_then(|(_, state)| state.known());
+        (known, later.first().map_or(u64::MAX, |(from, _)| *from))
+    }
+
+    /// Returns the existing tables, each with its column names if known.
+    pub fn tables(&self) -> impl Iterator<Item = (&Name, Option<Vec<&str>>)> {
+        self.tables.iter().filter_map(|(name, states)| {
+            let (_, state) = states.last().filter(|(_, state)| *state != State::Absent)?;
+            let columns = state
+                .known()
+                .map(|known| known.columns.iter().map(|column| &*column.name).collect());
+            Some((name, columns))
+        })
+    }
+
+    fn created(
+        &self,
+        table: &Name,
+        body: Cursor<'_>,
+        statement: &Statement<'_>,
+    ) -> Option<Definition> {
+        Definition::create(
+            &Alteration::create_table(body, statement)?,
+            &self.scope(table, statement),
+        )
+    }
+
+    fn altered(
+        &self,
+        table: &Name,
+        alteration: Option<Alteration<'_>>,
+        statement: &Statement<'_>,
+    ) -> State {
+        let scope = self.scope(table, statement);
+        State::of(
+            alteration.and_then(|alteration| self.now(table).known()?.alter(&alteration, &scope)),
+        )
+    }
+
+    fn scope<'a>(&'a self, (database, table): &'a Name, statement: &'a Statement<'_>) -> Scope<'a> {
+        let charset = |database| self.databases.get(&self.fold(database))?.as_deref();
+        Scope {
+            statement,
+            table,
+            database_charset: charset(database),
+            session_charset: statement.database_charset.or(match &*statement.database {
+                "" => statement.server_charset,
+                default => charset(default),
+            }),
+        }
+    }
+
+    fn fold(&self, name: &str) -> String {
+        match self.folds_case {
+            true => fold_case(name),
+            false => name.to_owned(),
+        }
+    }
+
+    pub(crate) fn key(&self, (database, table): &Name) -> Name {
+        (self.fold(database), self.fold(table))
+    }
+
+    fn knows_all_of(&self, database: &str) -> bool {
+        self.is_complete || self.complete_databases.contains(&self.fold(database))
+    }
+
+    fn may_have_database(&self, name: &str) -> bool {
+        self.databases.contains_key(&self.fold(name)) || !self.knows_all_of(name)
+    }
+
+    /// Records that a database has no tables.
+    fn empty_database(&mut self, number: u64, name: &str) {
+        self.set_all(number, Some(name), &State::Absent);
+        self.set_complete(name);
+    }
+
+    /// Records that all tables of a database are listed.
+    pub(crate) fn set_complete(&mut self, name: &str) {
+        if !self.is_complete && self.complete_databases.len() < COMPLETE_DATABASES_MAX {
+            let key = self.fold(name);
+            Arc::make_mut(&mut self.complete_databases).insert(key);
+        }
+    }
+
+    fn set_incomplete(&mut self) {
+        (self.is_complete, self.complete_databases) = (false, Arc::default());
+    }
+
+    pub(crate) fn now(&self, name: &Name) -> State {
+        match self
+            .tables
+            .get(&self.key(name))
+            .and_then(|states| states.last())
+        {
+            Some((_, state)) => state.clone(),
+            None if self.knows_all_of(&name.0) => State::Absent,
+            None => State::Unknown,
+        }
+    }
+
+    pub(crate) fn set(&mut self, number: u64, name: &Name, state: State) {
+        let key = self.key(name);
+        if self.tables.len() >= TABLES_MAX && !self.tables.contains_key(&key) {
+            return self.set_incomplete();
+        }
+        let tables = Arc::make_mut(&mut self.tables);
+        push(tables.entry(key).or_default(), number, state);
+    }
+
+    pub(crate) fn set_database(&mut self, key: String, charset: Option<String>) {
+        Arc::make_mut(&mut self.databases).insert(key, charset);
+    }
+
+    /// Sets the state of all tables, or of those in one database.
+    fn set_all(&mut self, number: u64, database: Option<&str>, state: &State) {
+        let database = database.map(|name| self.fold(name));
+        for ((of, _), states) in Arc::make_mut(&mut self.tables) {
+            if database.as_ref().is_none_or(|name| name == of) {
+                push(states, number, state.clone());
+            }
+        }
+    }
+}
+
+pub(crate) fn push(states: &mut Vec<(u64, State)>, number: u64, state: State) {
+    states.pop_if(|(from, _)| *from >= number);
+    if states.last().is_none_or(|(_, last)| *last != state) {
+        states.push((number, state));
+    }
+    states.drain(..states.len().saturating_sub(VERSIONS_MAX));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Builds a history from a source's schema and later statements. `mysql.user` marks the schema
+    /// as complete.
+    fn read(sees_all: bool, texts: &[&str]) -> History {
+        let table = |database: &str, name: &str, columns: &str| {
+            let name = (database.to_owned(), name.to_owned());
+            (name, format!("CREATE TABLE `t` ({columns})"))
+        };
+        let mut tables = vec![table(
+            "D",
+            "Old",
+            "a ENUM('x', 'y'), b ENUM('x', '?') CHARSET utf8mb4",
+        )];
+        tables.extend(sees_all.then(|| table("mysql", "user", "a INT")));
+        let mut history = History::default();
+        history.read(
+            Flavor::MySql,
+            true,
+            &[("D".to_owned(), "latin1".to_owned())],
+            &tables,
+        );
+        for (number, text) in (2..).zip(texts) {
+            let statement = Statement {
+                database: "d".into(),
+                text: (*text).into(),
+                server_charset: Some("utf8mb4"),
+                ..Statement::default()
+            };
+            history.follow(number, &statement);
+        }
+        history
+    }
+
+    fn now<'a>(history: &'a History, database: &str, table: &str) -> Option<&'a Definition> {
+        history
+            .at(&(database.to_owned(), table.to_owned()), u64::MAX)
+            .0
+    }
+
+    #[test]
+    fn tables_that_were_read_are_known_but_for_what_the_server_cannot_show() {
+        let history = read(
+            true,
+            &[
+                "DROP TABLE mysql.user",
+                "CREATE TABLE IF NOT EXISTS new (c INT)",
+            ],
+        );
+        let old = now(&history, "d", "OLD").expect("names are folded");
+        assert!(old.columns[0].values == ["x", "y"] && !old.columns[1].has_all_members());
+        let listed = history
+            .tables()
+            .map(|((_, name), columns)| (&**name, columns));
+        assert!(listed.eq([("new", Some(vec!["c"])), ("old", Some(vec!["a", "b"]))]));
+        let history = read(false, &["CREATE TABLE IF NOT EXISTS new (c INT)"]);
+        assert_eq!(now(&history, "d", "new"), None, "it may have been there");
+    }
+
+    #[test]
+    fn rebased_history_forgets_later_ddl_and_uses_the_new_numbers() {
+        let texts = [
+            "ALTER TABLE old DROP b",
+            "ALTER TABLE old ADD c INT, ADD d INT",
+        ];
+        let mut history = read(true, &texts);
+        history.until = 3;
+        history.rebase(2, 12);
+        let name = ("d".to_owned(), "old".to_owned());
+        let columns = |number| history.at(&name, number).0.map(|known| known.columns.len());
+        assert_eq!(
+            [10, 11, 12, 13].map(columns),
+            [None, Some(2), Some(1), Some(1)]
+        );
+        assert_eq!(history.until, 12);
+    }
+
+    #[test]
+    fn texts_have_the_character_set_of_their_table_or_database() {
+        let makes = "CREATE TABLE t (n INT, c TEXT)";
+        let recreate = [
+            "DROP DATABASE d",
+            "CREATE DATABASE IF NOT EXISTS d CHARSET sjis",
+            makes,
+        ];
+        let cases: [(bool, &[&str], Option<&str>); 9] = [
+            (true, &[makes], Some("latin1")),
+            (
+                true,
+                &["ALTER DATABASE d CHARSET sjis", makes],
+                Some("sjis"),
+            ),
+            (
+                true,
+                &["CREATE DATABASE IF NOT EXISTS d CHARSET sjis", makes],
+                Some("latin1"),
+            ),
+            (
+                true,
+                &["DROP DATABASE d", "CREATE DATABASE d", makes],
+                Some("utf8mb4"),
+            ),
+            (true, &recreate, Some("sjis")),
+            (false, &recreate, Some("sjis")),
+            (true, &[makes, "ALTER TABLE t CHARSET sjis"], Some("latin1")),
+            (
+                true,
+                &[makes, "ALTER TABLE t CHARSET sjis, MODIFY c TEXT"],
+                Some("sjis"),
+            ),
+            (
+                true,
+                &[makes, "ALTER TABLE t CONVERT TO CHARACTER SET sjis"],
+                Some("sjis"),
+            ),
+        ];
+        for (sees_all, texts, charset) in cases {
+            let history = read(sees_all, texts);
+            let table = now(&history, "d", "t");
+            let charsets = table.expect("it was made").columns.iter();
+            let charsets: Vec<_> = charsets.map(|column| column.charset.as_deref()).collect();
+            assert_eq!(charsets, [None, charset], "{texts:?}");
+        }
+    }
+}

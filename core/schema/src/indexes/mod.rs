@@ -1,0 +1,350 @@
+//! Tracks a table's indexes far enough to know its primary key. Without a declared one, the server
+//! uses the first unique index on whole NOT NULL columns. These types are [stored](super::stored).
+
+mod mariadb;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::mariadb::Rebuild;
+use super::charsets::is_same_name;
+use super::column::{Column, Family, StringType, position, text_bytes_max};
+use super::grammar::{Alteration, IndexClause};
+
+/// MySQL allows 64 indexes. The rest is room for those that may have been dropped.
+const INDEXES_MAX: usize = 256;
+const KEY_BYTES_MAX: u32 = 3_072;
+
+/// The indexes of a table, with the unique ones in the server's order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Indexes(Vec<Index>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Index {
+    name: String,
+    /// The server may have appended a number to make the name unique.
+    may_have_suffix: bool,
+    kind: IndexKind,
+    /// Empty for [`IndexKind::Other`].
+    parts: Vec<KeyPart>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum IndexKind {
+    Primary,
+    Unique,
+    /// A unique index that may have been dropped, shortened to a prefix, or skipped by `IF NOT EXISTS`.
+    Doubtful,
+    /// Records only that the name may be taken. The server adds and drops indexes for foreign keys
+    /// on its own.
+    Other,
+    /// A unique index that MariaDB does not promote, because it is a hash or is not the first. The
+    /// next ALTER decides that again.
+    Hashed,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyPart {
+    pub(crate) column: String,
+    /// In characters.
+    pub(crate) prefix: Option<u32>,
+}
+
+impl Indexes {
+    /// Applies an alteration, and makes the columns of the primary key NOT NULL. `origins` has the
+    /// name by which the existing indexes refer to each of the new `columns`. Only MariaDB has
+    /// a `rebuild`.
+    pub(crate) fn alter(
+        &mut self,
+        alteration: &Alteration<'_>,
+        origins: &[&str],
+        columns: &mut [Column],
+        rebuild: Option<Rebuild>,
+    ) -> Option<()> {
+        if rebuild.is_some_and(|rebuild| rebuild.is_certain) {
+            self.forget_hashes();
+        }
+        // `IF NOT EXISTS` sees the indexes that the same statement drops.
+        let is_conditional = alteration
+            .indexes
+            .iter()
+            .any(|clause| clause.kind == IndexKind::Doubtful);
+        (!is_conditional || alteration.dropped_indexes.is_empty()).then_some(())?;
+        for name in &alteration.dropped_indexes {
+            self.doubt_namesakes(name);
+            self.0.retain(|index| !index.is_named(name));
+        }
+        for name in &alteration.dropped_constraints {
+            self.doubt_namesakes(name);
+            self.0
+                .retain(|index| index.kind == IndexKind::Other || !index.is_named(name));
+        }
+        self.rename(&alteration.renamed_indexes);
+        self.0.retain_mut(|index| {
+            index.parts.retain_mut(|part| {
+                let at = origins
+                    .iter()
+                    .position(|origin| is_same_name(origin, &part.column));
+                at.inspect(|at| part.column.clone_from(&columns[*at].name))
+                    .is_some()
+            });
+            index.kind == IndexKind::Other || !index.parts.is_empty()
+        });
+        for clause in alteration.indexes.iter().take(INDEXES_MAX) {
+            self.add(clause);
+        }
+        (self.0.len().max(alteration.indexes.len()) < INDEXES_MAX).then_some(())?;
+        let nullable = self.nullable_before_primary(columns);
+        self.normalize(columns)?;
+        match rebuild {
+            Some(rebuild) => self.arrange_as_mariadb(columns, rebuild, &nullable),
+            None => {
+                self.forget_hashes();
+                // MySQL sorts after each statement, so the order depends on the table's past.
+                self.0.sort_by_cached_key(|index| {
+                    let has_prefix = index.parts.iter().any(|part| part.prefix.is_some());
+                    (
+                        index.is_nullable(columns),
+                        index.kind != IndexKind::Primary,
+                        has_prefix,
+                    )
+                });
+            }
+        }
+        Some(())
+    }
+
+    /// Applies MariaDB's `CREATE TABLE ... LIKE`.
+    pub(crate) fn copy_as_mariadb(&mut self, columns: &[Column], has_other_engine: bool) {
+        self.forget_hashes();
+        self.arrange_as_mariadb(columns, Rebuild::of_create(has_other_engine), &[]);
+    }
+
+    fn forget_hashes(&mut self) {
+        for index in &mut self.0 {
+            if index.kind == IndexKind::Hashed {
+                index.kind = IndexKind::Unique;
+            }
+        }
+    }
+
+    pub(crate) fn add(&mut self, clause: &IndexClause<'_>) {
+        let name = if clause.kind == IndexKind::Primary {
+            Some("PRIMARY")
+        } else {
+            clause.name
+        };
+        let first = clause.parts.first().and_then(Option::as_ref);
+        let default_name = first.map_or("functional_index", |part| &part.column);
+        let mut taken = self
+            .0
+            .iter()
+            .map(|index| &*index.name)
+            .chain(Some("PRIMARY"));
+        let parts: Option<Vec<_>> = clause.parts.iter().cloned().collect();
+        let parts = parts.filter(|_| clause.kind != IndexKind::Other);
+        let may_be_taken = taken.any(|taken| may_collide(taken, name.unwrap_or(default_name)));
+        let index = Index {
+            name: name.unwrap_or(default_name).to_owned(),
+            may_have_suffix: name.is_none() && may_be_taken,
+            kind: match clause.kind {
+                _ if parts.is_none() => IndexKind::Other,
+                IndexKind::Doubtful if !may_be_taken => IndexKind::Unique,
+                kind => kind,
+            },
+            parts: parts.unwrap_or_default(),
+        };
+        if !self.0.contains(&index) {
+            self.0.push(index);
+        }
+    }
+
+    pub(crate) fn unique_count(&self) -> usize {
+        self.0
+            .iter()
+            .filter(|index| !matches!(index.kind, IndexKind::Primary | IndexKind::Other))
+            .count()
+    }
+
+    /// Returns the columns of the declared primary key.
+    pub(crate) fn declared_key(&self, columns: &[Column]) -> Option<Vec<usize>> {
+        self.0
+            .iter()
+            .find(|index| index.kind == IndexKind::Primary)?
+            .positions(columns)
+    }
+
+    /// Returns the columns of the unique index that the server uses if no primary key is declared:
+    /// none if no index qualifies, and `None` if that cannot be determined.
+    pub(crate) fn promoted_key(&self, columns: &[Column]) -> Option<Vec<usize>> {
+        let all = self.0.iter();
+        let all = all.filter(|index| !matches!(index.kind, IndexKind::Other | IndexKind::Hashed));
+        // A prefix that covers a whole BLOB may rank higher on the server than here.
+        let may_be_first = |index: &Index| {
+            let mut parts = index.parts.iter();
+            index.kind == IndexKind::Doubtful
+                && parts.any(|part| {
+                    let column = position(columns, &part.column).map(|at| &columns[at]);
+                    part.prefix.is_some()
+                        && column.and_then(|column| part.qualifies(column)) != Some(false)
+                })
+        };
+        if all.clone().any(may_be_first) {
+            return None;
+        }
+        for index in all {
+            let key = index.positions(columns)?;
+            let parts = index.parts.iter().zip(&key);
+            let verdicts: Vec<_> = parts
+                .map(|(part, at)| part.qualifies(&columns[*at]))
+                .collect();
+            if !verdicts.contains(&Some(false)) {
+                return (index.kind == IndexKind::Unique && !verdicts.contains(&None))
+                    .then_some(key);
+            }
+        }
+        Some(Vec::new())
+    }
+
+    /// Marks the unique indexes on a column.
+    pub(crate) fn doubt_column(&mut self, name: &str) {
+        for index in &mut self.0 {
+            if matches!(index.kind, IndexKind::Unique | IndexKind::Hashed)
+                && index
+                    .parts
+                    .iter()
+                    .any(|part| is_same_name(&part.column, name))
+            {
+                index.kind = IndexKind::Doubtful;
+            }
+        }
+    }
+
+    /// Marks the unique indexes that a dropped name may or may not refer to.
+    fn doubt_namesakes(&mut self, name: &str) {
+        if self
+            .0
+            .iter()
+            .any(|index| index.kind != IndexKind::Other && index.is_named(name))
+        {
+            return;
+        }
+        for index in &mut self.0 {
+            if matches!(index.kind, IndexKind::Unique | IndexKind::Hashed)
+                && index.may_have_suffix
+                && may_collide(&index.name, name)
+            {
+                index.kind = IndexKind::Doubtful;
+            }
+        }
+    }
+
+    fn rename(&mut self, pairs: &[(&str, &str)]) {
+        pairs.iter().for_each(|(old, _)| self.doubt_namesakes(old));
+        for index in &mut self.0 {
+            if let Some((_, new)) = pairs.iter().find(|(old, _)| index.is_named(old)) {
+                index.name = (*new).to_owned();
+            }
+        }
+        for (_, new) in pairs.iter().take(INDEXES_MAX) {
+            self.add(&IndexClause {
+                name: Some(new),
+                kind: IndexKind::Other,
+                parts: Vec::new(),
+            });
+        }
+    }
+
+    /// Makes the columns of the primary key NOT NULL, and removes prefixes that have no effect.
+    fn normalize(&mut self, columns: &mut [Column]) -> Option<()> {
+        for index in &mut self.0 {
+            for part in &mut index.parts {
+                let column = &mut columns[position(columns, &part.column)?];
+                if index.kind == IndexKind::Primary {
+                    column.nullable = Some(false);
+                }
+                part.prefix.take_if(|prefix| match column.string_type {
+                    Some(StringType::Char(chars) | StringType::Varchar(chars)) => *prefix >= chars,
+                    Some(StringType::Text(_)) | None => column.family != Family::Text,
+                });
+            }
+        }
+        Some(())
+    }
+}
+
+impl Index {
+    fn is_named(&self, name: &str) -> bool {
+        !self.may_have_suffix && is_same_name(&self.name, name)
+    }
+
+    fn is_nullable(&self, columns: &[Column]) -> bool {
+        self.parts_in(columns)
+            .any(|(_, column)| column.nullable == Some(true))
+    }
+
+    fn parts_in<'a>(
+        &'a self,
+        columns: &'a [Column],
+    ) -> impl Iterator<Item = (&'a KeyPart, &'a Column)> {
+        self.parts
+            .iter()
+            .filter_map(|part| Some((part, &columns[position(columns, &part.column)?])))
+    }
+
+    fn positions(&self, columns: &[Column]) -> Option<Vec<usize>> {
+        self.parts
+            .iter()
+            .map(|part| position(columns, &part.column))
+            .collect()
+    }
+}
+
+impl KeyPart {
+    pub(crate) fn whole(column: &str) -> KeyPart {
+        KeyPart {
+            column: column.to_owned(),
+            prefix: None,
+        }
+    }
+
+    /// Whether an index with this part can take the place of the primary key, if that is known.
+    fn qualifies(&self, column: &Column) -> Option<bool> {
+        if column.attributes.is_virtual || column.nullable? {
+            return Some(false);
+        }
+        let Some(prefix) = self.prefix else {
+            // Only MariaDB accepts a whole column that is too long for a B-tree, and indexes its hash.
+            let fits = match column.string_type {
+                Some(StringType::Text(_)) => false,
+                Some(StringType::Varchar(chars)) => {
+                    chars.saturating_mul(column.char_bytes_max().unwrap_or(1)) <= KEY_BYTES_MAX
+                }
+                Some(StringType::Char(_)) | None => true,
+            };
+            return (column.family != Family::Geometry).then_some(fits);
+        };
+        Some(match column.string_type? {
+            StringType::Text(size) => {
+                prefix.saturating_mul(column.char_bytes_max()?) == text_bytes_max(size)
+            }
+            StringType::Char(_) | StringType::Varchar(_) => false,
+        })
+    }
+}
+
+/// Whether two names are equal apart from suffixes such as `_2`, for which the server may also have
+/// shortened them.
+fn may_collide(one: &str, other: &str) -> bool {
+    const KEPT_BYTES: usize = 60;
+    let [one, other] = [one, other].map(|name| {
+        let mut stem = &name[..name.floor_char_boundary(KEPT_BYTES)];
+        while let Some(shorter) = stem
+            .trim_end_matches(|c: char| c.is_ascii_digit())
+            .strip_suffix('_')
+        {
+            stem = shorter;
+        }
+        stem
+    });
+    is_same_name(one, other)
+}

@@ -1,0 +1,61 @@
+//! Tracks table schemas for sources that do not write full column metadata to the binlog.
+//!
+//! ```text
+//! SHOW CREATE TABLE ────────┐
+//!                           ├──> tokens ──> Ddl ──> History: each table's definitions, by transaction
+//! DDL in the binlog ────────┘
+//! ```
+//!
+//! Nothing is guessed. A statement that is not understood makes its tables unknown, and their
+//! columns are identified by position until the source's schema is read again.
+
+#![forbid(unsafe_code)]
+
+mod access;
+pub mod charset;
+mod charsets;
+mod column;
+mod coverage;
+mod cursor;
+mod ddl;
+mod definition;
+mod description;
+mod effects;
+mod encoding;
+pub mod filter;
+mod follower;
+mod foreign_keys;
+mod grammar;
+mod history;
+mod indexes;
+mod members;
+mod merge;
+mod schedule;
+mod snapshot;
+mod source_traits;
+mod statement;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod tokens;
+mod tracker;
+
+pub use access::Access;
+pub use access::is_system_database;
+pub use charsets::{fold_case, is_utf8};
+pub use column::{Column, Family};
+pub use ddl::Ddl;
+pub use ddl::Name;
+pub use definition::Definition;
+pub use effects::{DdlKind, TableEffect};
+pub use encoding::Encoding;
+pub use filter::{InvalidPattern, Selection, exact_pattern};
+pub use follower::{SchemaFollower, TableMap};
+pub use history::History;
+pub use schedule::{Conditions, Outcome, Read, Schedule, definition_wait_ms};
+pub use snapshot::{Reply, Scope, Snapshot, SnapshotError};
+pub use source_traits::SourceTraits;
+pub use statement::sql_mode;
+pub use statement::{Author, Statement};
+pub use tokens::{Token, string_literals};
+pub use tracker::{Draft, Lookup, Tracker, Update};

@@ -1,0 +1,241 @@
+//! Reads the source's table definitions: produces the statements to run and parses their replies.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use super::{Access, History, Name};
+
+/// Limit on the text of all definitions.
+const TEXT_BYTES_MAX: usize = 128 << 20;
+
+/// Errors that say nothing about the table: a shutdown, a lock wait timeout, a deadlock and a
+/// killed query.
+const TRANSIENT_ERRORS: [u16; 4] = [1053, 1205, 1213, 1317];
+
+const PREPARE: &str = "SET SESSION sql_mode = '', sql_quote_show_create = ON, lock_wait_timeout = 5 \
+                       /*!80030 , show_gipk_in_create_table_and_information_schema = ON */";
+const DATABASES: &str =
+    "SELECT schema_name, default_character_set_name FROM information_schema.schemata";
+const TABLES: &str = "SELECT table_schema, table_name FROM information_schema.tables \
+                      WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED', 'SEQUENCE') \
+                      AND table_schema <> 'performance_schema'";
+
+/// The rows that a statement returned, or [`SnapshotError::Server`].
+pub type Reply = Result<Vec<Vec<String>>, SnapshotError>;
+
+/// The tables that a snapshot reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope {
+    All,
+    /// A part of a full read that is stored ahead of the rest.
+    Urgent(BTreeSet<Name>),
+    /// Those that the history does not know, and the named ones.
+    Missing(Arc<History>, BTreeSet<Name>),
+}
+
+/// A read of the source's schema. Run each [`statement`](Self::statement) on one connection, and
+/// pass its reply to [`take`](Self::take).
+#[derive(Debug)]
+pub struct Snapshot {
+    pub(crate) access: Access,
+    pub(crate) scope: Scope,
+    step: Step,
+    pub(crate) databases: Vec<(String, String)>,
+    /// All tables that the account can see.
+    pub(crate) listed: Vec<Name>,
+    unread: Vec<Name>,
+    /// The tables read so far, each with its DDL.
+    pub(crate) tables: Vec<(Name, String)>,
+    text_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Prepare,
+    Databases,
+    Tables,
+    Definitions,
+}
+
+/// Why a snapshot failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SnapshotError {
+    /// The account has no privilege on any table.
+    Denied,
+    /// The source is another kingbus.
+    Relay,
+    TooLarge,
+    /// The node is missing transactions that the source has committed.
+    Lagging,
+    /// The stored binlog is from another server than the one that answered.
+    SourceChanged,
+    Malformed,
+    /// The source's error code and message.
+    Server(u16, String),
+    /// A connection or the node failed.
+    Unavailable(String),
+}
+
+impl fmt::Display for SnapshotError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            SnapshotError::Denied => "the account cannot see any table",
+            SnapshotError::Relay => {
+                "the source is another kingbus, so column names need binlog_row_metadata = FULL on MySQL"
+            }
+            SnapshotError::TooLarge => {
+                "the compressed schema exceeds 1 MiB. With MySQL 8.0 or later, set binlog_row_metadata = \
+                 FULL on the source, and run `kingbus schema remove`"
+            }
+            SnapshotError::Lagging => {
+                "this node is lagging behind the source. Wait until `kingbus status` shows that it has \
+                 caught up"
+            }
+            SnapshotError::SourceChanged => {
+                "the newest binlog is from another server. Wait until kingbus replicates from this source"
+            }
+            SnapshotError::Malformed => "the source returned an unexpected result",
+            SnapshotError::Server(code, message) => {
+                return write!(f, "the source returned error {code}: {message}");
+            }
+            SnapshotError::Unavailable(text) => text,
+        })
+    }
+}
+
+impl From<String> for SnapshotError {
+    fn from(text: String) -> SnapshotError {
+        SnapshotError::Unavailable(text)
+    }
+}
+
+impl Snapshot {
+    pub fn new(access: Access, scope: Scope) -> Snapshot {
+        Snapshot {
+            access,
+            scope,
+            step: Step::Prepare,
+            databases: Vec::new(),
+            listed: Vec::new(),
+            unread: Vec::new(),
+            tables: Vec::new(),
+            text_bytes: 0,
+        }
+    }
+
+    /// Returns the next statement, or `None` once all tables are read.
+    pub fn statement(&self) -> Option<String> {
+        let quoted = |name: &str| name.replace('`', "``");
+        Some(match self.step {
+            Step::Prepare => PREPARE.to_owned(),
+            Step::Databases => DATABASES.to_owned(),
+            Step::Tables => TABLES.to_owned(),
+            Step::Definitions => {
+                let (database, table) = self.unread.last()?;
+                format!(
+                    "SHOW CREATE TABLE `{}`.`{}`",
+                    quoted(database),
+                    quoted(table)
+                )
+            }
+        })
+    }
+
+    /// Takes the reply to the last statement.
+    pub fn take(&mut self, reply: Reply) -> Result<(), SnapshotError> {
+        match self.step {
+            Step::Prepare => self.step = reply.map(|_| Step::Databases)?,
+            Step::Databases => (self.databases, self.step) = (pairs(reply?), Step::Tables),
+            Step::Tables => {
+                (self.listed, self.step) = (pairs(reply?), Step::Definitions);
+                let wanted = self.listed.iter().filter(|name| self.scope.includes(name));
+                self.unread = wanted.cloned().collect();
+            }
+            Step::Definitions => self.take_definition(reply)?,
+        }
+        Ok(())
+    }
+
+    /// Skips a table that has been dropped or replaced by a view, or that cannot be opened.
+    fn take_definition(&mut self, reply: Reply) -> Result<(), SnapshotError> {
+        let rows = match reply {
+            Err(SnapshotError::Server(code, _)) if !TRANSIENT_ERRORS.contains(&code) => Vec::new(),
+            other => other?,
+        };
+        if let (Some(name), Some((_, text))) = (self.unread.pop(), pairs(rows).pop()) {
+            self.text_bytes += text.len();
+            self.tables.push((name, text));
+        }
+        match self.text_bytes > TEXT_BYTES_MAX {
+            true => Err(SnapshotError::TooLarge),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Scope {
+    fn includes(&self, name: &Name) -> bool {
+        match self {
+            Scope::All => true,
+            Scope::Urgent(named) => named.contains(name),
+            Scope::Missing(history, named) => {
+                history.at(name, u64::MAX).0.is_none() || named.contains(name)
+            }
+        }
+    }
+}
+
+/// Returns the rows that have exactly two columns.
+fn pairs(rows: Vec<Vec<String>>) -> Vec<(String, String)> {
+    let rows = rows
+        .into_iter()
+        .filter_map(|row| <[String; 2]>::try_from(row).ok());
+    rows.map(Into::into).collect()
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::access::tests::access;
+
+    fn row(one: &str, other: &str) -> Vec<String> {
+        vec![one.to_owned(), other.to_owned()]
+    }
+
+    fn listed(on: &str, scope: Scope, tables: &[(&str, &str)]) -> Snapshot {
+        let mut snapshot =
+            Snapshot::new(access(&[&format!("GRANT REFERENCES ON {on} TO a")]), scope);
+        let tables = tables.iter().map(|(name, _)| row("d", name)).collect();
+        for rows in [Vec::new(), vec![row("d", "utf8mb4")], tables] {
+            snapshot.take(Ok(rows)).expect("accepted");
+        }
+        snapshot
+    }
+
+    /// Reads database `d`, given the object of the account's privilege and each table's columns.
+    pub(crate) fn read(on: &str, scope: Scope, tables: &[(&str, &str)]) -> Snapshot {
+        let mut snapshot = listed(on, scope, tables);
+        while let Some((_, next)) = snapshot.unread.last() {
+            let (name, columns) = tables
+                .iter()
+                .find(|(name, _)| name == next)
+                .expect("listed");
+            let shown = row(name, &format!("CREATE TABLE `{name}` ({columns})"));
+            snapshot.take(Ok(vec![shown])).expect("accepted");
+        }
+        snapshot
+    }
+
+    #[test]
+    fn dropped_table_is_skipped_but_a_locked_one_fails_the_read() {
+        let mut snapshot = listed("*.*", Scope::All, &[("a`b", ""), ("gone", "")]);
+        let error = |code| SnapshotError::Server(code, String::new());
+        assert_eq!(snapshot.take(Err(error(1146))), Ok(()));
+        assert_eq!(
+            snapshot.statement().as_deref(),
+            Some("SHOW CREATE TABLE `d`.`a``b`")
+        );
+        assert_eq!(snapshot.take(Err(error(1205))), Err(error(1205)));
+    }
+}

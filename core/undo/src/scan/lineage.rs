@@ -1,0 +1,216 @@
+//! Assembles the history of a row from the changes of each key that it has had.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kingbus_api::inspection::{RowChange, RowHistory, RowState, Values};
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::key::RowKey;
+
+use super::{drops_database, stream_line, tagged};
+
+/// Without the row index, each key takes a scan.
+const KEYS_MAX: usize = 32;
+
+/// Of each key's changes, the newest ones up to this size are kept.
+const LINES_BYTES_MAX: usize = 4 << 20;
+
+/// A transaction's number, and an event's ordinal in it.
+type Place = (u64, u64);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wanted {
+    All,
+    /// The changes of the row that left the key here.
+    Before(Place),
+    /// The changes of the row that got the key here.
+    After(Place),
+}
+
+#[derive(Debug)]
+struct Event {
+    place: Place,
+    had_key: bool,
+    has_key: bool,
+    change: RowChange,
+    bytes: usize,
+}
+
+/// The caller runs a [`Scan::History`](super::Scan::History) for each [`key`](Self::key).
+#[derive(Debug)]
+pub struct Lineage {
+    searches: VecDeque<(RowKey, Wanted)>,
+    searched: usize,
+    /// The result of the current search so far.
+    events: VecDeque<Event>,
+    events_bytes: usize,
+    /// `had_key` and `has_key` refer to the key that was asked for.
+    history: BTreeMap<Place, Event>,
+    mismatch: Option<String>,
+    truncated: bool,
+}
+
+impl Lineage {
+    pub fn new(key: RowKey) -> Lineage {
+        Lineage {
+            searches: [(key, Wanted::All)].into(),
+            searched: 0,
+            events: VecDeque::new(),
+            events_bytes: 0,
+            history: BTreeMap::new(),
+            mismatch: None,
+            truncated: false,
+        }
+    }
+
+    /// Returns the key to search for, unless the history is complete.
+    pub fn key(&self) -> Option<RowKey> {
+        let bytes: usize = self.history.values().map(|event| event.bytes).sum();
+        let next = self
+            .searches
+            .front()
+            .filter(|_| self.searched < KEYS_MAX && bytes < LINES_BYTES_MAX);
+        next.map(|(key, _)| key.clone())
+    }
+
+    pub fn take(&mut self, line: &[u8]) -> Result<(), Refusal> {
+        if line.starts_with(b"K") {
+            self.mismatch = Some(tagged(line)?);
+        } else if stream_line(line)?.is_none() {
+            let (ordinal, had_key, has_key, change): (_, _, _, RowChange) = tagged(line)?;
+            while self.events_bytes > LINES_BYTES_MAX
+                && let Some(oldest) = self.events.pop_front()
+            {
+                (self.events_bytes, self.truncated) = (self.events_bytes - oldest.bytes, true);
+            }
+            self.events_bytes += line.len();
+            self.events.push_back(Event {
+                place: (change.scn.number(), ordinal),
+                had_key,
+                has_key,
+                change,
+                bytes: line.len(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Ends the search for the current key, and queues the keys that the row came from or moved to.
+    pub fn end_search(&mut self) {
+        let (_, wanted) = self.searches.pop_front().expect("a key was searched");
+        (self.searched, self.events_bytes) = (self.searched + 1, 0);
+        let mut events = Vec::from(std::mem::take(&mut self.events));
+        events.retain(|event| match wanted {
+            Wanted::All => true,
+            Wanted::Before(place) => event.is_row() && event.place < place,
+            Wanted::After(place) => event.is_row() && event.place > place,
+        });
+        if let Wanted::Before(_) = wanted {
+            events.reverse();
+        }
+        // Other rows may have had the key earlier or later.
+        let is_same_row = |event: &Event| match wanted {
+            Wanted::All => true,
+            Wanted::Before(_) => event.has_key,
+            Wanted::After(_) => event.had_key,
+        };
+        for mut event in events.into_iter().take_while(is_same_row) {
+            if !self.history.contains_key(&event.place) {
+                self.searches.extend(event.other_key());
+                event.had_key &= wanted == Wanted::All;
+                event.has_key &= wanted == Wanted::All;
+                self.history.insert(event.place, event);
+            }
+        }
+    }
+
+    /// Returns the history, with the row as it was after the transaction `as_of`.
+    pub fn finish(self, as_of: Option<Scn>) -> Result<RowHistory, Refusal> {
+        let events: Vec<Event> = self.history.into_values().collect();
+        if let Some(text) = self.mismatch.filter(|_| !events.iter().any(Event::is_row)) {
+            return Err(Refusal::new(ErrorCode::InvalidRequest, text));
+        }
+        let state = |scn: Scn| match events.partition_point(|event| event.place.0 <= scn.number()) {
+            0 if self.truncated => RowState::default(),
+            at => state(events.split_at(at)),
+        };
+        Ok(RowHistory {
+            as_of: as_of.map(state),
+            changes: events.into_iter().map(|event| event.change).collect(),
+            truncated: self.truncated || !self.searches.is_empty(),
+            ..RowHistory::default()
+        })
+    }
+}
+
+impl Event {
+    fn is_row(&self) -> bool {
+        self.change.key.is_some()
+    }
+
+    /// Returns the search that follows a change of the key.
+    fn other_key(&self) -> Option<(RowKey, Wanted)> {
+        let RowChange {
+            key: Some(key),
+            before: Some(_),
+            after: Some(after),
+            ..
+        } = &self.change
+        else {
+            return None;
+        };
+        let (key, wanted): (Values, _) = match (self.had_key, self.has_key) {
+            (true, true) => return None,
+            (true, false) => (
+                key.iter()
+                    .map(|(name, old)| (name.clone(), after.get(name).unwrap_or(old).clone()))
+                    .collect(),
+                Wanted::After(self.place),
+            ),
+            (false, _) => (key.clone(), Wanted::Before(self.place)),
+        };
+        Some((serde_json::to_string(&key).ok()?.parse().ok()?, wanted))
+    }
+}
+
+/// Derives a row's state from the last image before some time, or else from the first one after it.
+fn state((earlier, later): (&[Event], &[Event])) -> RowState {
+    let is_truncate = |Event { change, .. }: &Event| {
+        let text = change.text.as_deref().filter(|_| change.op == "ddl");
+        change.op == "truncate"
+            || text.is_some_and(|text| text.starts_with("DROP TABLE") || drops_database(Some(text)))
+    };
+    // A row that has the key at that time takes precedence over one that had it before.
+    let holder = earlier
+        .iter()
+        .rposition(|event| event.had_key || event.has_key || is_truncate(event));
+    let last = holder.filter(|at| earlier[*at].has_key);
+    let (row, between) = match last.or_else(|| {
+        earlier
+            .iter()
+            .rposition(|event| event.is_row() || is_truncate(event))
+    }) {
+        Some(at) => {
+            let RowChange { before, after, .. } = earlier[at].change.clone();
+            (
+                after.map(|after| before.into_iter().flatten().chain(after).collect()),
+                &earlier[at + usize::from(!earlier[at].is_row())..],
+            )
+        }
+        None => match later
+            .iter()
+            .take_while(|event| !is_truncate(event))
+            .position(Event::is_row)
+        {
+            Some(at) => (later[at].change.before.clone(), &later[..=at]),
+            None => return RowState::default(),
+        },
+    };
+    RowState {
+        exists: Some(row.is_some()),
+        row,
+        uncertain: between
+            .iter()
+            .any(|event| !event.is_row() || event.change.text.is_some()),
+    }
+}
