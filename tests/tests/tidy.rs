@@ -60,8 +60,10 @@ fn core_is_pure() {
         "OsRng",
     ];
     let mut sources = files("core", ".rs");
-    sources.retain(|(path, _)| !path.starts_with(root().join("core/tests")));
-    sources.retain(|(path, _)| !path.starts_with(root().join("core/benches")));
+    sources.retain(|(path, _)| {
+        path.strip_prefix(root())
+            .is_ok_and(|path| path.iter().any(|part| part == "src"))
+    });
     none(
         "not pure",
         lines_with(&sources, |line| {

@@ -18,8 +18,8 @@ use kingbus_node::io::{
 };
 use kingbus_node::{Config, Node};
 
-use crate::binlog;
 use crate::peers::wire;
+use kingbus_fixtures::binlog;
 
 /// A node with its disk.
 pub(crate) struct Machine {

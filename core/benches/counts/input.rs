@@ -2,7 +2,7 @@
 
 use kingbus_binlog::event::kind;
 
-use crate::binlog::Binlog;
+use kingbus_fixtures::binlog::Binlog;
 
 /// Events per transaction.
 pub(crate) const EVENTS: u64 = 5;

@@ -9,21 +9,18 @@
 
 mod allocations;
 mod baseline;
-#[path = "../../tests/support/binlog.rs"]
-#[allow(dead_code)]
-mod binlog;
-#[path = "../../tests/replica/client.rs"]
+#[path = "../../server/tests/client.rs"]
 #[allow(dead_code)]
 mod client;
 mod cluster;
 mod gtids;
 mod input;
 mod log;
-#[path = "../../tests/replica/node.rs"]
+#[path = "../../server/tests/node.rs"]
 mod node;
 mod paths;
 mod peers;
-#[path = "../../tests/source/server.rs"]
+#[path = "../../source/tests/server.rs"]
 #[allow(dead_code, unused_imports)]
 mod server;
 mod start;

@@ -8,12 +8,12 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::{Input as NodeInput, ReplicaInput};
 use kingbus_source::{Input, Output, Session};
 
-use crate::binlog::Binlog;
 use crate::cluster::Cluster;
 use crate::count;
 use crate::input::{EVENTS, add_small, small_transactions};
 use crate::server::{Wire, settings, stream};
 use crate::stream::dumping;
+use kingbus_fixtures::binlog::Binlog;
 
 /// Bytes of one read of the source's socket.
 const READ_BYTES: usize = 64 << 10;

@@ -11,11 +11,11 @@ use kingbus_log::state::meta::Meta;
 use kingbus_source::{Assembler, History};
 use raft::eraftpb::Entry;
 
-use crate::binlog::{Binlog, event};
 use crate::client::{Client, REPLICA_9_7, greeting};
 use crate::count;
 use crate::input::{EVENTS, small_transactions};
 use crate::server::{Wire, settings, stream};
+use kingbus_fixtures::binlog::{Binlog, event};
 
 /// About two chunks.
 const TRANSACTIONS: u64 = 4_000;

@@ -1,0 +1,9 @@
+//! Integration tests of `kingbus-log`, linked into one executable.
+
+mod catalog;
+mod members;
+mod recovery;
+mod reindexing;
+mod released_format_4;
+mod released_formats;
+mod repair;

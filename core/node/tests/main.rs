@@ -1,0 +1,22 @@
+//! Integration tests of `kingbus-node`, linked into one executable.
+
+mod bounds;
+mod cluster;
+mod disconnected_replicas;
+mod dump_by_position;
+mod dump_seek;
+mod error_codes;
+mod events;
+mod failover;
+mod follower_acks;
+mod health;
+mod leader;
+mod recording;
+mod retention;
+mod slow_leader_disk;
+mod slow_links;
+mod source_commits;
+mod source_retry;
+mod standalone;
+mod support;
+mod wiped_disk;

@@ -1,0 +1,3 @@
+//! Integration tests of `kingbus-sink`, linked into one executable.
+
+mod sinks;

@@ -1,7 +1,0 @@
-//! Fixtures that several tests share.
-
-pub mod binlog;
-pub mod member;
-pub mod nodes;
-pub mod standalone;
-pub mod upstream;
