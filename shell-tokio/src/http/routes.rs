@@ -7,12 +7,14 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use axum::routing::{MethodFilter, MethodRouter, on};
 
-use super::signature::{JsonDocument, Signature};
-use super::{
-    Port, auth, binlogs, changes, consumers, databus, doctor, events, failover, files, inspection,
-    members, operations, query_server, replicas, restore_point, retention, schema, sinks, source,
-    status, streams, ui, undo, users, writer,
-};
+use super::compat::databus;
+use super::server::auth;
+use super::server::signature::{JsonDocument, Signature};
+use super::v1::binlog::{binlogs, files, replicas, restore_point, retention};
+use super::v1::cdc::{changes, consumers, inspection, query_server, schema, sinks, undo};
+use super::v1::cluster::{doctor, events, members, operations, status, streams, users};
+use super::v1::source::{self, failover, writer};
+use super::{Port, ui};
 
 /// One endpoint.
 pub struct Route {
@@ -20,7 +22,7 @@ pub struct Route {
     pub request: &'static str,
     /// The request and response types.
     #[cfg(test)]
-    pub description: super::signature::Description,
+    pub description: super::server::signature::Description,
     /// Description for the reference.
     #[cfg_attr(not(test), expect(dead_code, reason = "for the pages"))]
     pub text: &'static str,

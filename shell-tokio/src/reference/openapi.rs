@@ -5,9 +5,9 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 use super::schema::{Type, unwrapped};
-use crate::http::auth::is_open;
-use crate::http::errors::ErrorBody;
 use crate::http::routes::{self, Route};
+use crate::http::server::auth::is_open;
+use crate::http::server::errors::ErrorBody;
 
 /// Renders the whole file.
 pub fn text() -> String {

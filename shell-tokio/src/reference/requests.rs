@@ -3,8 +3,8 @@
 use super::schema::Type;
 use super::table;
 use crate::http::routes::{self, Route};
-use crate::http::status::NodeStatus;
-use crate::http::{auth, tokens};
+use crate::http::server::{auth, tokens};
+use crate::http::v1::cluster::status::NodeStatus;
 
 const HEAD: &str = "\
 # HTTP

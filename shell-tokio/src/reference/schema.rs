@@ -4,7 +4,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::Value;
 
-use crate::http::signature::SchemaOf;
+use crate::http::server::signature::SchemaOf;
 
 /// A type's schema, with all the types that it contains inlined.
 #[derive(Clone)]

@@ -17,8 +17,9 @@ use tracing::{info, warn};
 use crate::archive::Archive;
 use crate::config::Config;
 use crate::disk::Reader;
-use crate::http::auth::{AccessPolicy, Admission};
-use crate::http::{self, Backend, legacy};
+use crate::http::compat::legacy;
+use crate::http::server::auth::{AccessPolicy, Admission};
+use crate::http::{self, Backend};
 use crate::node::handle::NodeHandle;
 use crate::node::host::HostHandle;
 use crate::node::identity::Identity;
@@ -107,7 +108,7 @@ impl Ports {
             accounts: accounts.clone(),
             clustered: config.cluster.is_some(),
             operations: Arc::default(),
-            limits: http::limits::Limits::new(budget),
+            limits: http::server::limits::Limits::new(budget),
             dumps: port.local_dumps(),
             alert_labels: Arc::default(),
             row_index: Default::default(),

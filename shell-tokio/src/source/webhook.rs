@@ -72,8 +72,8 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::http::auth::tests::terms_of;
-    use crate::http::connections::Connections;
+    use crate::http::server::auth::tests::terms_of;
+    use crate::http::server::connections::Connections;
     use crate::secret::Secret;
     use crate::tls;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 
 use super::{Client, Method};
-use crate::cli::progress;
+use crate::cli::terminal::progress;
 
 /// How long a command waits for a leader. An election takes about a second.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,6 +1,8 @@
 //! The HTTP client that the command line uses to talk to a node's admin port.
 
 mod election;
+pub(crate) mod local_node;
+pub(crate) mod node_args;
 
 use std::error::Error as StdError;
 use std::io::{self, Write};
@@ -20,9 +22,9 @@ use serde_json::Value;
 use tokio::net::lookup_host;
 use tokio::runtime::Runtime;
 
-use crate::http::auth::USER_HEADER;
-use crate::http::changes::EVENT_STREAM;
-use crate::http::{cross_site, dispatch};
+use crate::http::server::auth::USER_HEADER;
+use crate::http::server::{cross_site, dispatch};
+use crate::http::v1::cdc::changes::EVENT_STREAM;
 use crate::os::http_error;
 use crate::secret::Secret;
 use crate::tls::{self, Authority};

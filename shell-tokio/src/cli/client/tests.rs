@@ -13,8 +13,8 @@ use serde_json::json;
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::http::auth::tests::{terms, terms_of};
-use crate::http::connections::{ConnectionInfo, Connections};
+use crate::http::server::auth::tests::{terms, terms_of};
+use crate::http::server::connections::{ConnectionInfo, Connections};
 use crate::secret::Keys;
 
 #[test]

@@ -25,7 +25,7 @@ use self::render::{Account, Answers};
 use self::source_args::SourceArgs;
 use self::terminal::{Terminal, note};
 use crate::cli::option_files::secret;
-use crate::cli::replica_sql::DialectArgs;
+use crate::cli::source::replica_sql::DialectArgs;
 use crate::config::ADMIN_DEFAULT;
 use crate::os;
 use crate::secret::{Keys, Secret};

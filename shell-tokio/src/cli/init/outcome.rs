@@ -13,8 +13,8 @@ use super::paths::{self, Owner, SERVICE_CONFIG, SERVICE_DATA};
 use super::render::Answers;
 use super::replica;
 use super::terminal::note;
-use crate::cli::output::done;
-use crate::cli::replica_sql::Dialect;
+use crate::cli::source::replica_sql::Dialect;
+use crate::cli::terminal::output::done;
 use crate::config::Config;
 use crate::os;
 

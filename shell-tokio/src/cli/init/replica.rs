@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::cli::replica_sql::{Dialect, quoted};
+use crate::cli::source::replica_sql::{Dialect, quoted};
 
 const LISTED: &str = "SELECT CHANNEL_NAME, HOST, PORT FROM \
     performance_schema.replication_asynchronous_connection_failover";
@@ -53,7 +53,7 @@ fn bare(host: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::replica_sql::DialectArgs;
+    use crate::cli::source::replica_sql::DialectArgs;
 
     fn dialect(version: &str) -> Dialect {
         DialectArgs::default().or_source(Some(version))

@@ -1,0 +1,14 @@
+//! Implements the commands that read, verify, restore and purge the binlog.
+
+pub(crate) mod archive;
+pub(crate) mod dump;
+mod file_order;
+pub(crate) mod find;
+pub(crate) mod listings;
+mod output_file;
+pub(crate) mod purge;
+mod remote_files;
+pub(crate) mod replicas;
+pub(crate) mod restore;
+pub(crate) mod retention;
+pub(crate) mod verify;

@@ -1,0 +1,11 @@
+//! Implements the commands that manage nodes, streams and accounts.
+
+pub(crate) mod doctor;
+pub(crate) mod events;
+pub(crate) mod leader;
+pub(crate) mod members;
+mod members_preview;
+pub(crate) mod stream;
+pub(crate) mod stream_text;
+pub(crate) mod upgrade;
+pub(crate) mod users;

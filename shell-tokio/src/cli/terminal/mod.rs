@@ -1,0 +1,6 @@
+//! Prints results and progress, and asks for confirmation.
+
+pub(crate) mod confirm;
+pub(crate) mod interrupt;
+pub(crate) mod output;
+pub(crate) mod progress;

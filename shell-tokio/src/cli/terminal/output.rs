@@ -1,0 +1,113 @@
+//! Writes command output, as text or, with `--json`, as one JSON document.
+
+use std::io::{ErrorKind, Write};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kingbus_api::streams::with_stream_option;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+/// Whether `--json` was given.
+static JSON: AtomicBool = AtomicBool::new(false);
+
+/// The stream that the command acts on, if it names one.
+pub(crate) static STREAM: OnceLock<String> = OnceLock::new();
+
+/// Adds that stream to the commands that a text suggests.
+pub(crate) fn in_own_stream(text: &str) -> String {
+    STREAM
+        .get()
+        .map_or_else(|| text.to_owned(), |name| with_stream_option(text, name))
+}
+
+pub(crate) fn set_json(json: bool) {
+    JSON.store(json, Ordering::Relaxed);
+}
+
+pub(crate) fn is_json() -> bool {
+    JSON.load(Ordering::Relaxed)
+}
+
+pub(crate) fn pretty(value: &Value) -> String {
+    format!("{value:#}\n")
+}
+
+/// Prints the result of a command: `text`, or with `--json` the object `fields` with `text` as its
+/// `message`.
+pub(crate) fn done(text: &str, mut fields: Value) -> Result<(), String> {
+    let text = in_own_stream(text.trim_end());
+    if !is_json() {
+        return show(&format!("{text}\n"));
+    }
+    fields["message"] = text.into();
+    show(&pretty(&fields))
+}
+
+/// Like [`done`], for a result without fields.
+pub(crate) fn message(text: &str) -> Result<(), String> {
+    done(text, json!({}))
+}
+
+/// Prints the result of a command that has no final line of text.
+pub(crate) fn json_only(value: &Value) -> Result<(), String> {
+    match is_json() {
+        true => show(&pretty(value)),
+        false => Ok(()),
+    }
+}
+
+/// Prints the result of a verification, and fails if it found problems.
+pub(crate) fn verified(success: &str, problems: &[String]) -> Result<(), String> {
+    let fields = json!({ "problems": problems });
+    if problems.is_empty() {
+        return done(success, fields);
+    }
+    if is_json() {
+        done("Verification failed.", fields)?;
+    }
+    Err(problems.join("\n"))
+}
+
+/// Prints a node's response: unchanged with `--json`, and otherwise formatted by `text`.
+pub(crate) fn response<T: DeserializeOwned>(
+    value: Value,
+    text: impl FnOnce(T) -> String,
+) -> Result<(), String> {
+    match is_json() {
+        true => show(&pretty(&value)),
+        false => show(&in_own_stream(&text(parse(value)?))),
+    }
+}
+
+/// Deserializes a node's response.
+pub(crate) fn parse<T: DeserializeOwned>(value: Value) -> Result<T, String> {
+    serde_json::from_value(value).map_err(|error| {
+        format!("cannot parse the response; the node may run another version: {error}")
+    })
+}
+
+/// Prints text that precedes the result. With `--json` it goes to standard error.
+pub(crate) fn detail(text: &str) -> Result<(), String> {
+    if !is_json() {
+        return say(text);
+    }
+    // Ignore a closed standard error.
+    let _ = std::io::stderr().write_all(text.as_bytes());
+    Ok(())
+}
+
+pub(crate) fn say(text: &str) -> Result<(), String> {
+    let said = std::io::stdout().write_all(text.as_bytes());
+    said.map_err(|error| format!("cannot write to standard output: {error}"))
+}
+
+/// Prints a report of which the reader may want only a part, as `head` and `grep -q` do.
+pub(crate) fn show(text: &str) -> Result<(), String> {
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(format!("cannot write to standard output: {error}"))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}

@@ -1,0 +1,12 @@
+//! Handles what all endpoints share: connections, authentication, limits and error responses.
+
+pub mod auth;
+pub mod connections;
+pub mod cross_site;
+pub mod dispatch;
+pub mod errors;
+pub mod limits;
+mod lobby;
+pub mod signature;
+pub(crate) mod streaming;
+pub mod tokens;

@@ -1,0 +1,6 @@
+//! Serves the endpoints under `/v1`.
+
+pub(crate) mod binlog;
+pub(crate) mod cdc;
+pub(crate) mod cluster;
+pub mod source;
