@@ -5,12 +5,12 @@ use std::io::IoSlice;
 use std::process::Command;
 use std::rc::Rc;
 
-use kingbus::disk::Files;
-use kingbus::disk::open::{OpenError, log_directory, open};
 use kingbus_base::types::SegmentId;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_sim::shell::plan::{ArchivePlan, Plan};
 use kingbus_sim::shell::{Outcome, run};
+use kingbus_store::disk::Files;
+use kingbus_store::disk::open::{OpenError, log_directory, open};
 
 fn play(plan: Plan) -> Outcome {
     let directory = tempfile::tempdir().expect("a directory for the indexes");
@@ -177,7 +177,7 @@ fn left(opened: bool) -> Vec<Vec<u8>> {
                 for segment in segments {
                     files.create(segment, 64)?;
                     let written = [IoSlice::new(b"not a log")];
-                    kingbus::os::write_at(&*files.get(segment)?, &written, 0)?;
+                    kingbus_platform::os::write_at(&*files.get(segment)?, &written, 0)?;
                 }
                 if opened {
                     assert!(matches!(
@@ -188,7 +188,7 @@ fn left(opened: bool) -> Vec<Vec<u8>> {
             } else {
                 for segment in segments {
                     let mut bytes = vec![0; 9];
-                    kingbus::os::read_at(&*files.get(segment)?, &mut bytes, 0)?;
+                    kingbus_platform::os::read_at(&*files.get(segment)?, &mut bytes, 0)?;
                     finds.borrow_mut().push(bytes);
                 }
             }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::{env, fs, io};
 
 use clap_complete::Shell;
-use kingbus::cli::help;
+use kingbus_cli::help;
 
 fn main() -> io::Result<()> {
     let share = env::args_os().nth(1).map(PathBuf::from);

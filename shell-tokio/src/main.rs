@@ -10,7 +10,7 @@ use tikv_jemallocator::Jemalloc;
 static MEMORY: Jemalloc = Jemalloc;
 
 fn main() -> ExitCode {
-    match kingbus::cli::Cli::from_command_line().run() {
+    match kingbus_cli::Cli::from_command_line().run() {
         Ok(code) => ExitCode::from(code),
         Err(text) => {
             // The log may not be set up yet, and this message is for the user who ran the command.

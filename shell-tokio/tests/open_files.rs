@@ -4,9 +4,9 @@
 use std::thread;
 use std::time::Duration;
 
-use kingbus::disk::index::Index;
 use kingbus_base::types::{Index as LogIndex, SegmentId, Span, Term};
 use kingbus_log::state::index::{Content, IndexOp, Row};
+use kingbus_store::disk::index::Index;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const SHORTAGE: Duration = Duration::from_millis(100);

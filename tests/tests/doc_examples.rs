@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use clap::Parser as _;
-use kingbus::cli::Cli;
-use kingbus::config::Config;
+use kingbus_cli::Cli;
+use kingbus_platform::config::Config;
 use kingbus_tests::tree::{files, none, root};
 use toml::{Table, Value};
 

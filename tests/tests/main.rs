@@ -27,7 +27,6 @@ mod guides;
 mod harness;
 mod init;
 mod invalid_input;
-mod layers;
 mod leader_transfer;
 mod lease;
 mod links;

@@ -72,6 +72,19 @@ fn core_is_pure() {
     );
 }
 
+#[test]
+fn only_consensus_names_raft_rs() {
+    let mut sources = files("core/node/src", ".rs");
+    sources.retain(|(path, _)| !path.starts_with(root().join("core/node/src/consensus")));
+    for (_, text) in &mut sources {
+        text.truncate(text.find("mod tests {").unwrap_or(text.len()));
+    }
+    none(
+        "raft-rs outside consensus/",
+        lines_with(&sources, |line| line.contains("raft::")),
+    );
+}
+
 /// Cargo does not discover test files here, so a file without its `mod` line would never run.
 #[test]
 fn every_module_is_declared_by_its_parent() {

@@ -66,7 +66,7 @@ fn main() -> ExitCode {
     match command {
         Command::Run { seed, calm, log } => {
             if log {
-                kingbus::serve::logging::start(&kingbus::config::Log::default());
+                kingbus_daemon::logging::start(&kingbus_platform::config::Log::default());
             }
             let plan = plan(seed);
             let outcome = play(if calm { plan.calm() } else { plan });

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus::disk::{Cache, Files, Reader};
-use kingbus::peers::{Credentials, Encryption, Peers};
-use kingbus::secret::{Keys, Secret};
 use kingbus_base::types::{Index, NodeId};
 use kingbus_base::version::Version;
 use kingbus_log::members::{Member, Members};
 use kingbus_node::envelope::Envelope;
+use kingbus_platform::secret::{Keys, Secret};
+use kingbus_store::disk::{Cache, Files, Reader};
+use kingbus_store::peers::{Credentials, Encryption, Peers};
 use raft::eraftpb::{Message, MessageType};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::sleep;

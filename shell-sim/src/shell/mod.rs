@@ -1,7 +1,7 @@
 //! The shell simulation: runs the production shell, from `serve` down, on turmoil's network and
 //! file system.
 //!
-//! It consists of three production nodes, in which only `kingbus::os` is aware of the simulation; a
+//! It consists of three production nodes, in which only `kingbus_platform::os` is aware of the simulation; a
 //! source and two replicas that use the MySQL protocol byte for byte; an operator on the admin
 //! port; and a peer with a false identity. Everything runs on one thread with paused clocks and is
 //! a function of the seed. The [`plan`] is generated before the run, as in the core simulation.

@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kingbus::config::{Archive, Config, Key};
-use kingbus::disk::data_dir::Directory;
-use kingbus::serve;
-use kingbus::serve::systemd::ServiceManager;
+use kingbus_daemon::systemd::ServiceManager;
+use kingbus_platform::config::{Archive, Config, Key};
+use kingbus_store::disk::data_dir::Directory;
 use tokio::sync::{Notify, watch};
 
 use super::plan::{NODES, node_host};
@@ -84,7 +83,7 @@ pub(super) async fn run(world: World, node: usize, data: PathBuf) -> turmoil::Re
     let directory = Directory::open(&config.data)?;
     let (_, config) = watch::channel(Arc::new(config));
     let manager = ServiceManager::default();
-    serve::serve(config, &directory, &manager, stop.notified()).await?;
+    kingbus_daemon::serve(config, &directory, &manager, stop.notified()).await?;
     world.state().stopped[node - 1] = true;
     // The remaining tasks of the process end with the host.
     std::future::pending().await

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use kingbus::os::Disk;
+use kingbus_platform::os::Disk;
 
 use crate::rng::Rng;
 use crate::schedule::Settings;

@@ -56,7 +56,7 @@ fn watch_panics() {
 /// Executes a plan. `directory` holds the nodes' indexes, and its name does not affect the run.
 pub fn run(plan: Plan, directory: &Path) -> Outcome {
     watch_panics();
-    kingbus::os::begin(plan.seed, plan.disk);
+    kingbus_platform::os::begin(plan.seed, plan.disk);
     let mut stage = Simulation::new(plan, directory);
     while !stage.step() {}
     let state = stage.world.state();
@@ -105,7 +105,7 @@ impl<'a> Simulation<'a> {
         }
         let mut sim = builder.build();
         let world = World::new(plan.clone());
-        kingbus::os::OBJECT_STORE.set(Some(Arc::new(world.state().storage.clone())));
+        kingbus_platform::os::OBJECT_STORE.set(Some(Arc::new(world.state().storage.clone())));
         let lives = Rc::new(Cell::new(0));
         let shared = world.clone();
         sim.host(SOURCE_HOST, move || {
@@ -249,7 +249,7 @@ impl<'a> Simulation<'a> {
         // With torn writes, an unsynced write may also survive intact and take effect when the node
         // restarts.
         if self.world.state().plan.torn_bytes == 0 {
-            kingbus::os::crashed(&self.directory.join(node_host(node)));
+            kingbus_platform::os::crashed(&self.directory.join(node_host(node)));
         }
         self.sim.crash(node_host(node));
         self.world.state().ended(node);

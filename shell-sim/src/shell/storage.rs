@@ -10,9 +10,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use kingbus::os::unix_time;
 use kingbus_archive::{Manifest, ObjectKind, ObjectName};
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_platform::os::unix_time;
 use object_store::path::Path;
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload,

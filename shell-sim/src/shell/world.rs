@@ -169,7 +169,7 @@ impl State {
 
     /// Records the transactions that have become durable on the nodes' disks.
     fn poll_disks(&mut self) {
-        for (file, slice) in kingbus::os::durable() {
+        for (file, slice) in kingbus_platform::os::durable() {
             let node = (1..=NODES).find(|node| {
                 let host = node_host(*node);
                 file.components()

@@ -8,7 +8,7 @@ use std::time::Instant;
 use std::{fs, thread};
 
 use hmac::{Hmac, Mac};
-use kingbus::secret::hex;
+use kingbus_platform::secret::hex;
 use kingbus_tests::cdc::{self, Churn, Copy, Stage, lines};
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Version;

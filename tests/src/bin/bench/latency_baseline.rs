@@ -25,8 +25,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use kingbus::os;
 use kingbus_binlog::gtid::{Gtid, Tsid, Uuid};
+use kingbus_platform::os;
 use kingbus_tests::dump::Dump;
 use kingbus_tests::process::Process;
 use kingbus_tests::{ports, wait};

@@ -5,13 +5,13 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kingbus::disk::{index_directory, log_directory};
 use kingbus_base::types::Epoch;
 use kingbus_binlog::gtid::Uuid;
+use kingbus_store::disk::{index_directory, log_directory};
 use kingbus_tests::scratch::cache;
+use kingbus_tests::synthetic::{Binlog, CHUNK_TRANSACTIONS, executed};
 
 use super::node::LogWriter;
-use kingbus_tests::synthetic::{Binlog, CHUNK_TRANSACTIONS, executed};
 
 /// Increment this whenever previously cached directories become unusable.
 const VERSION: u32 = 1;

@@ -6,8 +6,6 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use kingbus::disk::index::Index;
-use kingbus::disk::{Files, index_directory, log_directory};
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Epoch, NodeId};
@@ -24,7 +22,8 @@ use kingbus_node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, SourceEffect, SourceInput,
 };
 use kingbus_node::{Config, Node};
-
+use kingbus_store::disk::index::Index;
+use kingbus_store::disk::{Files, index_directory, log_directory};
 use kingbus_tests::synthetic::{SOURCE, VERSION};
 
 /// Number of index operations per batch, as on a busy node.

@@ -1,0 +1,60 @@
+//! Exports the metrics of the query server and the sinks.
+
+use kingbus_api::cdc::{SinkState, SinkStatus};
+use kingbus_api::status::Status;
+use kingbus_platform::metrics::exposition::Exposition;
+
+pub(crate) fn add(page: &mut Exposition, status: &Status) {
+    if let Some(health) = status
+        .query_server
+        .as_ref()
+        .and_then(|server| server.health.as_ref())
+    {
+        page.one(
+            "query_server_up",
+            "Whether the query server is usable",
+            u8::from(health.error.is_none()),
+        );
+        page.one(
+            "query_server_lag_seconds",
+            "Age of the oldest transaction that the query server lacks",
+            health.lag_ms as f64 / 1e3,
+        );
+    }
+    let labels: Vec<_> = status
+        .sinks
+        .iter()
+        .map(|sink| [("sink", sink.name.clone())])
+        .collect();
+    let each = |value: fn(&SinkStatus) -> f64| {
+        labels
+            .iter()
+            .map(|one| &one[..])
+            .zip(status.sinks.iter().map(value))
+    };
+    page.gauge(
+        "sink_up",
+        "Whether a sink is running without errors",
+        each(|sink| f64::from(sink.state == SinkState::Running)),
+    );
+    page.gauge(
+        "sink_lag_seconds",
+        "Age of a sink's oldest unacknowledged transaction",
+        each(|sink| sink.report.lag_ms as f64 / 1e3),
+    );
+    page.counters(
+        "sink_records_total",
+        "Acknowledged records",
+        each(|sink| sink.report.records as f64),
+    );
+    page.counters(
+        "sink_errors_total",
+        "Failed delivery attempts",
+        each(|sink| sink.report.errors as f64),
+    );
+    page.counters(
+        "sink_dead_letters_total",
+        "Records sent to the dead-letter topic",
+        each(|sink| sink.report.dead_letters as f64),
+    );
+}

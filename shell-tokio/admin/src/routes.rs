@@ -1,0 +1,532 @@
+//! Lists the admin port's endpoints. `docs/reference/` and `docs/openapi.json` are generated from
+//! their descriptions and their handlers' signatures.
+
+use axum::Router;
+use axum::handler::Handler;
+use axum::http::{Method, StatusCode, header};
+use axum::response::Response;
+use axum::routing::{MethodFilter, MethodRouter, on};
+
+use super::compat::databus;
+use super::server::auth;
+use super::server::signature::{JsonDocument, Signature};
+use super::v1::binlog::{binlogs, files, replicas, restore_point, retention};
+use super::v1::cdc::{changes, consumers, inspection, query_server, schema, sinks, undo};
+use super::v1::cluster::{doctor, events, members, operations, status, streams, users};
+use super::v1::source::{self, failover, writer};
+use super::{Port, ui};
+
+/// One endpoint.
+pub struct Route {
+    /// Method and path, with path parameters in braces.
+    pub request: &'static str,
+    /// The request and response types.
+    #[cfg(feature = "schema")]
+    pub description: super::server::signature::Description,
+    /// Description for the reference.
+    pub text: &'static str,
+    handler: MethodRouter<Port>,
+}
+
+/// Builds the router for all endpoints.
+pub(crate) fn router() -> Router<Port> {
+    let router = all()
+        .into_iter()
+        .chain(aliases())
+        .fold(ui::routes(), |router, route| {
+            let (_, path) = route.request.split_once(' ').expect("method and path");
+            router.route(path, route.handler)
+        });
+    router.fallback(not_found)
+}
+
+/// Returns all documented endpoints.
+pub fn all() -> Vec<Route> {
+    unversioned()
+        .into_iter()
+        .chain(v1_routes())
+        .chain(row_routes())
+        .chain(streams::routes())
+        .collect()
+}
+
+/// Returns the undocumented endpoints: those that only `kingbus undo` uses, and the released spellings
+/// of renamed ones.
+pub(crate) fn aliases() -> Vec<Route> {
+    vec![
+        route("GET /v1/undo/rows", undo::rows, ""),
+        route("GET /v1/undo/table", undo::table, ""),
+        route("GET /v1/findings", status::alerts, ""),
+        route("POST /handover", members::handover, ""),
+        route("POST /v1/handover", members::begin_handover, ""),
+    ]
+}
+
+/// Returns the unversioned endpoints. They never change, because scripts depend on them.
+fn unversioned() -> Vec<Route> {
+    vec![
+        route(
+            "GET /livez",
+            status::livez,
+            "Liveness probe: `ok`, or 503 if the process is hung and needs a restart",
+        ),
+        route(
+            "GET /readyz",
+            status::healthz,
+            "Readiness probe: `ok` while the node serves replicas, or 503 with the reason",
+        ),
+        route("GET /healthz", status::healthz, "Same as `/readyz`"),
+        route(
+            "GET /writer/{server}",
+            writer::by_name,
+            "Returns 200 if the MySQL server `HOST:PORT` may accept writes now, and 503 otherwise. Needs \
+             no token",
+        ),
+        route(
+            "GET /writer",
+            writer::by_haproxy_state,
+            "Same, for the server in the header that HAProxy adds with `http-check send-state`",
+        ),
+        route(
+            "GET /metrics",
+            status::metrics,
+            "Returns node and cluster metrics in Prometheus format",
+        ),
+        route(
+            "GET /status",
+            status::status,
+            "Returns the [status](status.md)",
+        ),
+        route(
+            "GET /source",
+            source::source,
+            "Returns the `source` field of the status",
+        ),
+        route(
+            "GET /sources",
+            databus::sources,
+            "Lists the tables of the schema history, in the format of a Databus relay",
+        ),
+        route(
+            "GET /containerStats/inbound/events/total",
+            databus::inbound,
+            "Returns `numDataEvents` (the number of transactions), `minScn` and `maxScn`, in the format of \
+             a Databus relay",
+        ),
+        route("PUT /source", source::put_source, "Configures the source"),
+        route(
+            "DELETE /source",
+            source::delete_source,
+            "Removes the source and stops replication. The stored binlog is kept",
+        ),
+        route(
+            "POST /purge",
+            retention::purge,
+            "Purges old binlog files on all nodes",
+        ),
+        route(
+            "GET /members",
+            members::members,
+            "Returns the `members` field of the status",
+        ),
+        route(
+            "POST /members",
+            members::post_members,
+            "Changes the membership atomically. The body is a list of changes, such as `[{\"add\": \
+             {\"node\": 4, \"address\": \"10.0.0.4:7307\"}}, {\"promote\": 3}, {\"demote\": 2}, \
+             {\"remove\": 1}]`. With `\"voter\": true` in `add`, the leader promotes the node once it has \
+             caught up",
+        ),
+    ]
+}
+
+/// Returns the `/v1` endpoints.
+fn v1_routes() -> Vec<Route> {
+    vec![
+        route(
+            "GET /v1/openapi.json",
+            openapi,
+            "Returns the OpenAPI 3.1 description of this API",
+        ),
+        route(
+            "GET /v1/status",
+            status::status,
+            "Returns the [status](status.md)",
+        ),
+        route(
+            "GET /v1/alerts",
+            status::alerts,
+            "Lists the active alerts, most severe first",
+        ),
+        route(
+            "GET /v1/source",
+            source::source_of_leader,
+            "Returns the source's state, as the leader sees it",
+        ),
+        route(
+            "PUT /v1/source",
+            source::put_source,
+            "Configures the source",
+        ),
+        route(
+            "PATCH /v1/source",
+            source::patch_source,
+            "Changes the given settings of the source, and keeps all others",
+        ),
+        route(
+            "GET /v1/source/settings",
+            source::settings,
+            "Returns the source's settings, without secrets",
+        ),
+        route(
+            "DELETE /v1/source",
+            source::delete_source,
+            "Removes the source and stops replication. The stored binlog is kept",
+        ),
+        route(
+            "POST /v1/source/test",
+            source::test_source,
+            "Tests the connection to a source and reports any problem. Takes the same body as `PUT /source`",
+        ),
+        route(
+            "GET /v1/source/candidates",
+            failover::candidates,
+            "Lists the failover candidates with their blockers and warnings, as the leader sees them",
+        ),
+        route(
+            "POST /v1/source/candidates",
+            failover::add,
+            "Adds a failover candidate, or changes its settings",
+        ),
+        route(
+            "DELETE /v1/source/candidates/{server}",
+            failover::remove,
+            "Removes a failover candidate (`HOST:PORT`)",
+        ),
+        route(
+            "PUT /v1/source/failover",
+            failover::failover,
+            "Configures automatic failover",
+        ),
+        route(
+            "POST /v1/source/switch",
+            failover::switch,
+            "Starts a switchover",
+        ),
+        route(
+            "POST /v1/source/skip-hook",
+            failover::skip_hook,
+            "Treats the failover hook that is being retried as successful",
+        ),
+        route(
+            "POST /v1/source/pause",
+            source::pause,
+            "Pauses replication from the source",
+        ),
+        route(
+            "POST /v1/source/resume",
+            source::resume,
+            "Resumes replication from the source",
+        ),
+        route(
+            "GET /v1/replicas",
+            replicas::replicas,
+            "Lists the clients that read binlog from any node",
+        ),
+        route(
+            "DELETE /v1/replicas/{server_id}",
+            replicas::forget,
+            "Forgets a disconnected replica, which clears its alert",
+        ),
+        route(
+            "GET /v1/binlogs",
+            binlogs::binlogs,
+            "Lists the stored binlog files",
+        ),
+        route(
+            "GET /v1/binlogs/{name}",
+            files::bytes,
+            "Downloads a binlog file from this node or the archive",
+        ),
+        route(
+            "GET /v1/archive",
+            files::archive,
+            "Returns the archive's status and backlog",
+        ),
+        route(
+            "GET /v1/archive/files",
+            files::archived,
+            "Lists the archived binlog files",
+        ),
+        route(
+            "GET /v1/archive/files/{name}",
+            files::archived_bytes,
+            "Downloads a binlog file from the archive",
+        ),
+        route(
+            "GET /v1/transaction",
+            binlogs::transaction,
+            "Locates a transaction by `?at=POSITION`, `?gtid=GTID`, `?scn=SCN` or `?time=TIME`",
+        ),
+        route(
+            "GET /v1/restore-point",
+            restore_point::restore_point,
+            "Resolves `?before=POSITION` or `?through=POSITION` to the GTID set that a restore must reach",
+        ),
+        route(
+            "POST /v1/purge",
+            retention::begin_purge,
+            "Starts purging old binlog files on all nodes. Takes the same body as `POST /purge`",
+        ),
+        route(
+            "GET /v1/retention",
+            retention::get,
+            "Returns the retention limits",
+        ),
+        route(
+            "GET /v1/retention/configured",
+            retention::configured,
+            "Returns the retention limits in this node's configuration file",
+        ),
+        route(
+            "PUT /v1/retention",
+            retention::put,
+            "Replaces all retention limits of the cluster. Omitted limits are removed",
+        ),
+        route(
+            "PATCH /v1/retention",
+            retention::patch,
+            "Changes the given retention limits, keeps the others, and returns all of them",
+        ),
+        route(
+            "DELETE /v1/retention",
+            retention::delete,
+            "Reverts to the retention limits in the leader's configuration file",
+        ),
+        route(
+            "POST /v1/leader/transfer",
+            members::transfer_leadership,
+            "Transfers leadership to another voter, and returns the new leader",
+        ),
+        route(
+            "POST /v1/rejoin",
+            members::rejoin,
+            "Rejoins this node under a new node ID after its disk was replaced",
+        ),
+        route(
+            "GET /v1/members",
+            members::members,
+            "Returns the `members` field of the status",
+        ),
+        route(
+            "POST /v1/members",
+            members::begin_change,
+            "Starts a membership change. Takes the same body as `POST /members`",
+        ),
+        route(
+            "GET /v1/users",
+            users::list,
+            "Lists the accounts, except those in the configuration file",
+        ),
+        route("POST /v1/users", users::add, "Creates an account"),
+        route(
+            "POST /v1/users/{name}",
+            users::password,
+            "Changes the password of an account",
+        ),
+        route(
+            "DELETE /v1/users/{name}",
+            users::remove,
+            "Removes an account",
+        ),
+        route(
+            "GET /v1/history",
+            status::history,
+            "Returns samples from the last hour, for the charts of the web UI",
+        ),
+        route(
+            "GET /v1/events",
+            events::events,
+            "Lists elections, failovers, alerts and operators' actions, oldest first",
+        ),
+        route(
+            "GET /v1/doctor",
+            doctor::doctor,
+            "Checks the cluster, its source and its candidates against the production checklist",
+        ),
+        route(
+            "GET /v1/permissions",
+            auth::permissions,
+            "Returns whether the request's token is read-only",
+        ),
+        route(
+            "GET /v1/operations",
+            operations::operations,
+            "Lists the operations started on this node, oldest first",
+        ),
+        route(
+            "GET /v1/operations/{id}",
+            operations::operation,
+            "Returns one operation",
+        ),
+    ]
+}
+
+/// Returns the `/v1` endpoints that work with rows.
+fn row_routes() -> Vec<Route> {
+    vec![
+        route(
+            "GET /v1/changes",
+            changes::changes,
+            "Streams row changes, one JSON object per line: \
+             [changes.md](../guides/changes.md)",
+        ),
+        route(
+            "GET /v1/schema",
+            schema::get,
+            "Lists the tables in the schema history",
+        ),
+        route(
+            "POST /v1/schema",
+            schema::read,
+            "Takes a snapshot of the source's schema, and tracks DDL from then on",
+        ),
+        route(
+            "DELETE /v1/schema",
+            schema::delete,
+            "Deletes the schema history and stops tracking DDL",
+        ),
+        route(
+            "GET /v1/consumers",
+            consumers::list,
+            "Lists the consumers with their positions and lag",
+        ),
+        route(
+            "PUT /v1/consumers/{name}",
+            consumers::put,
+            "Stores a consumer's position. The binlog after it is retained, as for a replica",
+        ),
+        route(
+            "DELETE /v1/consumers/{name}",
+            consumers::delete,
+            "Removes a consumer, and stops retaining binlog for it",
+        ),
+        route(
+            "POST /v1/consumers/{name}/snapshot",
+            consumers::snapshot,
+            "Adds tables to a consumer's stream, or reads their rows again",
+        ),
+        route(
+            "DELETE /v1/consumers/{name}/snapshot",
+            consumers::cancel_snapshots,
+            "Cancels a consumer's snapshots",
+        ),
+        route(
+            "GET /v1/query-server",
+            query_server::get,
+            "Returns the query server with its health and lag, or null",
+        ),
+        route(
+            "PUT /v1/query-server",
+            query_server::put,
+            "Logs in to a server, and makes it the query server",
+        ),
+        route(
+            "DELETE /v1/query-server",
+            query_server::delete,
+            "Removes the query server",
+        ),
+        route("GET /v1/sinks", sinks::list, "Lists the sinks"),
+        route(
+            "POST /v1/sinks",
+            sinks::add,
+            "Adds a [sink](../guides/sinks.md)",
+        ),
+        route(
+            "GET /v1/sinks/{name}",
+            sinks::get,
+            "Returns a sink with its settings",
+        ),
+        route(
+            "PATCH /v1/sinks/{name}",
+            sinks::patch,
+            "Changes the given settings of a sink",
+        ),
+        route(
+            "DELETE /v1/sinks/{name}",
+            sinks::delete,
+            "Removes a sink and its position",
+        ),
+        route("POST /v1/sinks/{name}/pause", sinks::pause, "Pauses a sink"),
+        route(
+            "POST /v1/sinks/{name}/resume",
+            sinks::resume,
+            "Resumes a paused or stopped sink",
+        ),
+        route(
+            "POST /v1/sinks/{name}/reset",
+            sinks::reset,
+            "Moves a sink's position, or restarts its snapshot",
+        ),
+        route(
+            "GET /v1/top",
+            inspection::top,
+            "Lists the largest transactions and the busiest tables of a range",
+        ),
+        route(
+            "GET /v1/row-history",
+            inspection::history,
+            "Lists the changes of one row",
+        ),
+        route(
+            "GET /v1/row-index",
+            inspection::index,
+            "Returns the state of this node's row index",
+        ),
+        route(
+            "PUT /v1/row-index",
+            inspection::put_index,
+            "Sets the tables that all nodes index",
+        ),
+        route(
+            "DELETE /v1/row-index",
+            inspection::delete_index,
+            "Deletes the row index on all nodes",
+        ),
+        route(
+            "GET /v1/undo",
+            undo::sql,
+            "Returns up to 4 MiB of SQL that [reverses](../guides/undo.md) row changes",
+        ),
+    ]
+}
+
+pub(crate) fn route<H, T, Inputs>(request: &'static str, handler: H, text: &'static str) -> Route
+where
+    H: Handler<T, Port> + Signature<Inputs>,
+    T: 'static,
+{
+    let method = request.split(' ').next().unwrap_or_default();
+    let method = Method::from_bytes(method.as_bytes()).expect("a method");
+    let filter = MethodFilter::try_from(method).expect("a method that is routed");
+    Route {
+        request,
+        #[cfg(feature = "schema")]
+        description: H::describe(),
+        text,
+        handler: on(filter, handler),
+    }
+}
+
+/// The OpenAPI description of the admin port. A test generates it from the code.
+const OPENAPI: &str = include_str!("../../../docs/openapi.json");
+
+async fn openapi() -> JsonDocument {
+    JsonDocument::new(([(header::CONTENT_TYPE, "application/json")], OPENAPI))
+}
+
+/// Responds with 404 to an unknown path.
+async fn not_found() -> Response {
+    let text = "no such endpoint; see GET /v1/openapi.json";
+    super::error(StatusCode::NOT_FOUND, text)
+}

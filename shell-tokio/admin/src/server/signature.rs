@@ -1,0 +1,203 @@
+//! Reads an endpoint's request and response types from the signature of its handler.
+//!
+//! A handler can be routed only if each parameter is an `Input` and its result a `Reply`. The
+//! OpenAPI description therefore cannot disagree with the code, and a handler cannot return an
+//! untyped response. Descriptions are compiled only into the test build, which generates the docs.
+
+use std::marker::PhantomData;
+
+use axum::body::Bytes;
+use axum::extract::rejection::{BytesRejection, QueryRejection};
+use axum::extract::{FromRequest, Path, Query, RawQuery, Request};
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+#[cfg(feature = "schema")]
+pub(crate) use schemars::JsonSchema as Documented;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use kingbus_platform::config::new_source::without_values;
+use kingbus_platform::config::user_input::plain_types;
+
+/// Stands in for `schemars::JsonSchema` outside the test build.
+#[cfg(not(feature = "schema"))]
+pub(crate) trait Documented {}
+
+#[cfg(not(feature = "schema"))]
+impl<T> Documented for T {}
+
+/// Returns the schema of a type, or a reference to it.
+#[cfg(feature = "schema")]
+pub type SchemaOf = fn(&mut schemars::SchemaGenerator) -> schemars::Schema;
+
+/// What an endpoint accepts and returns.
+#[cfg(feature = "schema")]
+#[derive(Default)]
+pub struct Description {
+    pub query: Option<SchemaOf>,
+    pub body: Option<SchemaOf>,
+    pub media_type: &'static str,
+    /// `None` for a file.
+    pub response: Option<SchemaOf>,
+    /// Whether the status of success is 202 instead of 200.
+    pub is_accepted: bool,
+}
+
+/// A handler's signature. `Inputs` is the tuple of its parameters.
+pub(crate) trait Signature<Inputs> {
+    #[cfg(feature = "schema")]
+    fn describe() -> Description;
+}
+
+macro_rules! impl_signature {
+    ($($input:ident),*) => {
+        impl<H, F, $($input: Input),*> Signature<($($input,)*)> for H
+        where
+            H: FnOnce($($input),*) -> F,
+            F: Future<Output: Reply>,
+        {
+            #[cfg(feature = "schema")]
+            fn describe() -> Description {
+                let mut description = Description::default();
+                $($input::describe(&mut description);)*
+                F::Output::describe(&mut description);
+                description
+            }
+        }
+    };
+}
+
+impl_signature!();
+impl_signature!(A);
+impl_signature!(A, B);
+impl_signature!(A, B, C);
+impl_signature!(A, B, C, D);
+impl_signature!(A, B, C, D, E);
+
+/// A parameter of a handler.
+pub(crate) trait Input {
+    #[cfg(feature = "schema")]
+    fn describe(_: &mut Description) {}
+}
+
+impl Input for crate::Port {}
+impl<T> Input for Extension<T> {}
+impl<T> Input for Option<Extension<T>> {}
+impl Input for Path<String> {}
+impl Input for HeaderMap {}
+impl Input for RawQuery {}
+
+impl<T: Documented> Input for Result<Query<T>, QueryRejection> {
+    #[cfg(feature = "schema")]
+    fn describe(endpoint: &mut Description) {
+        endpoint.query = Some(T::json_schema);
+    }
+}
+
+/// A request body that should be the JSON of a `T`, whatever its `Content-Type` says.
+pub(crate) struct JsonBody<T>(Bytes, PhantomData<fn() -> T>);
+
+impl<T: DeserializeOwned> JsonBody<T> {
+    pub(crate) fn new(bytes: impl Into<Bytes>) -> JsonBody<T> {
+        JsonBody(bytes.into(), PhantomData)
+    }
+
+    pub(crate) fn parse(&self) -> Result<T, String> {
+        serde_json::from_slice(&self.0).map_err(|error| plain_types(&error.to_string()))
+    }
+
+    /// Parses a body that may contain a password. The error quotes no values.
+    pub(crate) fn parse_redacted(&self) -> Result<T, String> {
+        serde_json::from_slice(&self.0).map_err(|error| without_values(&error))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
+    type Rejection = BytesRejection;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, BytesRejection> {
+        Bytes::from_request(request, state).await.map(JsonBody::new)
+    }
+}
+
+impl<T: Documented> Input for JsonBody<T> {
+    #[cfg(feature = "schema")]
+    fn describe(endpoint: &mut Description) {
+        endpoint.body = Some(schemars::SchemaGenerator::subschema_for::<T>);
+    }
+}
+
+/// The result of a handler.
+pub(crate) trait Reply: IntoResponse {
+    #[cfg(feature = "schema")]
+    fn describe(endpoint: &mut Description);
+}
+
+/// All errors have the same format, so only success is described.
+impl<T: Reply, E: IntoResponse> Reply for Result<T, E> {
+    #[cfg(feature = "schema")]
+    fn describe(endpoint: &mut Description) {
+        T::describe(endpoint);
+    }
+}
+
+impl<T: Documented + Serialize> Reply for Json<T> {
+    #[cfg(feature = "schema")]
+    fn describe(endpoint: &mut Description) {
+        endpoint.media_type = "application/json";
+        endpoint.response = Some(schemars::SchemaGenerator::subschema_for::<T>);
+    }
+}
+
+/// Declares a reply whose body the handler builds itself.
+macro_rules! raw_reply {
+    ($(#[$doc:meta])* $name:ident, $media_type:literal, $schema:expr) => {
+        $(#[$doc])*
+        pub(crate) struct $name(Response);
+
+        impl $name {
+            pub(crate) fn new(response: impl IntoResponse) -> $name {
+                $name(response.into_response())
+            }
+        }
+
+        impl IntoResponse for $name {
+            fn into_response(self) -> Response {
+                self.0
+            }
+        }
+
+        impl Reply for $name {
+            #[cfg(feature = "schema")]
+            fn describe(endpoint: &mut Description) {
+                endpoint.media_type = $media_type;
+                endpoint.response = $schema;
+            }
+        }
+    };
+}
+
+raw_reply! {
+    /// Plain text, for people, probes and Prometheus.
+    Text, "text/plain", Some(String::json_schema)
+}
+
+raw_reply! {
+    /// A stream with one JSON object per line.
+    JsonLines, "application/x-ndjson", Some(String::json_schema)
+}
+
+raw_reply! {
+    /// A JSON object that is already serialized.
+    JsonDocument, "application/json", Some(|_| schemars::json_schema!({ "type": "object" }))
+}
+
+raw_reply! {
+    /// The bytes of a file.
+    FileContent, "application/octet-stream", None
+}

@@ -1,0 +1,289 @@
+//! Serves the archive endpoints and binlog file downloads.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use axum::body::Body;
+use axum::extract::Path;
+use axum::http::{StatusCode, header};
+use axum::response::Response;
+use axum::{Extension, Json};
+use kingbus_api::dump_errors::DumpError;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_archive::{LogState, Recoverable, RetainedStart};
+use kingbus_archive_storage::Download;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_mysql_port::local_dump::{Ended, LocalFile};
+use kingbus_platform::metrics::gauge::CountGuard;
+use kingbus_platform::os::timestamp;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tracing::warn;
+
+use crate::server::connections::ConnectionSlot;
+use crate::server::signature::FileContent;
+use crate::server::streaming::StreamingBody;
+use crate::{Port, error, refused};
+
+/// Maximum number of concurrent downloads.
+const SENT_MAX: usize = 16;
+
+static SENT: AtomicUsize = AtomicUsize::new(0);
+
+/// Maximum number of buffers in flight to one client.
+const BUFFERS_MAX: usize = 2;
+
+/// The state of the archive as last seen by this node.
+#[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ArchiveStatus {
+    /// The archive's URL. None: no archive is configured on this node.
+    pub url: Option<String>,
+    /// Number of archived closed files. None: the archive has not been listed yet.
+    pub files: Option<usize>,
+    /// Their total uncompressed size.
+    pub bytes: u64,
+    /// The oldest archived file.
+    pub first_file: Option<String>,
+    /// The newest archived file.
+    pub last_file: Option<String>,
+    /// Number of closed files not yet archived. The `not-archived` alert gives the reason.
+    pub waiting: usize,
+    /// The oldest file waiting to be archived.
+    pub first_waiting: Option<String>,
+    /// Time of that file's last commit, in UTC.
+    pub waiting_since: Option<String>,
+    /// Gaps, lost or corrupt objects, unreadable manifests and mixed histories.
+    pub flaws: Vec<String>,
+    /// What can be restored from the archive alone. None: nothing yet.
+    #[serde(default)]
+    pub recoverable: Option<RecoverableRange>,
+    /// Number of transactions not yet archived. None: the archive has not been listed yet.
+    #[serde(default)]
+    pub lag_transactions: Option<u64>,
+    /// How long the oldest of them has been waiting.
+    #[serde(default)]
+    pub lag_seconds: u64,
+}
+
+/// The newest run of archived binlog without a gap or known corruption, including the archived part of
+/// the open file.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RecoverableRange {
+    /// Its first file.
+    pub first_file: String,
+    /// Its last file.
+    pub last_file: String,
+    /// Time of its first commit, in UTC.
+    pub first_commit: Option<String>,
+    /// Time of its last commit, in UTC.
+    pub last_commit: Option<String>,
+    /// GTIDs before it, which a backup must contain.
+    pub before: GtidSet,
+    /// GTIDs in it.
+    pub gtids: GtidSet,
+}
+
+impl From<Recoverable> for RecoverableRange {
+    fn from(range: Recoverable) -> RecoverableRange {
+        RecoverableRange {
+            first_file: range.first_file,
+            last_file: range.last_file,
+            first_commit: range.commits_us.map(|(first, _)| timestamp::text(first)),
+            last_commit: range.commits_us.map(|(_, last)| timestamp::text(last)),
+            before: range.before,
+            gtids: range.gtids,
+        }
+    }
+}
+
+/// A binlog file in the archive.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ArchivedFile {
+    /// File name.
+    pub name: String,
+    /// Size in bytes.
+    pub bytes: u64,
+    /// SHA-256 of the file.
+    pub sha256: String,
+    /// Commit time of the file's last transaction, in UTC.
+    pub last_commit: Option<String>,
+    /// GTIDs executed before this file.
+    pub before: GtidSet,
+    /// GTIDs in this file.
+    pub gtids: GtidSet,
+    /// GTIDs after this file that are missing from both the archive and the nodes.
+    pub gap: GtidSet,
+}
+
+fn unavailable(text: impl Into<String>) -> Response {
+    error(StatusCode::SERVICE_UNAVAILABLE, &text.into())
+}
+
+pub(crate) async fn archive(port: Port) -> Result<Json<ArchiveStatus>, Response> {
+    let archive = port.dumps.archive();
+    let Some(settings) = archive.settings() else {
+        return Ok(Json(ArchiveStatus::default()));
+    };
+    let (status, requests) = (
+        port.status().await?,
+        port.node().await.map_err(unavailable)?,
+    );
+    let log = LogState::from(&*status);
+    let waiting = archive.backlog(&requests.files().await.map_err(unavailable)?, &log);
+    let mut answer = ArchiveStatus {
+        url: Some(settings.url),
+        waiting: waiting.files,
+        first_waiting: waiting.first,
+        waiting_since: waiting.since_us.map(timestamp::text),
+        ..ArchiveStatus::default()
+    };
+    if let Some(seen) = archive.seen() {
+        let files = seen.inventory.files();
+        // Binlog purged since the listing may also have been archived since then.
+        let oldest = Some(&log.start).filter(|_| seen.is_current(&status));
+        answer.files = Some(files.len());
+        answer.bytes = files.iter().map(|file| file.bytes).sum();
+        answer.first_file = files.first().map(|file| file.name.clone());
+        answer.last_file = files.last().map(|file| file.name.clone());
+        answer.flaws = seen.contents.problems(oldest);
+        answer.recoverable = seen.contents.recoverable().cloned().map(Into::into);
+        answer.lag_transactions = Some(log.unarchived(&seen.contents).count());
+        answer.lag_seconds = port.dumps.archive().gauges().lag_s;
+    }
+    Ok(Json(answer))
+}
+
+pub(crate) async fn archived(
+    port: Port,
+    Extension(stay): Extension<ConnectionSlot>,
+) -> Result<Json<Vec<ArchivedFile>>, Response> {
+    stay.remove_deadline();
+    let status = port.status().await?;
+    let seen = port
+        .dumps
+        .archive()
+        .list(&status)
+        .await
+        .map_err(unavailable)?;
+    let inventory = seen.map(|seen| seen.inventory).unwrap_or_default();
+    let mut gaps = inventory
+        .gaps(Some(&RetainedStart::from(&*status)))
+        .into_iter()
+        .peekable();
+    let all = inventory.files().iter().map(|file| ArchivedFile {
+        name: file.name.clone(),
+        bytes: file.bytes,
+        sha256: file.sha256.clone(),
+        last_commit: file.last_commit.clone(),
+        before: file.before.clone(),
+        gtids: file.gtids.clone(),
+        gap: gaps
+            .next_if(|gap| gap.after == file.name)
+            .map(|gap| gap.missing)
+            .unwrap_or_default(),
+    });
+    Ok(Json(all.collect()))
+}
+
+pub(crate) async fn archived_bytes(
+    port: Port,
+    Extension(stay): Extension<ConnectionSlot>,
+    Path(name): Path<String>,
+) -> Result<FileContent, Response> {
+    stay.remove_deadline();
+    let (archive, status) = (port.dumps.archive(), port.status().await?);
+    let seen = match archive
+        .seen()
+        .filter(|seen| seen.inventory.get(&name).is_some())
+    {
+        None => archive.list(&status).await.map_err(unavailable)?,
+        known => known,
+    };
+    let file = seen
+        .as_ref()
+        .and_then(|seen| Some((&seen.bucket, seen.inventory.get(&name)?)));
+    let (bucket, file) =
+        file.ok_or_else(|| error(StatusCode::NOT_FOUND, &format!("{name} is not archived")))?;
+    File::Archived(Download::with_digest(bucket, file).map_err(unavailable)?)
+        .answer(name)
+        .await
+}
+
+pub(crate) async fn bytes(
+    port: Port,
+    Extension(stay): Extension<ConnectionSlot>,
+    Path(name): Path<String>,
+) -> Result<FileContent, Response> {
+    if RetainedStart::from(&*port.status().await?).starts_after(&name)
+        && port.dumps.archive().settings().is_some()
+    {
+        return archived_bytes(port, Extension(stay), Path(name)).await;
+    }
+    stay.remove_deadline();
+    File::Own(LocalFile::open(&port.dumps, "GET /v1/binlogs", &name).map_err(unavailable)?)
+        .answer(name)
+        .await
+}
+
+#[allow(clippy::large_enum_variant, reason = "there are few")]
+enum File {
+    Own(LocalFile),
+    Archived(Download),
+}
+
+impl File {
+    async fn next(&mut self) -> Result<Option<Vec<u8>>, Refusal> {
+        match self {
+            File::Own(file) => file.next().await.map_err(|ended| match ended {
+                Ended::Refused(DumpError::NoSuchFile, text) => {
+                    Refusal::new(ErrorCode::NotFound, text)
+                }
+                Ended::Refused(..) | Ended::Closed | Ended::Unreadable => {
+                    Refusal::unavailable(ended)
+                }
+            }),
+            File::Archived(file) => file.next().await.map_err(Refusal::unavailable),
+        }
+    }
+
+    /// Streams the file. An error after the first block aborts the response.
+    async fn answer(mut self, name: String) -> Result<FileContent, Response> {
+        let counted = CountGuard::new(&SENT);
+        if SENT.load(Ordering::Relaxed) > SENT_MAX {
+            let text = format!(
+                "this node is already sending {SENT_MAX} files. Try again later, or use \
+                                another node"
+            );
+            let refusal = Refusal::new(ErrorCode::TooManyRequests, text);
+            return Err(refused(StatusCode::SERVICE_UNAVAILABLE, refusal));
+        }
+        let mut next = self.next().await.map_err(|refusal| match refusal.code {
+            ErrorCode::NotFound => error(
+                StatusCode::NOT_FOUND,
+                &format!("binlog file {name} does not exist; see `kingbus binlogs`"),
+            ),
+            _ => unavailable(refusal),
+        })?;
+        let (to, buffers) = mpsc::channel(BUFFERS_MAX);
+        tokio::spawn(async move {
+            let _counted = counted;
+            while let Some(bytes) = next {
+                to.send(Some(bytes.into())).await?;
+                next = match self.next().await {
+                    Ok(next) => next,
+                    Err(text) => {
+                        warn!("the download of {name} was interrupted: {text}");
+                        return to.send(None).await;
+                    }
+                };
+            }
+            Ok(())
+        });
+        Ok(FileContent::new((
+            [(header::CONTENT_TYPE, "application/octet-stream")],
+            Body::new(StreamingBody(buffers)),
+        )))
+    }
+}

@@ -1,0 +1,105 @@
+//! Shows and sets the cluster's binlog retention, and purges binlog files.
+
+use axum::Json;
+use axum::response::Response;
+use kingbus_api::retention::{GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits, LimitsChange};
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use crate::server::signature::JsonBody;
+use crate::v1::cluster::operations::Started;
+use crate::{Done, Port, bad_request};
+
+/// Body of `PUT /v1/retention`.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct NewRetention {
+    /// Minimum bytes of log to retain; older files are purged. None: no size limit.
+    pub bytes: Option<u64>,
+    /// Seconds to retain a file after it is closed. None: forever.
+    pub seconds: Option<u64>,
+    /// Bytes to keep free on each node's disk, by purging the oldest files.
+    pub free_bytes: Option<u64>,
+    /// Extra bytes retained for a lagging replica or node. None: 16 GiB.
+    pub held_bytes: Option<u64>,
+    /// Extra seconds that a file is retained for a lagging replica or node. None: one day.
+    pub held_seconds: Option<u64>,
+}
+
+impl From<NewRetention> for Limits {
+    fn from(new: NewRetention) -> Limits {
+        Limits {
+            bytes: new.bytes,
+            seconds: new.seconds,
+            free_bytes: new.free_bytes,
+            held_bytes: new.held_bytes.unwrap_or(GRACE_BYTES_DEFAULT),
+            held_seconds: new.held_seconds.unwrap_or(GRACE_SECONDS_DEFAULT),
+        }
+    }
+}
+
+pub(crate) async fn get(port: Port) -> Result<Json<Limits>, Response> {
+    Ok(Json(port.status().await?.retention))
+}
+
+pub(crate) async fn configured(port: Port) -> Json<Limits> {
+    Json(port.config.borrow().limits)
+}
+
+pub(crate) async fn put(port: Port, body: JsonBody<NewRetention>) -> Result<Json<Done>, Response> {
+    let new = body.parse().map_err(bad_request)?;
+    let limits = Limits::from(new);
+    info!("request to set the retention: {limits}");
+    port.done(|requests| async move { requests.set_limits(Some(limits)).await })
+        .await
+}
+
+pub(crate) async fn patch(
+    port: Port,
+    body: JsonBody<LimitsChange>,
+) -> Result<Json<Limits>, Response> {
+    let change = body.parse().map_err(bad_request)?;
+    if change == LimitsChange::default() {
+        let text = "give at least one of size, age, free, grace_size and grace_age";
+        return Err(bad_request(text.to_owned()));
+    }
+    let status = port.status().await?;
+    let limits = change.apply(status.retention, status.capacity_bytes());
+    let limits = limits.map_err(|(field, error)| bad_request(format!("{field}: {error}")))?;
+    info!("request to set the retention: {limits}");
+    let done = port.done(|requests| async move { requests.set_limits(Some(limits)).await });
+    done.await.map(|_| Json(limits))
+}
+
+pub(crate) async fn delete(port: Port) -> Result<Json<Done>, Response> {
+    info!("request to reset the retention to the configured limits");
+    port.done(|requests| async move { requests.set_limits(None).await })
+        .await
+}
+
+/// Body of `POST /purge`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewPurge {
+    /// Purge everything before this binlog file.
+    pub to: String,
+}
+
+pub(crate) async fn purge(port: Port, body: JsonBody<NewPurge>) -> Result<Json<Done>, Response> {
+    let new = body.parse().map_err(bad_request)?;
+    info!("request to purge the binlog before {}", new.to);
+    port.done(|requests| async move { requests.purge(new.to).await })
+        .await
+}
+
+pub(crate) async fn begin_purge(port: Port, body: JsonBody<NewPurge>) -> Result<Started, Response> {
+    let new = body.parse().map_err(bad_request)?;
+    let (this, what) = (port.clone(), format!("purge before {}", new.to));
+    info!("request to {what}");
+    port.begin(what, async move {
+        let requests = this.node().await?;
+        requests.purge(new.to).await.map(|()| String::new())
+    })
+}

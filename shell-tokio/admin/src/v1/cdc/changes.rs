@@ -1,0 +1,312 @@
+//! Serves `GET /v1/changes`, which streams row changes as JSON lines until the client disconnects.
+
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::stream_position::{Job, Progress, StreamPosition};
+use kingbus_cdc::StreamOptions;
+use kingbus_cdc::resume::LinePosition;
+use kingbus_cdc::snapshot::SnapshotOptions;
+use kingbus_cdc_runtime::changes::{Output, Reader};
+use kingbus_log::state::catalog::Catalog;
+use kingbus_rows::Format;
+use kingbus_schema::{Selection, SourceTraits};
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+
+use super::change_range;
+use crate::Port;
+use crate::server::errors::Failure;
+use crate::server::limits::Caller;
+use crate::server::signature::JsonLines;
+use crate::server::streaming::StreamingBody;
+
+/// How long to wait for this node to catch up when a reader arrives from a node that was further
+/// ahead.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub const EVENT_STREAM: &str = "text/event-stream";
+
+/// The response header with the position after which the stream starts. A consumer that loses the
+/// connection before its first line cannot ask for `latest` again.
+pub const START_HEADER: &str = "kingbus-after";
+
+/// Query parameters of `GET /v1/changes`.
+#[derive(Debug, Default, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct WantedChanges {
+    /// Start after this position: the `scn` or `position` of a line, `SCN/LINE`, a GTID, a GTID set, a
+    /// time, `FILE:OFFSET`, `earliest` or `latest`.
+    /// Default: `latest`
+    after: Option<String>,
+    /// Start at the stored position of this consumer, instead of `after`.
+    consumer: Option<String>,
+    /// Stop after this `scn` or GTID, before this time or `FILE:OFFSET`, or with `latest` at the
+    /// current end of the binlog.
+    /// Default: never
+    until: Option<String>,
+    /// Table patterns, such as `shop.*,!shop.log`.
+    /// Default: all
+    tables: Option<String>,
+    /// Columns to leave out, such as `shop.users.email,*.*.password`.
+    exclude_columns: Option<String>,
+    /// `skip`: report each undecodable change in an `unreadable` line and continue.
+    /// Default: end the stream
+    errors: Option<String>,
+    /// Line format: `kingbus`, `debezium` or `maxwell`.
+    /// Default: `kingbus`
+    format: Option<String>,
+    /// `rows`: omit heartbeats, DDL and other statements.
+    /// Default: `all`
+    lines: Option<String>,
+    /// Add the primary key to the Debezium or Maxwell format.
+    #[serde(default)]
+    keys: bool,
+    /// Add the Kafka Connect schema to the Debezium format.
+    #[serde(default)]
+    schema: bool,
+    /// When the rows of an XA transaction are sent: `prepared` or `committed`.
+    /// Default: `committed` with `lines=rows` or a snapshot, otherwise that of the `position`,
+    /// or `prepared`
+    xa: Option<String>,
+    /// Also send the existing rows, unless the position shows that they have been sent.
+    #[serde(default)]
+    snapshot: bool,
+    /// Maximum rows per second of a snapshot.
+    /// Default: no limit
+    snapshot_rate: Option<u64>,
+}
+
+pub(crate) async fn changes(
+    port: Port,
+    Extension(caller): Extension<Caller>,
+    privileges: Option<Extension<Selection>>,
+    headers: HeaderMap,
+    asked: Result<Query<WantedChanges>, QueryRejection>,
+) -> Result<JsonLines, Failure> {
+    let Query(mut asked) = asked?;
+    let said = |name: &str| {
+        headers
+            .get(name)
+            .and_then(|value| str::from_utf8(value.as_bytes()).ok())
+    };
+    if let Some(id) = said("last-event-id") {
+        asked.after = Some(id.to_owned());
+    } else if asked.after.is_some() && asked.consumer.is_some() {
+        return Err("give either after=... or consumer=...".into());
+    }
+    let is_event_stream = said("accept").is_some_and(|kinds| kinds.contains(EVENT_STREAM));
+    let wanted = StreamOptions {
+        privileges: privileges
+            .map(|privileges| privileges.0)
+            .unwrap_or_default(),
+        is_event_stream,
+        share: caller.share.clone(),
+        ..asked.options()?
+    };
+    let (lines, start) = begin(&port, &asked, wanted, caller).await?;
+    let kind = if is_event_stream {
+        EVENT_STREAM
+    } else {
+        "application/x-ndjson"
+    };
+    let head = [
+        (header::CONTENT_TYPE, kind),
+        (header::CACHE_CONTROL, "no-store"),
+        // Otherwise nginx holds lines back until its buffer is full.
+        (HeaderName::from_static("x-accel-buffering"), "no"),
+    ];
+    let start = start.map(|position| [(START_HEADER, position.to_string())]);
+    Ok(JsonLines::new((
+        head,
+        start,
+        Body::new(StreamingBody(lines)),
+    )))
+}
+
+/// Starts the stream, and returns the position after which it starts if it can be written down.
+async fn begin(
+    port: &Port,
+    asked: &WantedChanges,
+    mut wanted: StreamOptions,
+    caller: Caller,
+) -> Result<(Output, Option<StreamPosition>), Failure> {
+    let node = port.node().await?;
+    let catalog = node.applied_catalog().await?;
+    let folds_case = catalog
+        .identity
+        .as_ref()
+        .and_then(|source| SourceTraits::of(&source.variables).folds_case);
+    check_privileges(&wanted.filter, &wanted.privileges, folds_case)?;
+    let (streams, began) = (port.streams_for(&caller).await?, Instant::now());
+    let (after, mut position) = asked.position(&catalog)?;
+    let (executed, scn) = loop {
+        match change_range::start(&port.dumps, &node, &after).await {
+            Err((StatusCode::CONFLICT, _)) if began.elapsed() < CATCH_UP_TIMEOUT => {
+                sleep(CATCH_UP_TIMEOUT / 20).await
+            }
+            found => break found?,
+        }
+    };
+    if let Some(until) = &asked.until {
+        wanted.until =
+            change_range::last_scn(&port.dumps, &node, &change_range::parse("until", until)?)
+                .await?;
+    }
+    if asked.snapshot && position.progress.is_none() {
+        if wanted.until.is_some() {
+            return Err(
+                "until: a snapshot reads current rows, so it can only end at latest".into(),
+            );
+        }
+        streams
+            .check_snapshot(&Job::default(), wanted.clone())
+            .await?;
+        position.progress = Some(Progress::initial());
+    }
+    // A named consumer may give only an SCN, although it has had a snapshot.
+    let stored = asked
+        .consumer
+        .as_ref()
+        .and_then(|name| catalog.position(name)?.progress);
+    if let Some(progress) = position.progress.as_ref().or(stored.as_ref()) {
+        let is_requested = asked.xa.is_some() || wanted.xa_at_commit;
+        let requested = is_requested.then_some(wanted.xa_at_commit);
+        wanted.xa_at_commit = progress.resumed_xa_at_commit(requested)?;
+    }
+    if let Some(progress) = &mut position.progress {
+        progress.xa_at_commit = Some(wanted.xa_at_commit);
+    }
+    let mut ends = asked.until.is_some() && wanted.until.is_none();
+    if position.progress.is_some() || asked.consumer.is_some() {
+        let rows_per_s_max = asked.snapshot_rate.filter(|rate| *rate > 0);
+        wanted.snapshot = Some(SnapshotOptions {
+            progress: position.progress.clone(),
+            xa_at_commit: Some(wanted.xa_at_commit),
+            rows_per_s_max,
+            extends_until: ends,
+            ..SnapshotOptions::default()
+        });
+        if std::mem::take(&mut ends) {
+            wanted.until = Some(node.current_status().await?.scn);
+        }
+    }
+    wanted.after_line = LinePosition::of(&position);
+    let reader = Reader {
+        client: "GET /v1/changes".to_owned(),
+        consumer: asked.consumer.clone(),
+        ends,
+        is_background: false,
+        disconnect: Some(Box::new(move || caller.connection.close())),
+    };
+    let start = scn
+        .filter(|_| position.lines == 0 || position.progress.is_some())
+        .map(|scn| StreamPosition { scn, ..position });
+    Ok((streams.open(reader, executed, wanted).await?, start))
+}
+
+/// Fails if the filter names a table that the token may not read.
+pub(crate) fn check_privileges(
+    filter: &Selection,
+    privileges: &Selection,
+    folds_case: Option<bool>,
+) -> Result<(), Refusal> {
+    filter
+        .outside_of(&privileges.clone().for_source(folds_case))
+        .map_or(Ok(()), |name| {
+            Err(Refusal::new(
+                ErrorCode::Forbidden,
+                format!("this token may not read {name}; see admin.readers in the configuration"),
+            ))
+        })
+}
+
+impl WantedChanges {
+    /// Returns the last transaction that the consumer has completely, and what it has beyond that.
+    fn position(&self, catalog: &Catalog) -> Result<(Position, StreamPosition), Failure> {
+        let exact = match (&self.after, &self.consumer) {
+            (Some(after), _) => StreamPosition::parse(after)?,
+            (None, Some(name)) if catalog.consumers.get(name).is_none() && !self.snapshot => {
+                let text = format!(
+                    "consumer {name} has no stored position. Say where it starts with `kingbus changes \
+                     --after` or --snapshot, or with PUT /v1/consumers/{name}"
+                );
+                return Err((
+                    StatusCode::BAD_REQUEST,
+                    Refusal::new(ErrorCode::NotFound, text),
+                )
+                    .into());
+            }
+            (None, name) => name.as_ref().and_then(|name| catalog.position(name)),
+        };
+        Ok(match exact {
+            Some(position) => (Position::Scn(position.scn), position),
+            None => (
+                change_range::parse("after", self.after.as_deref().unwrap_or("latest").trim())?,
+                StreamPosition::default(),
+            ),
+        })
+    }
+
+    fn options(&self) -> Result<StreamOptions, String> {
+        let tables = self
+            .tables
+            .as_deref()
+            .unwrap_or_default()
+            .parse::<Selection>();
+        let tables = tables.map_err(|error| format!("tables: {error}"))?;
+        let filter = tables.without_columns(self.exclude_columns.as_deref().unwrap_or_default());
+        let format = self.format.as_deref().unwrap_or("kingbus").parse();
+        let format = format.map_err(|error| format!("format: {error}"))?;
+        let rows_only = choice("lines", &self.lines, ["all", "rows"])?.unwrap_or(false);
+        let xa_at_commit = choice("xa", &self.xa, ["prepared", "committed"])?
+            .unwrap_or(rows_only || self.snapshot);
+        if self.snapshot && !xa_at_commit {
+            return Err(
+                "a snapshot needs xa=committed, because it lacks the rows of prepared transactions"
+                    .to_owned(),
+            );
+        }
+        if rows_only && !xa_at_commit {
+            return Err(
+                "xa=prepared needs lines=all, because rows alone do not show a rollback".to_owned(),
+            );
+        }
+        if self.schema && format != Format::Debezium {
+            return Err("schema: only the debezium format has a schema".to_owned());
+        }
+        Ok(StreamOptions {
+            filter: filter.map_err(|error| format!("exclude_columns: {error}"))?,
+            format,
+            with_keys: self.keys,
+            with_schema: self.schema,
+            rows_only,
+            xa_at_commit,
+            tolerant: choice("errors", &self.errors, ["stop", "skip"])?.unwrap_or(false),
+            ..StreamOptions::default()
+        })
+    }
+}
+
+/// Parses a parameter that has one word for false and one for true.
+fn choice(
+    parameter: &str,
+    value: &Option<String>,
+    [no, yes]: [&str; 2],
+) -> Result<Option<bool>, String> {
+    match value.as_deref().map(str::trim) {
+        None => Ok(None),
+        Some(word) if word.eq_ignore_ascii_case(no) => Ok(Some(false)),
+        Some(word) if word.eq_ignore_ascii_case(yes) => Ok(Some(true)),
+        Some(word) => Err(format!(
+            "{parameter}: unknown value `{word}`; expected {no} or {yes}"
+        )),
+    }
+}

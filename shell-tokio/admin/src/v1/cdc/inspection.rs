@@ -1,0 +1,335 @@
+//! Finds the largest transactions and the history of a row, and configures the row index.
+
+use std::ops::RangeInclusive;
+
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use axum::{Extension, Json};
+use kingbus_api::input::position::Position;
+use kingbus_api::inspection::{RowHistory, Top};
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_binlog::scn::Scn;
+use kingbus_cdc::StreamOptions;
+use kingbus_cdc_runtime::changes::{Reader, Streams, read_lines};
+use kingbus_log::state::cdc::CdcChange;
+use kingbus_schema::Selection;
+use kingbus_undo::scan::{self, Lineage, Scan};
+use serde::{Deserialize, Serialize};
+
+use super::change_range;
+use crate::server::errors::Failure;
+use crate::server::limits::Caller;
+use crate::server::signature::JsonBody;
+use crate::v1::binlog::time_search;
+use crate::{Done, Port};
+
+const TOP_MAX: usize = 1_000;
+
+/// What the changes of one row take at most, unless single rows are huge.
+const HISTORY_BYTES: usize = 16 << 20;
+
+/// Query parameters of `GET /v1/top`.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TopQuery {
+    /// The first transaction, as a time or another position.
+    /// Default: `1 hour ago`
+    since: Option<String>,
+    /// The end of the range.
+    /// Default: `latest`
+    until: Option<String>,
+    /// Table patterns.
+    /// Default: all
+    tables: Option<String>,
+    /// The length of each list.
+    /// Default: 10
+    limit: Option<usize>,
+}
+
+/// Query parameters of `GET /v1/row-history`.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct HistoryQuery {
+    /// `DATABASE.TABLE`.
+    table: String,
+    /// The primary key: `7`, `7,abc`, `id=7,code=abc`, or JSON.
+    key: String,
+    /// The first transaction, as a time or another position. `earliest` includes the archive.
+    /// Default: the oldest one on the node
+    since: Option<String>,
+    /// The end of the range.
+    /// Default: `latest`
+    until: Option<String>,
+    /// Also return the row as it was at this time, or after this SCN or GTID.
+    as_of: Option<String>,
+    /// Scan the binlog even if the row index has the table.
+    #[serde(default)]
+    scan: bool,
+}
+
+/// The row index of one node.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RowIndexStatus {
+    /// The table patterns. Null if there is no index.
+    pub tables: Option<String>,
+    /// The number of stored transactions that it covers.
+    pub transactions: u64,
+    /// The number that it does not cover yet.
+    pub lag_transactions: u64,
+    /// Its size on disk.
+    pub bytes: u64,
+    /// Why it is not being built.
+    pub error: Option<String>,
+}
+
+/// Body of `PUT /v1/row-index`.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct IndexedTables {
+    /// Table patterns, such as `shop.*,!shop.log`.
+    tables: String,
+}
+
+pub(crate) async fn top(
+    port: Port,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<TopQuery>, QueryRejection>,
+) -> Result<Json<Top>, Failure> {
+    let (Query(query), streams) = (query?, port.streams_for(&caller).await?);
+    let limit = Some(query.limit.unwrap_or(10))
+        .filter(|limit| (1..=TOP_MAX).contains(limit))
+        .ok_or(format!("limit: must be 1 to {TOP_MAX}"))?;
+    let range = range(
+        &streams,
+        query.since.as_deref().or(Some("1 hour ago")),
+        query.until.as_deref(),
+    )
+    .await?;
+    let options = StreamOptions {
+        filter: tables(query.tables.as_deref())?,
+        share: caller.share,
+        ..Scan::Top(limit).options()
+    };
+    let mut top = Top::default();
+    scan(&streams, "GET /v1/top", range, options, |line| {
+        if scan::stream_line(line)?.is_none() {
+            top = scan::tagged(line)?;
+        }
+        Ok(())
+    })
+    .await?;
+    Ok(Json(top))
+}
+
+pub(crate) async fn history(
+    port: Port,
+    Extension(caller): Extension<Caller>,
+    privileges: Option<Extension<Selection>>,
+    query: Result<Query<HistoryQuery>, QueryRejection>,
+) -> Result<Json<RowHistory>, Failure> {
+    let (Query(query), streams) = (query?, port.streams_for(&caller).await?);
+    let _memory = caller
+        .share
+        .reserve(HISTORY_BYTES)
+        .map_err(|denied| Refusal::unavailable(denied.to_string()))?;
+    let folds_case = port
+        .tracker
+        .source_traits(&streams.node)
+        .await
+        .map_err(Refusal::unavailable)?
+        .folds_case;
+    let filter = tables(Some(&query.table))?.for_source(folds_case);
+    let name = filter
+        .single_table()
+        .ok_or("table: give one DATABASE.TABLE, without wildcards")?;
+    let privileges = privileges.map(|one| one.0).unwrap_or_default();
+    super::changes::check_privileges(&filter, &privileges, folds_case)?;
+    let mut lineage = Lineage::new(query.key.parse()?);
+    let wanted = range(&streams, query.since.as_deref(), query.until.as_deref()).await?;
+    let as_of = match &query.as_of {
+        Some(text) => Some(last(&streams, "as_of", text).await?),
+        None => None,
+    };
+    if as_of.is_some_and(|last| {
+        last + 1 < *wanted.start() || last > *wanted.end() && query.until.is_some()
+    }) {
+        return Err(
+            "as_of: it is outside the searched range. Widen that with since or until".into(),
+        );
+    }
+    let mut indexed = false;
+    while let Some(key) = lineage.key() {
+        // Whether a hidden key is in the index would show in the result.
+        let may_look_up = !query.scan
+            && !privileges
+                .clone()
+                .for_source(folds_case)
+                .may_exclude_columns(&name.0, &name.1);
+        let ranges = if may_look_up {
+            port.row_index
+                .ranges(&name, &key, wanted.clone(), folds_case)
+                .await
+        } else {
+            None
+        };
+        indexed |= ranges.is_some();
+        let options = StreamOptions {
+            filter: filter.clone(),
+            privileges: privileges.clone(),
+            share: caller.share.clone(),
+            ..Scan::History(name.clone(), key).options()
+        };
+        for range in ranges.unwrap_or_else(|| vec![wanted.clone()]) {
+            scan(
+                &streams,
+                "GET /v1/row-history",
+                range,
+                options.clone(),
+                |line| lineage.take(line),
+            )
+            .await?;
+        }
+        lineage.end_search();
+    }
+    let mut history = lineage.finish(as_of.map(Scn))?;
+    if let Some(state) = &mut history.as_of {
+        let known = port.tables(filter, privileges).await.unwrap_or_default();
+        state.uncertain |= known.iter().any(|table| table.unlogged_cascades);
+    }
+    Ok(Json(RowHistory {
+        indexed,
+        first_scn: Scn(*wanted.start()),
+        ..history
+    }))
+}
+
+pub(crate) async fn index(port: Port) -> Result<Json<RowIndexStatus>, Failure> {
+    let (node, state) = (port.node().await?, port.row_index.state());
+    let status = node.current_status().await?;
+    let purged = status.first_scn.number().saturating_sub(1);
+    let through = state.coverage.through.max(purged);
+    Ok(Json(RowIndexStatus {
+        tables: node.applied_catalog().await?.cdc.indexed_tables,
+        transactions: through - purged,
+        lag_transactions: status.scn.number().saturating_sub(through),
+        bytes: state.bytes,
+        error: state.error,
+    }))
+}
+
+pub(crate) async fn put_index(
+    port: Port,
+    body: JsonBody<IndexedTables>,
+) -> Result<Json<Done>, Failure> {
+    let patterns = body.parse()?.tables;
+    if tables(Some(&patterns))?.is_all() {
+        return Err("tables: give at least one pattern, or *.* for all tables".into());
+    }
+    port.change_cdc(CdcChange::SetIndexedTables(Some(patterns)))
+        .await
+}
+
+pub(crate) async fn delete_index(port: Port) -> Result<Json<Done>, Failure> {
+    port.change_cdc(CdcChange::SetIndexedTables(None)).await
+}
+
+pub(crate) fn tables(patterns: Option<&str>) -> Result<Selection, String> {
+    patterns
+        .unwrap_or_default()
+        .parse()
+        .map_err(|error| format!("tables: {error}"))
+}
+
+async fn scan(
+    streams: &Streams,
+    client: &str,
+    range: RangeInclusive<u64>,
+    options: StreamOptions,
+    line: impl FnMut(&[u8]) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    if range.is_empty() {
+        return Ok(());
+    }
+    let reader = Reader {
+        client: client.to_owned(),
+        ..Reader::default()
+    };
+    let options = StreamOptions {
+        until: Some(Scn(*range.end())),
+        ..options
+    };
+    read_lines(streams.scan(reader, *range.start(), options).await?, line).await
+}
+
+/// Returns the numbers of the stored transactions between two positions.
+async fn range(
+    streams: &Streams,
+    since: Option<&str>,
+    until: Option<&str>,
+) -> Result<RangeInclusive<u64>, Failure> {
+    let first = match since {
+        Some(text) => {
+            first(streams, &change_range::parse("since", text)?)
+                .await?
+                .0
+        }
+        None => streams
+            .node
+            .current_status()
+            .await?
+            .first_scn
+            .number()
+            .max(1),
+    };
+    let last = last(streams, "until", until.unwrap_or("latest")).await?;
+    if first > last + 1 {
+        return Err("the range ends before it starts. Check `since` and `until`".into());
+    }
+    Ok(first..=last)
+}
+
+/// Returns the number of the first transaction at or after a position, and whether purged ones may be too.
+pub(crate) async fn first(streams: &Streams, since: &Position) -> Result<(u64, bool), Refusal> {
+    let next = streams.node.current_status().await?.scn.number() + 1;
+    match time_search::locate(&streams.dumps, &streams.node, since)
+        .await
+        .map(|located| located.found)
+    {
+        Ok(found) => Ok((
+            found.scn.number(),
+            matches!(since, Position::Time(_)) && found.is_first && !found.before.is_empty(),
+        )),
+        Err(refusal) if refusal.code == ErrorCode::NotReceived && is_boundary(since) => {
+            Ok((next, false))
+        }
+        Err(refusal) => Err(refusal),
+    }
+}
+
+/// Returns the number of the transaction that a position names, or of the last one before a time or offset.
+async fn last(streams: &Streams, parameter: &str, text: &str) -> Result<u64, Failure> {
+    let position = change_range::parse(parameter, text)?;
+    if position == Position::Latest {
+        return Ok(streams.node.current_status().await?.scn.number());
+    }
+    match first(streams, &position).await? {
+        (_, true) => Err(Refusal::new(
+            ErrorCode::Purged,
+            format!("{parameter}: the stored binlog starts later"),
+        )
+        .into()),
+        (number, false) => Ok(number - u64::from(is_boundary(&position))),
+    }
+}
+
+/// Whether a position lies between transactions.
+fn is_boundary(position: &Position) -> bool {
+    matches!(
+        position,
+        Position::Earliest | Position::Time(_) | Position::File { .. }
+    )
+}

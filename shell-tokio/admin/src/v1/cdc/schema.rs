@@ -1,0 +1,97 @@
+//! Serves the endpoints that show and manage the schema history.
+
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::{Extension, Json};
+use kingbus_api::refusal::Refusal;
+use kingbus_api::schema::KnownTable;
+use kingbus_schema::Selection;
+use serde::Deserialize;
+use tracing::info;
+
+use crate::v1::cluster::operations::Started;
+use crate::{Done, Port, error};
+
+/// Query parameters of `GET /v1/schema`.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct WantedTables {
+    /// Table patterns, such as `shop.*,!shop.log`.
+    /// Default: all
+    tables: Option<String>,
+}
+
+impl Port {
+    /// Lists the selected tables of the current schema history.
+    pub(crate) async fn tables(
+        &self,
+        filter: Selection,
+        privileges: Selection,
+    ) -> Result<Vec<KnownTable>, Response> {
+        let unavailable = |text: String| error(StatusCode::SERVICE_UNAVAILABLE, &text);
+        let requests = self
+            .node()
+            .await
+            .map_err(|refusal| unavailable(refusal.text))?;
+        let history = self.tracker.current(&requests).await.map_err(unavailable)?;
+        let text = "there is no schema history. `kingbus status` shows any missing GRANT; then run \
+            `kingbus schema snapshot`";
+        let history = history.ok_or_else(|| error(StatusCode::NOT_FOUND, text))?;
+        let source = self
+            .tracker
+            .source_traits(&requests)
+            .await
+            .map_err(unavailable)?;
+        Ok(history.list(filter, privileges, source))
+    }
+}
+
+pub(crate) async fn get(
+    port: Port,
+    privileges: Option<Extension<Selection>>,
+    asked: Result<Query<WantedTables>, QueryRejection>,
+) -> Result<Json<Vec<KnownTable>>, Response> {
+    let wrong = |text: String| error(StatusCode::BAD_REQUEST, &text);
+    let Query(asked) = asked.map_err(|rejection| wrong(rejection.body_text()))?;
+    let filter = asked.tables.unwrap_or_default().parse();
+    let filter = filter.map_err(|error| wrong(format!("tables: {error}")))?;
+    let privileges = privileges
+        .map(|privileges| privileges.0)
+        .unwrap_or_default();
+    Ok(Json(port.tables(filter, privileges).await?))
+}
+
+pub(crate) async fn read(port: Port) -> Result<Started, Response> {
+    info!("request to take a schema snapshot");
+    let this = port.clone();
+    port.begin("take a schema snapshot".to_owned(), async move {
+        let node = this.node().await?;
+        this.tracker
+            .read_source(&node)
+            .await
+            .map_err(Refusal::rejected)?;
+        let history = this
+            .tracker
+            .current(&node)
+            .await
+            .map_err(Refusal::unavailable)?;
+        let all = history.unwrap_or_default().list(
+            Selection::default(),
+            Selection::default(),
+            Default::default(),
+        );
+        let known = all.iter().filter(|one| !one.columns.is_empty()).count();
+        Ok(format!(
+            "Tracking the column names of {known} of {} tables. List them with `kingbus schema`.\n",
+            all.len()
+        ))
+    })
+}
+
+pub(crate) async fn delete(port: Port) -> Result<Json<Done>, Response> {
+    info!("request to remove the schema history");
+    port.done(|requests| async move { requests.set_schemas(None).await })
+        .await
+}

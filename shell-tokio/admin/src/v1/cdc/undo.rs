@@ -1,0 +1,297 @@
+//! Serves the SQL of a small undo, and the rows and table facts from which `kingbus undo` builds any.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use axum::{Extension, Json};
+use kingbus_api::input::position::Position;
+use kingbus_api::inspection::TableFacts;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_cdc::StreamOptions;
+use kingbus_cdc_runtime::changes::{Output, Reader, Streams, read_lines};
+use kingbus_schema::{Name, SourceTraits};
+use kingbus_sql_client::{Options, SqlClient};
+use kingbus_undo::scan::Scan;
+use kingbus_undo::{Plan, Scope};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::{change_range, inspection};
+use crate::Port;
+use crate::server::errors::Failure;
+use crate::server::limits::Caller;
+use crate::server::signature::Text;
+use crate::server::streaming::StreamingBody;
+
+/// A larger undo needs the command, which keeps its rows in a file.
+const SQL_BYTES_MAX: usize = 4 << 20;
+
+const FACTS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Query parameters of an undo.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct UndoQuery {
+    /// A GTID, a GTID set or an SCN.
+    target: Option<String>,
+    /// The start of a range, instead of `target`.
+    since: Option<String>,
+    /// Its end.
+    /// Default: `latest`
+    until: Option<String>,
+    /// Table patterns.
+    /// Default: all
+    tables: Option<String>,
+    /// A list of `insert`, `update` and `delete`.
+    /// Default: all
+    operations: Option<String>,
+    /// Primary keys, one per line.
+    /// Default: all
+    keys: Option<String>,
+    /// `stop`, `skip` or `overwrite`.
+    /// Default: `stop`
+    on_conflict: Option<String>,
+    /// A list of obstacles to ignore, as for `kingbus undo --ignore`.
+    ignore: Option<String>,
+}
+
+/// An undo.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UndoSql {
+    /// The affected rows, and any warnings.
+    summary: String,
+    /// The script for the `mysql` client.
+    sql: String,
+}
+
+/// Query parameters of `GET /v1/undo/table`.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TableQuery {
+    /// Database name.
+    database: String,
+    /// Table name.
+    table: String,
+}
+
+pub(crate) async fn sql(
+    port: Port,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<UndoQuery>, QueryRejection>,
+) -> Result<Json<UndoSql>, Failure> {
+    let (Query(query), streams) = (query?, port.streams_for(&caller).await?);
+    let on_conflict = list("on_conflict", &query.on_conflict, ',')?
+        .pop()
+        .unwrap_or_default();
+    let ignored = list("ignore", &query.ignore, ',')?;
+    let _memory = caller
+        .share
+        .reserve(3 * SQL_BYTES_MAX)
+        .map_err(|denied| Refusal::unavailable(denied.to_string()))?;
+    let check_size = |bytes: &[u8]| match bytes.len() > SQL_BYTES_MAX {
+        true => Err(Refusal::rejected(
+            "This undo is too large for one response. Use `kingbus undo`.",
+        )),
+        false => Ok(()),
+    };
+    let (mut plan, mut lines) = (Plan::default(), Vec::new());
+    read_lines(query.scan(&streams, &caller).await?, |line| {
+        if plan.take(line)? {
+            lines.extend(line.iter().chain(b"\n"));
+        }
+        check_size(&lines)
+    })
+    .await?;
+    for name in plan.tables() {
+        plan.set_facts(&name, &facts(&streams, &name).await?);
+    }
+    let script = plan.script(on_conflict, &ignored)?;
+    let mut sql = script.header().into_bytes();
+    for line in lines.rsplit(|byte| *byte == b'\n').skip(1) {
+        script
+            .put(&mut sql, line)
+            .expect("this node wrote the line");
+        check_size(&sql)?;
+    }
+    Ok(Json(UndoSql {
+        summary: plan.summary(),
+        sql: String::from_utf8_lossy(&sql).into_owned() + &script.footer(),
+    }))
+}
+
+pub(crate) async fn rows(
+    port: Port,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<UndoQuery>, QueryRejection>,
+) -> Result<Text, Failure> {
+    let output = query?
+        .scan(&port.streams_for(&caller).await?, &caller)
+        .await?;
+    Ok(Text::new(Body::new(StreamingBody(output))))
+}
+
+pub(crate) async fn table(
+    port: Port,
+    query: Result<Query<TableQuery>, QueryRejection>,
+) -> Result<Json<TableFacts>, Failure> {
+    let Query(TableQuery { database, table }) = query?;
+    Ok(Json(
+        facts(&port.streams().await?, &(database, table)).await?,
+    ))
+}
+
+/// Asks the source and the query server. Each account may see only a part, and the plan warns of the rest.
+async fn facts(streams: &Streams, name: &Name) -> Result<TableFacts, Refusal> {
+    let catalog = streams.node.applied_catalog().await?;
+    let logs_cascades = catalog
+        .identity
+        .as_ref()
+        .is_some_and(|source| SourceTraits::of(&source.variables).logs_cascades);
+    let mut facts = TableFacts {
+        logs_cascades,
+        ..TableFacts::default()
+    };
+    for server in catalog.query_server().into_iter().chain(catalog.source) {
+        let asked = timeout(FACTS_TIMEOUT, async {
+            let mut client = SqlClient::connect(
+                &server,
+                &streams.keys,
+                &streams.node.host.logins,
+                Options::default(),
+            )
+            .await?;
+            let results = client
+                .rows_of_each(kingbus_undo::statements_for_facts(name))
+                .await;
+            client.close().await;
+            results
+        });
+        if let Ok(Ok(results)) = asked.await {
+            kingbus_undo::add_facts(&mut facts, name, results);
+        }
+    }
+    Ok(facts)
+}
+
+impl UndoQuery {
+    async fn scan(&self, streams: &Streams, caller: &Caller) -> Result<Output, Failure> {
+        let filter = inspection::tables(self.tables.as_deref())?;
+        let (operations, keys) = (
+            list("operations", &self.operations, ',')?,
+            list("keys", &self.keys, '\n')?,
+        );
+        if self.tables.is_some() && filter.is_all()
+            || !keys.is_empty() && filter.single_table().is_none()
+        {
+            return Err("tables: name at least one table, and with keys exactly one".into());
+        }
+        let scope = Scope {
+            operations,
+            keys,
+            ..self.transactions(streams).await?
+        };
+        let (first, until) = (
+            scope.range.0,
+            Some(streams.node.current_status().await?.scn),
+        );
+        let options = StreamOptions {
+            filter,
+            until,
+            share: caller.share.clone(),
+            ..Scan::Undo(scope).options()
+        };
+        Ok(streams
+            .scan(
+                Reader {
+                    client: "undo".to_owned(),
+                    ..Reader::default()
+                },
+                first,
+                options,
+            )
+            .await?)
+    }
+
+    async fn transactions(&self, streams: &Streams) -> Result<Scope, Failure> {
+        let (node, archive) = (&*streams.node, streams.dumps.archive());
+        let gtids =
+            match (&self.target, &self.since, &self.until) {
+                (None, Some(since), until) => {
+                    return range(streams, since, until.as_deref().unwrap_or("latest")).await;
+                }
+                (Some(target), None, None) => match change_range::parse("target", target)? {
+                    Position::Gtids(gtids) => gtids,
+                    one @ (Position::Gtid(_)
+                    | Position::Scn(_)
+                    | Position::File {
+                        offset: Some(_), ..
+                    }) => GtidSet::of(archive.locate(node, &one).await?.gtid),
+                    _ => return Err(
+                        "target: give a GTID, a GTID set or an SCN. For times, use since and until"
+                            .into(),
+                    ),
+                },
+                _ => return Err("give either a target, or since with an optional until".into()),
+            };
+        let status = node.current_status().await?;
+        let missing = gtids.minus(&status.executed).to_string();
+        if !missing.is_empty() {
+            return Err(Refusal::new(
+                ErrorCode::NotReceived,
+                format!("These GTIDs are not in the binlog: {missing:.200}"),
+            )
+            .into());
+        }
+        let range = (
+            archive.first_of(node, &gtids).await?.scn.number(),
+            status.scn.number(),
+        );
+        Ok(Scope {
+            range,
+            gtids: Some(gtids),
+            ..Scope::default()
+        })
+    }
+}
+
+async fn range(streams: &Streams, since: &str, until: &str) -> Result<Scope, Failure> {
+    let (since, until) = (
+        change_range::parse("since", since)?,
+        change_range::parse("until", until)?,
+    );
+    let (first, false) = inspection::first(streams, &since).await? else {
+        let text = "The range starts before the stored binlog. To undo what is stored, start at `earliest`.";
+        return Err(Refusal::new(ErrorCode::Purged, text).into());
+    };
+    let last = change_range::last_scn(&streams.dumps, &streams.node, &until).await?;
+    if last.is_some_and(|last| last.number() + 1 < first) {
+        return Err("the range ends before it starts. Check `since` and `until`".into());
+    }
+    let newest = streams.node.current_status().await?.scn.number();
+    Ok(Scope {
+        range: (first, last.map_or(newest, |last| last.number().min(newest))),
+        ..Scope::default()
+    })
+}
+
+/// Parses a list. An empty item is an error, because an empty list would mean everything.
+fn list<T: FromStr<Err = String>>(
+    parameter: &str,
+    text: &Option<String>,
+    separator: char,
+) -> Result<Vec<T>, String> {
+    let items = text.iter().flat_map(|text| text.trim().split(separator));
+    items
+        .map(|item| {
+            item.parse()
+                .map_err(|error| format!("{parameter}: {error}"))
+        })
+        .collect()
+}

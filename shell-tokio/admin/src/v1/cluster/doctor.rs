@@ -1,0 +1,106 @@
+//! Gathers the evidence for the production checks, and serves their results.
+
+use axum::response::Response;
+use axum::{Extension, Json};
+use futures_util::future::join_all;
+use kingbus_api::doctor::Diagnosis;
+use kingbus_ingest::{Identity, check, inspect};
+use kingbus_log::state::catalog::{Catalog, SourceDefinition};
+use kingbus_mysql_port::query::QuerySession;
+use kingbus_node::doctor::{Evidence, NodeSettings, SourceEvidence, diagnose};
+use kingbus_platform::config::Config;
+use kingbus_platform::os;
+use kingbus_platform::tls::Validity;
+use kingbus_sql_client::logins::Logins;
+
+use crate::Port;
+use crate::server::cross_site;
+use crate::server::dispatch::Named;
+use crate::v1::source::leaders_source;
+
+pub(crate) async fn doctor(
+    port: Port,
+    named: Option<Extension<Named>>,
+) -> Result<Json<Vec<Diagnosis>>, Response> {
+    let (catalog, config) = (port.catalog().await?, port.config.borrow().clone());
+    let identity = Identity {
+        server_id: port.own.server_id,
+        server_uuid: port.own.server_uuid,
+        port: 0,
+        keys: port.keys.clone(),
+        logins: Logins::default(),
+        config: None,
+    };
+    let source = async {
+        let definition = catalog.source.clone()?;
+        let (tested, observed) = tokio::join!(
+            check::check(&definition, &port.keys),
+            inspect(&identity, &config, &definition)
+        );
+        Some(SourceEvidence {
+            definition,
+            connection: tested.map(drop),
+            observed,
+        })
+    };
+    let current = catalog.source.as_ref().map(SourceDefinition::server);
+    let candidates = catalog.failover_state.candidates.iter();
+    let candidates = candidates
+        .map(|candidate| &candidate.definition)
+        .filter(|one| !one.server().is_service() && Some(one.server()) != current)
+        .map(|one| async { (one.server(), inspect(&identity, &config, one).await) });
+    // An alert reports a query server that cannot be reached.
+    let password_warning = async {
+        let server = catalog.query_server()?;
+        let session = QuerySession::open(server, &port.keys, &identity.logins, None).await;
+        session.ok()?.password_warning().await.ok()?
+    };
+    let candidates = join_all(candidates.collect::<Vec<_>>());
+    let (source, candidates, password_warning) = tokio::join!(source, candidates, password_warning);
+    let status = port.status().await?;
+    let archive_error = port.dumps.archive().list(&status).await.err();
+    Ok(Json(diagnose(&Evidence {
+        status: &status,
+        replication: leaders_source(&status),
+        settings: node_settings(&config, &catalog, archive_error),
+        source,
+        candidates,
+        password_warning,
+        skips_streams: port.is_about_all(&named),
+    })))
+}
+
+fn node_settings(
+    config: &Config,
+    catalog: &Catalog,
+    archive_error: Option<String>,
+) -> NodeSettings {
+    let (admin, replicas) = (&config.admin, &config.replicas);
+    let candidates = catalog
+        .failover_state
+        .candidates
+        .iter()
+        .map(|one| &one.definition);
+    let stored = catalog.source.iter().chain(candidates).flat_map(|server| {
+        let pems = [
+            ("ssl_cert", &server.encryption.certificate),
+            ("ssl_ca", &server.encryption.ca),
+        ];
+        pems.map(|(key, pem)| Validity::of_stored(key, &server.server().to_string(), pem.as_ref()?))
+    });
+    let stored: Vec<Validity> = stored.flatten().collect();
+    let certificates = config.certificates.iter().chain(&stored);
+    NodeSettings {
+        has_admin_token: admin.token.is_some(),
+        has_monitor_token: admin.monitor_token.is_some(),
+        admin_allows_plaintext: !admin.requires_tls && !admin.listen.ip().is_loopback(),
+        replicas_allow_plaintext: !replicas.requires_tls
+            && !replicas.requires_certificate
+            && !cross_site::is_loopback(&replicas.listen),
+        has_archive: config.archive.is_some(),
+        archive_error,
+        certificate_warnings: certificates
+            .filter_map(|validity| validity.warning(os::unix_time()))
+            .collect(),
+    }
+}

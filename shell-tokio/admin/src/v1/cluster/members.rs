@@ -1,0 +1,214 @@
+//! Serves the endpoints for membership changes and leadership transfer.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::response::Response;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::status::{MemberStatus, Status};
+use kingbus_base::types::NodeId;
+use kingbus_log::members::MemberChange;
+use kingbus_platform::config;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use tracing::info;
+
+use super::operations::Started;
+use crate::server::signature::JsonBody;
+use crate::{Done, Port, bad_request, node_refusal};
+
+/// How long a node waits to see the new leader after a transfer.
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The target of a leadership transfer.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LeaderTransfer {
+    /// ID of the voter that becomes the leader. By default it is the most up-to-date one.
+    to: Option<u64>,
+}
+
+/// The result of a leadership transfer.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub(crate) struct NewLeader {
+    /// ID of the new leader.
+    leader: u64,
+}
+
+/// One change in the body of `POST /members`, for example `{"add": {"node": 4, "address": "h:7307"}}` or
+/// `{"promote": 4}`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase", deny_unknown_fields)]
+pub enum Change {
+    /// Adds a node as a learner.
+    Add {
+        /// The node's `cluster.id`.
+        #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
+        node: u64,
+        /// The node's peer address.
+        address: String,
+        /// Whether the leader promotes the node once it has caught up.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        voter: bool,
+    },
+    /// Promotes a learner to voter.
+    Promote(#[cfg_attr(feature = "schema", schemars(range(min = 1)))] u64),
+    /// Demotes a voter to learner.
+    Demote(#[cfg_attr(feature = "schema", schemars(range(min = 1)))] u64),
+    /// Removes a node.
+    Remove(#[cfg_attr(feature = "schema", schemars(range(min = 1)))] u64),
+}
+
+impl From<Change> for MemberChange {
+    fn from(change: Change) -> MemberChange {
+        match change {
+            Change::Add {
+                node,
+                address,
+                voter,
+            } => match (NodeId(node), voter) {
+                (id, true) => MemberChange::AddVoter { id, address },
+                (id, false) => MemberChange::Add { id, address },
+            },
+            Change::Promote(node) => MemberChange::Promote(NodeId(node)),
+            Change::Demote(node) => MemberChange::Demote(NodeId(node)),
+            Change::Remove(node) => MemberChange::Remove(NodeId(node)),
+        }
+    }
+}
+
+impl Port {
+    /// Parses and validates the membership changes in a request body.
+    fn changes(&self, body: &JsonBody<Vec<Change>>) -> Result<Vec<MemberChange>, String> {
+        let changes = body.parse()?;
+        if !self.clustered {
+            let text = "this node is standalone. Add a [cluster] section that lists only this node, and \
+                        restart it";
+            return Err(text.to_owned());
+        }
+        let changes: Vec<MemberChange> = changes.into_iter().map(MemberChange::from).collect();
+        for change in &changes {
+            if let Some(address) = change.new_address()
+                && !config::is_address(address)
+            {
+                return Err(format!(
+                    "`{address}` is not HOST:PORT, such as 10.0.0.4:7307"
+                ));
+            }
+        }
+        let said: Vec<String> = changes.iter().map(MemberChange::to_string).collect();
+        info!("request to change the membership: {}", said.join(", "));
+        Ok(changes)
+    }
+}
+
+pub(crate) async fn members(port: Port) -> Result<Json<Vec<MemberStatus>>, Response> {
+    Ok(Json(port.status().await?.members))
+}
+
+pub(crate) async fn post_members(
+    port: Port,
+    body: JsonBody<Vec<Change>>,
+) -> Result<Json<Done>, Response> {
+    let changes = port.changes(&body).map_err(bad_request)?;
+    port.done(|requests| async move { requests.change_members(changes).await })
+        .await
+}
+
+pub(crate) async fn rejoin(port: Port) -> Result<Json<Done>, Response> {
+    info!("request to rejoin the cluster with a new disk");
+    port.done(|requests| async move { requests.rejoin().await })
+        .await
+}
+
+pub(crate) async fn transfer_leadership(
+    port: Port,
+    body: JsonBody<LeaderTransfer>,
+) -> Result<Json<NewLeader>, Response> {
+    let to = match body.is_empty() {
+        true => None,
+        false => body.parse().map_err(bad_request)?.to,
+    };
+    let (node, old) = (
+        port.node().await.map_err(node_refusal)?,
+        port.status().await?.leader,
+    );
+    info!("request to transfer leadership");
+    node.transfer_leadership(to.map(NodeId))
+        .await
+        .map_err(node_refusal)?;
+    // The old leader's answer can arrive before the new leader's first message.
+    let is_known = |status: &Status| match to {
+        Some(_) => status.leader == to,
+        None => status.leader.is_some() && status.leader != old,
+    };
+    let status = node
+        .status_when(Instant::now() + NEW_LEADER_TIMEOUT, is_known)
+        .await;
+    let leader = to.or(status
+        .filter(|status| is_known(status))
+        .and_then(|status| status.leader));
+    let unknown = "leadership was transferred, but this node has not seen the new leader yet";
+    let leader = leader.ok_or_else(|| node_refusal(Refusal::new(ErrorCode::Timeout, unknown)))?;
+    Ok(Json(NewLeader { leader }))
+}
+
+/// Serves `POST /handover`.
+pub(crate) async fn handover(port: Port) -> Result<Json<Done>, Response> {
+    info!("request to transfer leadership");
+    port.done(|requests| async move { requests.transfer_leadership(None).await })
+        .await
+}
+
+pub(crate) async fn begin_change(
+    port: Port,
+    body: JsonBody<Vec<Change>>,
+) -> Result<Started, Response> {
+    let changes = port.changes(&body).map_err(bad_request)?;
+    let this = port.clone();
+    port.begin("change the membership".to_owned(), async move {
+        let requests = this.node().await?;
+        requests
+            .change_members(changes)
+            .await
+            .map(|()| String::new())
+    })
+}
+
+/// Serves `POST /v1/handover`.
+pub(crate) async fn begin_handover(port: Port) -> Result<Started, Response> {
+    let this = port.clone();
+    info!("request to transfer leadership");
+    port.begin("transfer leadership".to_owned(), async move {
+        let requests = this.node().await?;
+        requests
+            .transfer_leadership(None)
+            .await
+            .map(|()| String::new())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_of_members_are_read() {
+        let body = r#"[{"add":{"node":4,"address":"h:1"}},{"promote":5},{"remove":1}]"#;
+        let changes: Vec<Change> = serde_json::from_str(body).expect("accepted");
+        let changes: Vec<MemberChange> = changes.into_iter().map(MemberChange::from).collect();
+        let added = MemberChange::Add {
+            id: NodeId(4),
+            address: "h:1".to_owned(),
+        };
+        let rest = [
+            MemberChange::Promote(NodeId(5)),
+            MemberChange::Remove(NodeId(1)),
+        ];
+        assert_eq!(changes, [&[added][..], &rest].concat());
+        assert!(serde_json::from_str::<Vec<Change>>(r#"[{"eject":1}]"#).is_err());
+    }
+}

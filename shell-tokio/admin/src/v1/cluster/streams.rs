@@ -1,0 +1,276 @@
+//! Serves the endpoints that list, create, move and delete streams, and drain nodes.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::Path;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::streams::{Overview, StreamOverview};
+use kingbus_base::types::NodeId;
+use kingbus_host::{NodeChoice, View};
+use kingbus_log::members::configured;
+use kingbus_log::state::catalog::Catalog;
+use kingbus_log::state::streams::{RegistryChange, Stream, StreamChange};
+use kingbus_platform::config::new_source::NewSource;
+use kingbus_store::node::source_settings;
+use serde::Deserialize;
+use tokio::time::{sleep, timeout};
+
+use crate::routes::{Route, route};
+use crate::server::errors::Failure;
+use crate::server::signature::JsonBody;
+use crate::{Done, Port};
+
+/// How long a request waits for this node to save the registry, and how often it checks.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
+const SAVE_POLL: Duration = Duration::from_millis(10);
+
+const QUOTA_BYTES_MIN: u64 = 1_000_000;
+
+/// A stream to create.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct NewStream {
+    /// Up to 32 lowercase letters, digits, `-` and `_`.
+    name: String,
+    /// Its source, as for `PUT /v1/source`.
+    source: Option<NewSource>,
+    /// The nodes that store it. By default they are chosen by zone and load.
+    nodes: Option<Vec<u64>>,
+    /// The number of nodes: 3 (the default), 5 or 1.
+    copies: Option<usize>,
+    /// A MySQL port of its own, on each of its nodes.
+    port: Option<u16>,
+    /// Ingest pauses while this many bytes of binlog are retained.
+    quota_bytes: Option<u64>,
+}
+
+/// The settings of a stream that are to change.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct StreamSettings {
+    /// Its own MySQL port, or 0 for none.
+    port: Option<u16>,
+    /// Its quota, or 0 for none.
+    quota_bytes: Option<u64>,
+}
+
+/// Where a stream is to move.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct StreamMove {
+    /// All its nodes after the move. By default they are chosen by zone and load.
+    nodes: Option<Vec<u64>>,
+    /// The number of nodes: 3, 5 or 1. By default it stays the same.
+    copies: Option<usize>,
+}
+
+/// The copy of a stream to discard and fetch again.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct StreamRebuild {
+    /// The node that has the copy.
+    node: u64,
+}
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        route(
+            "GET /v1/streams",
+            list,
+            "Lists the [streams](../guides/streams.md), the nodes and all alerts. The other routes \
+             exist for each stream under `/v1/streams/NAME/`",
+        ),
+        route("POST /v1/streams", create, "Creates a stream"),
+        route(
+            "GET /v1/streams/{name}",
+            get,
+            "Returns one stream of that list",
+        ),
+        route(
+            "PATCH /v1/streams/{name}",
+            patch,
+            "Changes the port or the quota of a stream",
+        ),
+        route(
+            "DELETE /v1/streams/{name}",
+            delete,
+            "Deletes a stream from all nodes, and keeps its archive",
+        ),
+        route(
+            "POST /v1/streams/{name}/move",
+            relocate,
+            "Starts moving a stream to other nodes",
+        ),
+        route(
+            "POST /v1/streams/{name}/rebuild",
+            rebuild,
+            "Starts replacing one node's copy of a stream",
+        ),
+        route(
+            "PUT /v1/nodes/{id}/drain",
+            drain,
+            "Starts moving all streams off a node",
+        ),
+        route(
+            "DELETE /v1/nodes/{id}/drain",
+            undrain,
+            "Lets a drained node take streams again",
+        ),
+    ]
+}
+
+async fn list(port: Port) -> Json<Overview> {
+    Json(port.host.lock().view().overview())
+}
+
+async fn get(port: Port, Path(name): Path<String>) -> Result<Json<StreamOverview>, Failure> {
+    let found = port.host.lock().view().overview().stream(&name).cloned();
+    let text = "There is no such stream. See `kingbus stream list`.";
+    Ok(Json(found.ok_or(Refusal::new(ErrorCode::NotFound, text))?))
+}
+
+async fn create(port: Port, body: JsonBody<NewStream>) -> Result<Json<Done>, Failure> {
+    let new = body.parse_redacted()?;
+    let mut stream = Stream {
+        name: new.name,
+        ..Stream::default()
+    };
+    stream
+        .apply(&port.settings(new.port, new.quota_bytes)?)
+        .map_err(Refusal::from)?;
+    if let Some(source) = new.source {
+        let change =
+            source_settings::plan(source.with_defaults()?, &Catalog::default(), &port.keys)?;
+        stream.source = Some(Box::new(change.definition));
+    }
+    port.change_registry(|view| view.plan_create(stream, &choice(new.nodes, new.copies)))
+        .await
+}
+
+async fn patch(
+    port: Port,
+    Path(name): Path<String>,
+    body: JsonBody<StreamSettings>,
+) -> Result<Json<Done>, Failure> {
+    let new = body.parse()?;
+    let change = port.settings(new.port, new.quota_bytes)?;
+    port.change_registry(|view| view.plan_change(&name, change))
+        .await
+}
+
+async fn delete(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Failure> {
+    port.change_registry(|view| view.plan_change(&name, StreamChange::Delete))
+        .await
+}
+
+async fn relocate(
+    port: Port,
+    Path(name): Path<String>,
+    body: JsonBody<StreamMove>,
+) -> Result<Json<Done>, Failure> {
+    let StreamMove { nodes, copies } = body.parse()?;
+    port.change_registry(|view| view.plan_move(&name, &choice(nodes, copies)))
+        .await
+}
+
+async fn rebuild(
+    port: Port,
+    Path(name): Path<String>,
+    body: JsonBody<StreamRebuild>,
+) -> Result<Json<Done>, Failure> {
+    let node = configured(NodeId(body.parse()?.node));
+    port.change_registry(|view| view.plan_rebuild(&name, node))
+        .await
+}
+
+async fn drain(port: Port, Path(id): Path<String>) -> Result<Json<Done>, Failure> {
+    let node = node_id(&id)?;
+    port.change_registry(|view| view.plan_drain(node, true))
+        .await
+}
+
+async fn undrain(port: Port, Path(id): Path<String>) -> Result<Json<Done>, Failure> {
+    let node = node_id(&id)?;
+    port.change_registry(|view| view.plan_drain(node, false))
+        .await
+}
+
+fn node_id(text: &str) -> Result<NodeId, &'static str> {
+    Ok(configured(NodeId(
+        text.parse().map_err(|_| "A node ID is a number.")?,
+    )))
+}
+
+fn choice(nodes: Option<Vec<u64>>, copies: Option<usize>) -> NodeChoice {
+    let nodes = nodes.map(|nodes| nodes.into_iter().map(NodeId).map(configured).collect());
+    NodeChoice { nodes, copies }
+}
+
+impl Port {
+    fn settings(
+        &self,
+        port: Option<u16>,
+        quota_bytes: Option<u64>,
+    ) -> Result<StreamChange, String> {
+        let config = self.config.borrow();
+        let peers = config
+            .cluster
+            .as_ref()
+            .map(|cluster| cluster.listen.clone());
+        let mut taken = [
+            config.replicas.listen.clone(),
+            config.admin.listen.to_string(),
+        ]
+        .into_iter()
+        .chain(peers);
+        if let Some(port) = port
+            && taken.any(|address| address.ends_with(&format!(":{port}")))
+        {
+            return Err(format!(
+                "Port {port} is one of the node's own ports. Choose another one."
+            ));
+        }
+        if let Some(1..QUOTA_BYTES_MIN) = quota_bytes {
+            return Err("A quota must be at least 1 MB.".to_owned());
+        }
+        Ok(StreamChange::Set {
+            port: port.map(|port| (port > 0).then_some(port)),
+            quota_bytes: quota_bytes.map(|bytes| (bytes > 0).then_some(bytes)),
+        })
+    }
+
+    /// Plans a change on the current registry and commits it. The next request to this node sees it.
+    async fn change_registry(
+        &self,
+        plan: impl FnOnce(&View) -> Result<RegistryChange, Refusal>,
+    ) -> Result<Json<Done>, Failure> {
+        self.wait_for_registry().await?;
+        let change = plan(self.host.lock().view())?;
+        self.node().await?.change_registry(Box::new(change)).await?;
+        // The change is committed in any case.
+        let _ = self.wait_for_registry().await;
+        Ok(Json(Done { done: true }))
+    }
+
+    async fn wait_for_registry(&self) -> Result<(), Refusal> {
+        let node = self.node().await?;
+        let version = node.catalog().await?.registry.version;
+        let members = node.current_status().await?.members;
+        let members: Vec<_> = members.iter().map(|member| NodeId(member.node)).collect();
+        let saved = async {
+            while !self.host.lock().has_registry(version, &members) {
+                self.host.wake.notify_one();
+                sleep(SAVE_POLL).await;
+            }
+        };
+        let text = "This node has no current list of streams. Check `kingbus status`, or use another node.";
+        timeout(SAVE_TIMEOUT, saved)
+            .await
+            .map_err(|_| Refusal::unavailable(text))
+    }
+}

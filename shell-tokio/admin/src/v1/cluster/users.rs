@@ -1,0 +1,347 @@
+//! Serves the endpoints that manage the accounts stored in the Raft log.
+
+use axum::Json;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::Response;
+use kingbus_base::text::printable;
+use kingbus_platform::os;
+use kingbus_protocol::account_name;
+use kingbus_protocol::accounts::{
+    Account, AccountChange, AccountOperation, AllAccounts, PasswordHash, Privileges, Requires,
+};
+use kingbus_protocol::auth::{Password, Plugin};
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use crate::server::signature::JsonBody;
+use crate::{Done, Port, bad_request, error};
+
+/// An account.
+#[derive(Debug, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct User {
+    /// User name.
+    pub name: String,
+    /// Privileges: any of `replicate`, `monitor`, `query` and `admin`.
+    pub rights: Vec<String>,
+    /// TLS requirement: `ssl`, `x509`, or none.
+    #[serde(default)]
+    pub require: Option<String>,
+    /// Authentication plugin.
+    pub plugin: String,
+    /// Whether the previous password is still accepted.
+    pub has_old_password: bool,
+}
+
+/// Body of `POST /v1/users`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewUser {
+    /// User name, optionally followed by `@%`. Other hosts are not supported.
+    pub name: String,
+    /// The account's password.
+    pub password: String,
+    /// Authentication plugin: `caching_sha2_password`, unless the account is for MySQL 5 replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plugin: Option<String>,
+    /// Privileges: any of `replicate`, `monitor`, `query` and `admin`; defaults to the first two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rights: Option<Vec<String>>,
+    /// TLS requirement for the account's connections: `ssl` or `x509`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub require: Option<String>,
+}
+
+/// Body of `POST /v1/users/{name}`.
+#[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewPassword {
+    /// The new password. None: unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+    /// Whether the current password remains valid as well.
+    #[serde(default)]
+    pub keep_old: bool,
+    /// Whether to discard the old password.
+    #[serde(default)]
+    pub discard_old: bool,
+}
+
+pub(crate) async fn list(port: Port) -> Json<Vec<User>> {
+    let all = port.accounts.all();
+    Json(
+        all.iter()
+            .map(|(name, account)| shown(name, account))
+            .collect(),
+    )
+}
+
+pub(crate) async fn add(port: Port, body: JsonBody<NewUser>) -> Result<Json<Done>, Response> {
+    changed(&port, body.parse_redacted().and_then(created)).await
+}
+
+pub(crate) async fn password(
+    port: Port,
+    Path(name): Path<String>,
+    body: JsonBody<NewPassword>,
+) -> Result<Json<Done>, Response> {
+    let name = resolved(&port.accounts.all(), name).map_err(host_not_found)?;
+    let plugin = port
+        .accounts
+        .all()
+        .get(&name)
+        .map(|account| account.password.plugin);
+    if plugin.is_none() && !is_configured(&port, &name) {
+        return Err(unknown(&name));
+    }
+    let change = body
+        .parse_redacted()
+        .and_then(|new| altered(name, plugin, new));
+    changed(&port, change).await
+}
+
+/// Returns the user name in a path. An existing account whose name contains `@` takes precedence
+/// over reading the rest as a host.
+fn resolved(accounts: &AllAccounts, name: String) -> Result<String, String> {
+    match accounts.contains_key(&name) {
+        true => Ok(name),
+        false => account_name::without_host(&name).map(str::to_owned),
+    }
+}
+
+fn host_not_found(text: String) -> Response {
+    error(StatusCode::NOT_FOUND, &text)
+}
+
+/// Returns the 404 response for an unknown account. Accounts from the configuration are known, but
+/// cannot be changed here.
+fn unknown(name: &str) -> Response {
+    let text = format!(
+        "There is no account '{}'. `kingbus users` lists all accounts.",
+        printable(name)
+    );
+    error(StatusCode::NOT_FOUND, &text)
+}
+
+pub(crate) async fn remove(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Response> {
+    let name = resolved(&port.accounts.all(), name).map_err(host_not_found)?;
+    if !port.accounts.all().contains_key(&name) && !is_configured(&port, &name) {
+        return Err(unknown(&name));
+    }
+    let what = AccountOperation::Drop { if_there: false };
+    changed(&port, Ok(AccountChange { name, what })).await
+}
+
+fn is_configured(port: &Port, name: &str) -> bool {
+    let terms = port.admission.terms.borrow();
+    terms.configured.iter().any(|configured| configured == name)
+}
+
+async fn changed(
+    port: &Port,
+    change: Result<AccountChange, String>,
+) -> Result<Json<Done>, Response> {
+    let change = change.map_err(bad_request)?;
+    if is_configured(port, &change.name) {
+        let text = format!(
+            "'{}' is defined in the configuration file. Change it in [replicas] on every node",
+            change.name
+        );
+        return Err(bad_request(text));
+    }
+    if matches!(change.what, AccountOperation::Create { .. })
+        && port.accounts.all().contains_key(&change.name)
+    {
+        let text = format!("account '{}' already exists", change.name);
+        return Err(error(StatusCode::CONFLICT, &text));
+    }
+    info!(
+        "request to change an account: {} {}",
+        change.what.statement(),
+        change.name
+    );
+    port.done(|requests| async move { requests.change_account(change).await })
+        .await
+}
+
+fn created(new: NewUser) -> Result<AccountChange, String> {
+    let name = account_name::without_host(&new.name)?.to_owned();
+    account_name::check(&name)?;
+    let plugin = match &new.plugin {
+        None => Plugin::CachingSha2,
+        Some(name) => Plugin::from_name(name.as_bytes()).ok_or_else(|| {
+            format!(
+                "plugin: unknown plugin `{name}`; expected caching_sha2_password or \
+                     mysql_native_password"
+            )
+        })?,
+    };
+    let rights = match new.rights {
+        None => Privileges::OF_REPLICA,
+        Some(names) => rights(&names)?,
+    };
+    let requires = match new.require.as_deref() {
+        None | Some("") => Requires::Nothing,
+        Some("ssl") => Requires::Tls,
+        Some("x509") => Requires::Certificate,
+        Some(other) => {
+            return Err(format!(
+                "require: unknown value `{other}`; expected ssl or x509"
+            ));
+        }
+    };
+    let account = Account {
+        password: kept(plugin, &new.password)?,
+        password_before: None,
+        rights,
+        requires,
+    };
+    let what = AccountOperation::Create {
+        account,
+        unless_there: false,
+    };
+    Ok(AccountChange { name, what })
+}
+
+fn altered(
+    name: String,
+    plugin: Option<Plugin>,
+    new: NewPassword,
+) -> Result<AccountChange, String> {
+    let plugin = plugin.unwrap_or(Plugin::CachingSha2);
+    let password = new.password.map(|password| kept(plugin, &password));
+    let what = AccountOperation::Alter {
+        password: password.transpose()?.map(|kept| (kept, new.keep_old)),
+        discard_old: new.discard_old,
+        requires: None,
+    };
+    Ok(AccountChange { name, what })
+}
+
+fn kept(plugin: Plugin, password: &str) -> Result<PasswordHash, String> {
+    kingbus_protocol::auth::crypt::check_length(password.as_bytes())?;
+    match password.is_empty() {
+        true => {
+            Err("password: must not be empty, because anyone could then read the binlog".to_owned())
+        }
+        false => Ok(PasswordHash::of(
+            plugin,
+            &Password::new(password),
+            os::random(),
+        )),
+    }
+}
+
+fn rights(names: &[String]) -> Result<Privileges, String> {
+    let mut rights = Privileges::default();
+    for name in names {
+        match name.as_str() {
+            "replicate" => rights.replicate = true,
+            "monitor" => rights.monitor = true,
+            "query" => rights.query = true,
+            "admin" => rights.admin = true,
+            other => {
+                return Err(format!(
+                    "rights: unknown privilege `{other}`; expected replicate, monitor, query or admin"
+                ));
+            }
+        }
+    }
+    Ok(rights)
+}
+
+fn shown(name: &str, account: &Account) -> User {
+    let Privileges {
+        replicate,
+        monitor,
+        admin,
+        query,
+    } = account.rights;
+    let rights = [
+        (replicate, "replicate"),
+        (monitor, "monitor"),
+        (query, "query"),
+        (admin, "admin"),
+    ];
+    let rights = rights.iter().filter(|(has, _)| *has);
+    User {
+        name: name.to_owned(),
+        rights: rights.map(|(_, name)| (*name).to_owned()).collect(),
+        require: match account.requires {
+            Requires::Nothing => None,
+            Requires::Tls => Some("ssl".to_owned()),
+            Requires::Certificate => Some("x509".to_owned()),
+        },
+        plugin: account.password.plugin.name().to_owned(),
+        has_old_password: account.password_before.is_some(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(body: &[u8]) -> Result<NewUser, String> {
+        JsonBody::new(body.to_vec()).parse_redacted()
+    }
+
+    #[test]
+    fn accounts_are_read_with_their_defaults() {
+        let new = parse(br#"{"name":"dc2","password":"hunter2"}"#).expect("accepted");
+        let change = created(new).expect("accepted");
+        let AccountOperation::Create { account, .. } = &change.what else {
+            panic!("{change:?}");
+        };
+        assert_eq!(account.rights, Privileges::OF_REPLICA);
+        assert!(account.password.is(&Password::new("hunter2")));
+        let shown = shown("dc2", account);
+        assert_eq!(shown.rights, ["replicate", "monitor"]);
+        assert!(!format!("{change:?} {shown:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn wildcard_host_is_dropped_unless_it_is_part_of_an_existing_name() {
+        let new = parse(br#"{"name":"dc2@%","password":"hunter2"}"#).expect("accepted");
+        let AccountChange { name, what } = created(new).expect("accepted");
+        let AccountOperation::Create { account, .. } = what else {
+            panic!("{what:?}");
+        };
+        assert_eq!(name, "dc2");
+        let accounts = AllAccounts::new([("old@10.%".to_owned(), account)].into());
+        let resolved = |name: &str| resolved(&accounts, name.to_owned());
+        assert_eq!(resolved("old@10.%").as_deref(), Ok("old@10.%"));
+        assert_eq!(resolved("dc2@%").as_deref(), Ok("dc2"));
+        assert!(resolved("dc2@10.%").is_err());
+    }
+
+    #[test]
+    fn wrong_bodies_are_refused_without_quoting_a_password() {
+        for (body, part) in [
+            (r#"{"name":"","password":"hunter2"}"#, "name"),
+            (r#"{"name":"a@10.%","password":"hunter2"}"#, "('10.%')"),
+            (r#"{"name":"a\nb","password":"hunter2"}"#, "line breaks"),
+            (r#"{"name":"a","password":""}"#, "empty"),
+            (
+                r#"{"name":"a","password":"hunter2","rights":["all"]}"#,
+                "`all`",
+            ),
+            (
+                r#"{"name":"a","password":"hunter2","require":"tls"}"#,
+                "`tls`",
+            ),
+            (r#"{"name":"a","password":"hunter2","plugin":"x"}"#, "`x`"),
+            (r#"{"name":"hunter2","password":7}"#, "wrong type"),
+        ] {
+            let error = parse(body.as_bytes())
+                .and_then(created)
+                .expect_err("refused");
+            assert!(
+                error.contains(part) && !error.contains("hunter2"),
+                "{error}"
+            );
+        }
+    }
+}

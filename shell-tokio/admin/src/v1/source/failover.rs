@@ -1,0 +1,430 @@
+//! Serves the endpoints for failover candidates, automatic failover and switchover.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::Response;
+use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::states::SourceState;
+use kingbus_api::status::SourceStatus;
+use kingbus_failover::{Request, Switchover};
+use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
+use kingbus_platform::config::new_source::NewSource;
+use kingbus_platform::config::user_input;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use super::leaders_source;
+use super::precheck::PrecheckQuery;
+use crate::server::signature::JsonBody;
+use crate::v1::cluster::operations::Started;
+use crate::{Done, Port, bad_request, error, node_refusal};
+
+/// With a shorter delay, a mere restart of the source would trigger a failover.
+const AFTER_MS_MIN: u64 = 1_000;
+
+/// A switchover completes or is abandoned within this time.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// Body of `POST /v1/source/candidates`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewCandidate {
+    /// Same fields as in `PUT /source`. A new candidate inherits the source's TLS settings. For an
+    /// existing one, a request without `user` or `password` keeps every omitted field.
+    pub server: NewSource,
+    /// Lower values are preferred; defaults to the candidate's current priority, or to 100.
+    pub priority: Option<u32>,
+}
+
+/// Body of `PUT /v1/source/failover`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewFailover {
+    /// Fail over automatically after this many milliseconds without a source. None: only on an
+    /// operator's request.
+    #[serde(default)]
+    pub after_ms: Option<u64>,
+    /// Whether failover makes a read-only candidate writable. Otherwise that must be done
+    /// externally.
+    #[serde(default)]
+    pub promotes: bool,
+    /// Whether the old source is attached as a replica when it returns without errant GTIDs.
+    #[serde(default)]
+    pub attach_old_source: bool,
+}
+
+/// Body of `POST /v1/source/switch`.
+#[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewSwitch {
+    /// `HOST:PORT` of the new source; defaults to the best candidate.
+    #[serde(default)]
+    pub to: Option<String>,
+    /// Whether to accept the forceable blockers.
+    #[serde(default)]
+    pub force: bool,
+    /// Whether the old source becomes a replica afterwards.
+    #[serde(default)]
+    pub attach_old_source: bool,
+    /// Whether to run only the checks. The operation then fails if the switchover would be refused.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// Whether to cancel the switchover in progress instead.
+    #[serde(default)]
+    pub cancel: bool,
+}
+
+/// A node receives the leader's health report within this time.
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
+
+/// A former source has this long to connect to a node and to apply a transaction.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
+
+const PRIORITY_DEFAULT: u32 = 100;
+
+/// Parses `HOST:PORT` or a bare host.
+pub fn server(text: &str) -> Result<Server, String> {
+    let (host, port) = user_input::server(text, 3306)?;
+    Ok(Server { host, port })
+}
+
+pub(crate) async fn candidates(port: Port) -> Result<Json<FailoverStatus>, Response> {
+    let status = port.status().await?;
+    if status.leader.is_none() && status.source.host.is_some() {
+        let text =
+            "Only the leader checks the candidates, and there is none. See `kingbus status`.";
+        return Err(node_refusal(Refusal::new(ErrorCode::NoLeader, text)));
+    }
+    // The leader's report may be older than a change that this node has just confirmed.
+    let policy = port.catalog().await?.failover_state.policy;
+    Ok(Json(FailoverStatus {
+        after_ms: policy.after_ms,
+        promotes: policy.promotes,
+        attaches_old_source: policy.attaches,
+        ..leaders_source(&status)
+            .failover_state
+            .clone()
+            .unwrap_or_default()
+    }))
+}
+
+pub(crate) async fn add(
+    port: Port,
+    query: PrecheckQuery,
+    body: JsonBody<NewCandidate>,
+) -> Result<Json<Done>, Response> {
+    let NewCandidate { server, priority } = body.parse_redacted().map_err(bad_request)?;
+    let catalog = port.catalog().await?;
+    let (host, server_port) = server.server(None).map_err(bad_request)?;
+    let stored = catalog.failover_state.candidate(&Server {
+        host,
+        port: server_port,
+    });
+    let server = match stored {
+        Some(_) => server.with_defaults_if_complete(),
+        None => server.with_defaults(),
+    };
+    let base = stored
+        .map(|one| &one.definition)
+        .or(catalog.source.as_ref());
+    let candidate = Box::new(Candidate {
+        definition: server
+            .and_then(|new| new.apply(base, &port.keys))
+            .map_err(bad_request)?,
+        priority: priority
+            .or(stored.map(|one| one.priority))
+            .unwrap_or(PRIORITY_DEFAULT),
+        named_by: None,
+    });
+    let status = port.status().await?;
+    let mut known = leaders_source(&status)
+        .failover_state
+        .iter()
+        .flat_map(|status| &status.candidates);
+    let has_failed = known.any(|one| {
+        (&one.host, one.port) == (&candidate.definition.host, candidate.definition.port)
+            && one
+                .blockers
+                .iter()
+                .any(|check| check.code == CheckCode::Unreachable)
+    });
+    port.precheck(
+        query,
+        &candidate.definition,
+        stored.is_some() && !has_failed,
+    )
+    .await?;
+    info!(
+        "request to add the candidate {}",
+        candidate.definition.server()
+    );
+    change(&port, FailoverChange::Add(candidate)).await
+}
+
+pub(crate) async fn remove(port: Port, Path(named): Path<String>) -> Result<Json<Done>, Response> {
+    let server = server(&named).map_err(bad_request)?;
+    info!("request to remove the candidate {server}");
+    change(&port, FailoverChange::Remove(server)).await
+}
+
+pub(crate) async fn failover(
+    port: Port,
+    body: JsonBody<NewFailover>,
+) -> Result<Json<Done>, Response> {
+    let NewFailover {
+        after_ms,
+        promotes,
+        attach_old_source: attaches,
+    } = body.parse().map_err(bad_request)?;
+    if after_ms.is_some_and(|ms| ms < AFTER_MS_MIN) {
+        let text = "after_ms must be at least 1000, or a mere restart of the source would cause a failover.";
+        return Err(error(StatusCode::BAD_REQUEST, text));
+    }
+    if attaches && !promotes {
+        return Err(error(
+            StatusCode::BAD_REQUEST,
+            "attach_old_source requires promotes.",
+        ));
+    }
+    info!("request to change the failover policy");
+    let policy = Policy {
+        after_ms,
+        promotes,
+        attaches,
+    };
+    change(&port, FailoverChange::Policy(policy)).await
+}
+
+async fn change(port: &Port, change: FailoverChange) -> Result<Json<Done>, Response> {
+    port.done(|requests| async move { requests.change_failover(change).await })
+        .await
+}
+
+pub(crate) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Started, Response> {
+    let new = match body.is_empty() {
+        true => Ok(NewSwitch::default()),
+        false => body.parse(),
+    };
+    let new = new.map_err(bad_request)?;
+    if new.cancel {
+        info!("request to cancel the switchover");
+        let this = port.clone();
+        return port.begin("cancel the switchover".to_owned(), async move {
+            this.node().await?.failover(Request::Cancel).await?;
+            Ok("Canceled the switchover. The source is unchanged.\n".to_owned())
+        });
+    }
+    let to = new
+        .to
+        .as_deref()
+        .map(server)
+        .transpose()
+        .map_err(bad_request)?;
+    let target = to
+        .as_ref()
+        .map_or("the best candidate".to_owned(), Server::to_string);
+    let verb = if new.dry_run {
+        "check a switchover"
+    } else {
+        "switch over"
+    };
+    let what = format!("{verb} to {target}");
+    info!(
+        "request to {what}{}",
+        if new.force { ", with --force" } else { "" }
+    );
+    let request = Request::Switchover(Switchover {
+        is_dry_run: new.dry_run,
+        to,
+        force: new.force,
+        attaches: new.attach_old_source,
+    });
+    let this = port.clone();
+    port.begin(what, async move {
+        let before = this
+            .status()
+            .await
+            .map_err(|_| Refusal::unavailable("the node is shutting down"))?;
+        match this.node().await?.failover(request).await {
+            Err(refusal) if new.dry_run && refusal.code == ErrorCode::UpgradeRequired => {
+                return Ok(
+                    "The leader's checks need all nodes to be upgraded, and were skipped.\n"
+                        .to_owned(),
+                );
+            }
+            Ok(()) if new.dry_run => return Ok("The switchover would be accepted.\n".to_owned()),
+            result => result?,
+        }
+        let before = leaders_source(&before);
+        let text = this.await_switchover(before, new.force).await?;
+        match new.attach_old_source {
+            true => this.await_attachment(before, text).await,
+            false => Ok(text),
+        }
+    })
+}
+
+pub(crate) async fn skip_hook(port: Port) -> Result<Json<Done>, Response> {
+    info!("request to skip the failing hook");
+    port.done(|node| async move { node.failover(Request::SkipHook).await })
+        .await
+}
+
+impl Port {
+    /// Waits until the new source takes writes and the `after` hook has run once.
+    async fn await_switchover(
+        &self,
+        before: &SourceStatus,
+        force: bool,
+    ) -> Result<String, Refusal> {
+        let failed_before = before
+            .failover_state
+            .as_ref()
+            .and_then(|status| status.failed.as_ref());
+        let (begun, mut unchanged_since) = (Instant::now(), None);
+        while begun.elapsed() < SWITCH_TIMEOUT {
+            sleep(Duration::from_millis(100)).await;
+            let Ok(status) = self.status().await else {
+                continue;
+            };
+            let source = leaders_source(&status);
+            let Some(now) = source
+                .failover_state
+                .as_ref()
+                .filter(|now| now.switching_to.is_none())
+            else {
+                unchanged_since = None;
+                continue;
+            };
+            // If another node is the leader, its report may arrive here a little later.
+            let is_news =
+                now.failed.as_ref() != failed_before || begun.elapsed() > REPORT_DELAY_MAX;
+            let is_other = (&source.host, source.port) != (&before.host, before.port);
+            let address = format!(
+                "{}:{}",
+                source.host.as_deref().unwrap_or_default(),
+                source.port.unwrap_or(0)
+            );
+            match (&now.failed, now.hook.as_ref().map(|hook| &hook.error)) {
+                (Some(text), _) if is_news && is_other => {
+                    return Err(Refusal::rejected(format!(
+                        "{text} The source is now {address}."
+                    )));
+                }
+                (Some(text), _) if is_news => {
+                    return Err(Refusal::rejected(format!(
+                        "{text} The source is still {address}."
+                    )));
+                }
+                // A failover from the target has cleared the reason.
+                _ if !is_other
+                    && unchanged_since.get_or_insert_with(Instant::now).elapsed()
+                        > REPORT_DELAY_MAX =>
+                {
+                    return Err(Refusal::rejected(format!(
+                        "The new source failed, and {address} is the source again. See `kingbus events`."
+                    )));
+                }
+                _ if !is_other || source.state != SourceState::Streaming => {}
+                (_, Some(None)) => {}
+                (_, Some(Some(error))) => {
+                    return Err(Refusal::rejected(format!(
+                        "The source is now {address}, but the `after` hook failed: {error}. It is retried \
+                         until it succeeds or you run `kingbus failover skip-hook`."
+                    )));
+                }
+                (_, None) => {
+                    return Ok(report(
+                        &address,
+                        before.failover_state.as_ref().filter(|_| force),
+                        now,
+                    ));
+                }
+            }
+        }
+        let text = "The switchover has not finished yet. See `kingbus candidates`.";
+        Err(Refusal::new(ErrorCode::Timeout, text))
+    }
+
+    /// Waits until the old source replicates. `text` describes the switchover.
+    async fn await_attachment(&self, old: &SourceStatus, text: String) -> Result<String, Refusal> {
+        let (begun, mut problem) = (Instant::now(), String::new());
+        while begun.elapsed() < ATTACH_TIMEOUT {
+            let status = self.status().await.ok();
+            let failover = status
+                .as_ref()
+                .and_then(|status| leaders_source(status).failover_state.as_ref());
+            if let Some(failover) = failover {
+                let mut all = failover.candidates.iter();
+                let server = all
+                    .find(|one| (Some(&one.host), Some(one.port)) == (old.host.as_ref(), old.port));
+                match server.and_then(attachment_problem) {
+                    Some(found) => problem = found,
+                    None => return Ok(text),
+                }
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        Err(Refusal::rejected(format!(
+            "{text}The old source does not replicate from kingbus: {problem}"
+        )))
+    }
+}
+
+/// Explains why a former source is not seen to replicate. One that is down is attached when it returns.
+fn attachment_problem(server: &CandidateStatus) -> Option<String> {
+    use CheckCode::{
+        ApplierError, ErrantGtids, LostGtids, NotReplicating, PurgedGtids, ReceiverError,
+    };
+    let mut checks = server.blockers.iter().chain(&server.warnings);
+    let found = checks.find(|check| {
+        [
+            ErrantGtids,
+            LostGtids,
+            PurgedGtids,
+            ApplierError,
+            ReceiverError,
+            NotReplicating,
+        ]
+        .contains(&check.code)
+    });
+    let is_lagging = !server.ready && server.blockers.is_empty();
+    found
+        .map(|check| check.text.clone())
+        .or_else(|| is_lagging.then(|| server.text.clone()))
+}
+
+/// Describes a completed switchover. `forced` is the status before one that accepted blockers.
+fn report(address: &str, forced: Option<&FailoverStatus>, now: &FailoverStatus) -> String {
+    let accepted = forced.into_iter().flat_map(|before| {
+        let target = before
+            .candidates
+            .iter()
+            .filter(|one| format!("{}:{}", one.host, one.port) == address);
+        before
+            .source_blockers
+            .iter()
+            .chain(target.flat_map(|one| &one.blockers))
+    });
+    let line = |label: &str, check: &Check| format!("{label}: {}\n", check.text);
+    let mut text = format!("The source is now {address}.\n");
+    text.extend(
+        accepted
+            .filter(|check| check.forceable)
+            .map(|check| line("Accepted by --force", check)),
+    );
+    text.extend(
+        now.source_warnings
+            .iter()
+            .map(|check| line("Warning", check)),
+    );
+    text
+}

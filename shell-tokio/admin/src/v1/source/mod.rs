@@ -1,0 +1,202 @@
+//! Serves the endpoints that show, configure, pause and test the source.
+
+pub mod failover;
+pub mod precheck;
+pub(crate) mod writer;
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::Response;
+use kingbus_api::refusal::Refusal;
+use kingbus_api::status::{SourceStatus, Status};
+use kingbus_failover::judge_test;
+use kingbus_ingest::check;
+use kingbus_log::state::catalog::Catalog;
+use kingbus_platform::config::new_source::NewSource;
+use kingbus_protocol::encryption::PublicKey;
+use kingbus_source::settings::SourceChange;
+use kingbus_store::node::source_settings;
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use self::precheck::PrecheckQuery;
+use super::cluster::operations::Started;
+use crate::server::signature::JsonBody;
+use crate::{Done, Port, bad_request, error, node_refusal};
+
+/// Returns the source status from a leader's report made after it applied `entry`.
+pub fn source_after(status: &Status, entry: u64) -> Option<&SourceStatus> {
+    let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
+    let mut later = reports.filter(|report| report.applied >= entry);
+    later.find_map(|report| report.source.as_ref())
+}
+
+/// Returns the source status as reported by the leader, the only node that replicates from it.
+pub fn leaders_source(status: &Status) -> &SourceStatus {
+    let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
+    let reports = reports.filter(|report| report.source.is_some() && status.leader.is_some());
+    let latest = reports.max_by_key(|report| report.term);
+    latest
+        .and_then(|report| report.source.as_ref())
+        .unwrap_or(&status.source)
+}
+
+/// The stored settings of the source, without its password and private key.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SourceSettings {
+    /// `HOST:PORT`.
+    pub server: String,
+    /// The replication user.
+    pub user: String,
+    /// Whether kingbus acknowledges transactions.
+    pub semi_sync: bool,
+    /// Compression algorithms, in order of preference.
+    pub compression_algorithms: String,
+    /// zstd compression level.
+    pub zstd_compression_level: u8,
+    /// The TLS requirement.
+    pub ssl_mode: String,
+    /// CA certificates for verifying the source, in PEM format.
+    pub ssl_ca: Option<String>,
+    /// Client certificate presented to the source.
+    pub ssl_cert: Option<String>,
+    /// The source's RSA public key.
+    pub public_key: Option<String>,
+    /// Whether any RSA public key that the server sends is accepted.
+    pub get_public_key: bool,
+}
+
+impl Port {
+    pub(crate) async fn catalog(&self) -> Result<Catalog, Response> {
+        let node = self.node().await.map_err(node_refusal)?;
+        node.catalog().await.map_err(node_refusal)
+    }
+
+    /// Validates a change of the source. Errors never contain the password.
+    async fn source_change(
+        &self,
+        new: Result<NewSource, String>,
+    ) -> Result<SourceChange, Response> {
+        let new = new.map_err(bad_request)?;
+        source_settings::plan(new, &self.catalog().await?, &self.keys).map_err(bad_request)
+    }
+
+    async fn change_source(
+        &self,
+        query: PrecheckQuery,
+        new: Result<NewSource, String>,
+    ) -> Result<Json<Done>, Response> {
+        let change = self.source_change(new).await?;
+        let node = self.node().await.map_err(node_refusal)?;
+        node.check_source(&change.definition, None)
+            .map_err(node_refusal)?;
+        // The leader's report may be older than the source, so only a known failure counts.
+        let has_failed = leaders_source(&*self.status().await?).error.is_some();
+        let is_working = self.catalog().await?.source.is_some() && !has_failed;
+        self.precheck(query, &change.definition, is_working).await?;
+        info!(
+            "request to configure the source {}",
+            change.definition.server()
+        );
+        self.done(|node| async move { node.change_source(change).await })
+            .await
+    }
+}
+
+pub(crate) async fn settings(port: Port) -> Result<Json<SourceSettings>, Response> {
+    let source = port.catalog().await?.source;
+    let source = source.ok_or_else(|| error(StatusCode::NOT_FOUND, "No source is configured."))?;
+    Ok(Json(SourceSettings {
+        server: source.server().to_string(),
+        user: source.user,
+        semi_sync: source.semi_sync,
+        compression_algorithms: source.compression.algorithms.to_string(),
+        zstd_compression_level: source.compression.zstd_level,
+        ssl_mode: source.encryption.mode.to_string(),
+        ssl_ca: source.encryption.ca,
+        ssl_cert: source.encryption.certificate,
+        get_public_key: source.encryption.public_key == PublicKey::Fetched,
+        public_key: match source.encryption.public_key {
+            PublicKey::Given(key) => Some(key),
+            PublicKey::None | PublicKey::Fetched => None,
+        },
+    }))
+}
+
+pub(crate) async fn source(port: Port) -> Result<Json<SourceStatus>, Response> {
+    Ok(Json(port.status().await?.source))
+}
+
+pub(crate) async fn put_source(
+    port: Port,
+    query: PrecheckQuery,
+    body: JsonBody<NewSource>,
+) -> Result<Json<Done>, Response> {
+    port.change_source(
+        query,
+        body.parse_redacted().and_then(NewSource::with_defaults),
+    )
+    .await
+}
+
+pub(crate) async fn patch_source(
+    port: Port,
+    query: PrecheckQuery,
+    body: JsonBody<NewSource>,
+) -> Result<Json<Done>, Response> {
+    port.change_source(query, body.parse_redacted()).await
+}
+
+pub(crate) async fn delete_source(port: Port) -> Result<Json<Done>, Response> {
+    info!("request to remove the source");
+    port.done(|node| async move { node.set_source(None).await })
+        .await
+}
+
+pub(crate) async fn pause(port: Port) -> Result<Json<Done>, Response> {
+    info!("request to pause replication");
+    port.done(|requests| async move { requests.follow(false).await })
+        .await
+}
+
+pub(crate) async fn resume(port: Port) -> Result<Json<Done>, Response> {
+    info!("request to resume replication");
+    port.done(|requests| async move { requests.follow(true).await })
+        .await
+}
+
+pub(crate) async fn source_of_leader(port: Port) -> Result<Json<SourceStatus>, Response> {
+    Ok(Json(leaders_source(&*port.status().await?).clone()))
+}
+
+pub(crate) async fn test_source(
+    port: Port,
+    body: JsonBody<NewSource>,
+) -> Result<Started, Response> {
+    let new = body
+        .parse_redacted()
+        .and_then(NewSource::with_defaults_if_complete);
+    let definition = port.source_change(new).await?.definition;
+    let what = format!("test the source {}:{}", definition.host, definition.port);
+    let this = port.clone();
+    port.begin(what, async move {
+        let (text, mut facts) = check::check(&definition, &this.keys)
+            .await
+            .map_err(Refusal::rejected)?;
+        let Ok(status) = this.status().await else {
+            return Ok(text);
+        };
+        judge_test(Ok(facts.flavor()), status.executed.flavor())?;
+        facts.resolve(&status.executed);
+        let mut lacks = status.executed.minus(&facts.executed);
+        lacks.subtract(&facts.owned);
+        match status.first_file {
+            Some(_) if !lacks.is_empty() => Err(Refusal::rejected(format!(
+                "{text}It would be refused, because it is missing transactions that kingbus has stored: \
+                 {lacks}"
+            ))),
+            Some(_) | None => Ok(text),
+        }
+    })
+}

@@ -1,0 +1,75 @@
+//! Tests a server's new connection settings before they are stored.
+
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use axum::http::StatusCode;
+use axum::response::Response;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_failover::{Request, judge_test};
+use kingbus_ingest::test_settings;
+use kingbus_log::state::catalog::SourceDefinition;
+use serde::Deserialize;
+use tracing::warn;
+
+use crate::server::errors::refused;
+use crate::{Port, bad_request, node_refusal};
+
+/// The query of a request that stores connection settings.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Precheck {
+    /// Store the settings without testing them.
+    force: bool,
+    /// Also refuse, with `unavailable`, if the server does not answer or no working settings are replaced.
+    strict: bool,
+}
+
+pub(crate) type PrecheckQuery = Result<Query<Precheck>, QueryRejection>;
+
+impl Port {
+    /// Fails if the server rejects `new`, and `new` would replace settings that work.
+    pub(crate) async fn precheck(
+        &self,
+        query: PrecheckQuery,
+        new: &SourceDefinition,
+        replaces_working: bool,
+    ) -> Result<(), Response> {
+        let Query(Precheck { force, strict }) =
+            query.map_err(|rejection| bad_request(rejection.body_text()))?;
+        if force || !(strict || replaces_working) || new.server().is_service() {
+            return Ok(());
+        }
+        let node = self.node().await.map_err(node_refusal)?;
+        let tested = match node.failover(Request::Test(Box::new(new.clone()))).await {
+            Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
+                let stored = self.status().await?.executed.flavor();
+                judge_test(test_settings(new, &self.keys).await, stored)
+            }
+            tested => tested,
+        };
+        let Err(Refusal { code, text, .. }) = tested else {
+            return Ok(());
+        };
+        let text = text
+            .trim_end_matches('.')
+            .replace(" with `kingbus source set`", "");
+        match code {
+            ErrorCode::Rejected if replaces_working => {
+                let text = format!(
+                    "The new settings do not work, so nothing was changed: {text}. To store them anyway, \
+                     use --force, or ?force=true over HTTP."
+                );
+                Err(refused(StatusCode::CONFLICT, Refusal::rejected(text)))
+            }
+            ErrorCode::Rejected | ErrorCode::Unavailable if strict => {
+                Err(node_refusal(Refusal::unavailable(text)))
+            }
+            ErrorCode::Rejected | ErrorCode::Unavailable => {
+                warn!("storing settings that do not work yet: {text}");
+                Ok(())
+            }
+            _ => Err(node_refusal(Refusal::new(code, text))),
+        }
+    }
+}

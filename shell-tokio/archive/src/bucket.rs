@@ -1,0 +1,357 @@
+//! Lists, writes and deletes an archive's objects, and describes the storage's errors.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kingbus_archive::{Manifest, Object, ObjectName, Objects};
+use kingbus_platform::config;
+use object_store::path::Path;
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use percent_encoding::percent_decode_str;
+use tracing::info;
+
+use super::ArchiveError;
+use super::credentials::Variables;
+use super::location::{self, RequestKind};
+use super::read_failures::ReadFailures;
+
+/// Storage errors are truncated, because they can be whole web pages.
+const ERROR_CHARS_MAX: usize = 300;
+
+/// An open archive directory or bucket. Cheap to clone.
+#[derive(Clone)]
+pub struct Bucket {
+    pub store: Arc<dyn ObjectStore>,
+    /// The client for single-part uploads.
+    puts: Arc<dyn ObjectStore>,
+    prefix: Path,
+    settings: Arc<config::Archive>,
+    variables: Arc<Variables>,
+    lacks_conditional_put: Arc<AtomicBool>,
+    pub(crate) failures: Arc<ReadFailures>,
+}
+
+impl Bucket {
+    /// Opens the archive without sending a request. Fails if the location is invalid.
+    pub fn open(settings: &config::Archive) -> Result<Bucket, String> {
+        Bucket::with_failures(settings, Arc::default())
+    }
+
+    pub(crate) fn with_failures(
+        settings: &config::Archive,
+        failures: Arc<ReadFailures>,
+    ) -> Result<Bucket, String> {
+        let variables = Variables::load(settings)?;
+        let (store, prefix) = location::open(settings, &variables, RequestKind::Others)?;
+        Ok(Bucket {
+            puts: location::open(settings, &variables, RequestKind::Puts)?.0,
+            store,
+            prefix,
+            settings: Arc::new(settings.clone()),
+            variables: Arc::new(variables),
+            lacks_conditional_put: Arc::default(),
+            failures,
+        })
+    }
+
+    /// Opens the same archive with connections of its own and the current credentials.
+    pub fn reopen(&self) -> Result<Bucket, String> {
+        Bucket::with_failures(&self.settings, self.failures.clone())
+    }
+
+    /// Whether `archive.credentials_file` has changed since the archive was opened.
+    pub fn has_old_credentials(&self) -> bool {
+        self.settings.credentials_file.is_some()
+            && Variables::load(&self.settings).is_ok_and(|now| now != *self.variables)
+    }
+
+    /// Returns the configuration that the archive was opened with.
+    pub fn settings(&self) -> &config::Archive {
+        &self.settings
+    }
+
+    /// Returns an object's path, in which special characters are percent-encoded.
+    pub fn path(&self, object: &ObjectName) -> Path {
+        self.prefix.clone().join(object.to_string())
+    }
+
+    /// Builds the message for a failed `action`, such as `read binlog.000001.zst`.
+    pub fn failed(&self, action: impl Display, error: impl Display) -> String {
+        format!("Cannot {action} in {}: {error}", self.settings.url)
+    }
+
+    pub(crate) fn read_error(&self, object: &ObjectName, error: &Error) -> ArchiveError {
+        let failed = |why: &str| self.failed(format_args!("read {object}"), why);
+        match error {
+            Error::NotFound { .. } => match location::check_mounted(&self.settings) {
+                Ok(_) => ArchiveError::Lost(failed("the object is missing")),
+                Err(text) => ArchiveError::Unavailable(text),
+            },
+            _ if is_cold(error) => ArchiveError::Unavailable(failed(
+                "the object is in a cold storage class. Restore it with the provider's tools first",
+            )),
+            _ => ArchiveError::Unavailable(failed(&reason(error))),
+        }
+    }
+
+    /// Fails if the file is encrypted with a key that is not configured.
+    pub fn check_key(&self, file: &Manifest) -> Result<(), String> {
+        let mut known = self.settings.keys.iter().map(|key| key.fingerprint());
+        match &file.key {
+            Some(needed) if known.all(|key| key != *needed) => Err(self.failed(
+                format_args!("decrypt {}", file.name),
+                format_args!("add the key with the fingerprint {needed} to archive.key_file"),
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Lists the objects that are named like those of kingbus.
+    pub(crate) async fn objects(&self) -> Result<Objects, String> {
+        let directory = location::check_mounted(&self.settings)?;
+        let listed = match (
+            self.store.list_with_delimiter(Some(&self.prefix)).await,
+            directory,
+        ) {
+            (Err(Error::InvalidPath { .. }), Some(directory)) => self.valid_files(directory).await,
+            (listed, _) => listed
+                .map(|listed| listed.objects)
+                .map_err(|error| reason(&error)),
+        };
+        let listed = listed.map_err(|why| self.failed("list the objects", why))?;
+        let own = |meta: ObjectMeta| {
+            let encoded = meta.location.filename()?;
+            let name = ObjectName::parse(&percent_decode_str(encoded).decode_utf8().ok()?)?;
+            let object = Object {
+                bytes: meta.size,
+                written_us: meta
+                    .last_modified
+                    .timestamp_micros()
+                    .try_into()
+                    .unwrap_or(0),
+                etag: meta.e_tag,
+            };
+            (self.path(&name).filename() == Some(encoded)).then_some((name, object))
+        };
+        Ok(listed.into_iter().filter_map(own).collect())
+    }
+
+    /// Lists a directory in which some file has a name that is not a valid path.
+    async fn valid_files(&self, directory: std::path::PathBuf) -> Result<Vec<ObjectMeta>, String> {
+        let paths =
+            kingbus_platform::os::blocking(move || crate::foreign_names::valid_files(&directory))
+                .await;
+        let mut all = Vec::new();
+        for path in paths
+            .ok_or("the listing was interrupted")?
+            .map_err(|error| error.to_string())?
+        {
+            match self.store.head(&path).await {
+                Ok(meta) => all.push(meta),
+                Err(Error::NotFound { .. }) => {}
+                // An upload in progress has a name that cannot be looked up.
+                Err(_) if path.as_ref().contains('#') => {}
+                Err(error) => return Err(reason(&error)),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Whether an object exists.
+    pub async fn has(&self, object: &ObjectName) -> Result<bool, String> {
+        match self.store.head(&self.path(object)).await {
+            Ok(_) => Ok(true),
+            Err(Error::NotFound { .. }) => Ok(false),
+            // This is how S3 reports a missing key to an account that may list only a prefix.
+            Err(Error::PermissionDenied { .. }) => Ok(self.objects().await?.contains_key(object)),
+            Err(error) => Err(self.failed(format_args!("look up {object}"), reason(&error))),
+        }
+    }
+
+    /// Writes an object in one request. With [`PutMode::Create`], an existing object is left as it
+    /// is, so the caller has to read the result back.
+    pub async fn put(
+        &self,
+        object: &ObjectName,
+        payload: PutPayload,
+        mode: PutMode,
+    ) -> object_store::Result<()> {
+        let path = self.path(object);
+        if mode == PutMode::Create {
+            if !self.lacks_conditional_put.load(Ordering::Relaxed) {
+                match self
+                    .puts
+                    .put_opts(&path, payload.clone(), mode.into())
+                    .await
+                {
+                    Ok(_) | Err(Error::AlreadyExists { .. }) => return Ok(()),
+                    Err(error) if !is_not_implemented(&error) => return Err(error),
+                    Err(_) => info!(
+                        "{} does not support conditional puts; checking for each object first instead",
+                        self.settings.url
+                    ),
+                }
+                self.lacks_conditional_put.store(true, Ordering::Relaxed);
+            }
+            match self.store.head(&path).await {
+                Err(Error::NotFound { .. }) => {}
+                found => return found.map(drop),
+            }
+        }
+        self.puts.put(&path, payload).await.map(drop)
+    }
+
+    /// Deletes an object, if it exists.
+    pub async fn delete(&self, object: &ObjectName) -> Result<(), String> {
+        match self.store.delete(&self.path(object)).await {
+            Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(self.failed(format_args!("delete {object}"), reason(&error))),
+        }
+    }
+}
+
+/// Whether an object has to be restored before it can be read. `object_store` exposes the storage's
+/// error code only as text.
+pub(crate) fn is_cold(error: &Error) -> bool {
+    let text = root_cause(error);
+    text.contains("InvalidObjectState") || text.contains("BlobArchived")
+}
+
+fn is_not_implemented(error: &Error) -> bool {
+    let text = root_cause(error);
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
+        error.source()
+    });
+    let os_error = causes.last().and_then(|cause| {
+        cause
+            .downcast_ref()
+            .and_then(rustix::io::Errno::from_io_error)
+    });
+    // A directory creates a file with a hard link, which some network file systems do not have.
+    matches!(
+        os_error,
+        Some(rustix::io::Errno::PERM | rustix::io::Errno::NOTSUP | rustix::io::Errno::NOSYS)
+    ) || matches!(error, Error::NotImplemented { .. })
+        || text.contains("NotImplemented")
+        || text.contains("501 Not Implemented")
+}
+
+fn root_cause(error: &Error) -> String {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
+        error.source()
+    });
+    causes.last().expect("it has itself").to_string()
+}
+
+/// Returns an error's root cause, in the storage's own words if possible. The outer errors would
+/// include the request URL, which may contain a token.
+pub fn reason(error: &Error) -> String {
+    let text = root_cause(error);
+    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let advice = match element("Code") {
+        Some("ExpiredToken") => ". Keep the token current in archive.credentials_file",
+        _ if text.contains("UnknownIssuer") => ". Set archive.ca_file to the server's CA",
+        _ => "",
+    };
+    let text = match (element("Code"), element("Message")) {
+        (Some(code), Some(message)) => format!("{message} ({code})"),
+        _ => text.replace("Server returned non-2xx status code:", "HTTP"),
+    };
+    let words: Vec<&str> = text
+        .trim_end_matches([':', ' '])
+        .split_whitespace()
+        .collect();
+    format!("{:.ERROR_CHARS_MAX$}{advice}", words.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+    use std::sync::mpsc::{Receiver, channel};
+
+    use kingbus_archive::ObjectKind;
+
+    use super::*;
+    use crate::{Download, Manifests};
+
+    /// Opens a bucket on a local server that has one cold file and no conditional puts. The receiver
+    /// gets the method of each request, with a `?` if it is conditional.
+    fn limited_server(directory: &std::path::Path) -> (Bucket, Receiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
+        let (to, requests) = channel();
+        std::thread::spawn(move || {
+            for mut client in listener.incoming().flatten() {
+                let (mut reader, mut head) = (BufReader::new(&client), String::new());
+                while reader.read_line(&mut head).is_ok_and(|len| len > 2) {}
+                let method = head.split(' ').next().unwrap_or_default();
+                let condition = if head.contains("if-none-match") {
+                    "?"
+                } else {
+                    ""
+                };
+                let (status, body) = match (method, condition) {
+                    ("PUT", "?") => (400, "<Code>NotImplemented</Code>"),
+                    ("HEAD", _) if head.contains("new.1") => (404, ""),
+                    ("GET", _) if head.contains("list-type") => (
+                        200,
+                        "<ListBucketResult><Contents><Key>cold.1.json</Key><Size>1</Size>\
+                         <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>",
+                    ),
+                    ("GET", _) => (403, "<Code>InvalidObjectState</Code>"),
+                    _ => (200, ""),
+                };
+                let len = if method == "HEAD" { 1 } else { body.len() };
+                let _ = to.send(format!("{method}{condition}"));
+                let headers = format!("etag: e\r\nconnection: close\r\ncontent-length: {len}");
+                let _ = write!(client, "HTTP/1.1 {status} X\r\n{headers}\r\n\r\n{body}");
+            }
+        });
+        let file = directory.join("credentials");
+        std::fs::write(&file, "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b").expect("written");
+        let settings = config::Archive {
+            endpoint: Some(endpoint),
+            credentials_file: Some(file),
+            ..config::Archive::at("s3://b").expect("a URL")
+        };
+        (Bucket::open(&settings).expect("opened"), requests)
+    }
+
+    #[tokio::test]
+    async fn without_conditional_puts_an_existing_object_is_still_not_overwritten() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (bucket, requests) = limited_server(directory.path());
+        for file in ["new.1", "cold.1"] {
+            let object = ObjectName::new(file, ObjectKind::Plain);
+            let put = bucket.put(&object, PutPayload::new(), PutMode::Create);
+            put.await.expect(file);
+        }
+        let requests: Vec<_> = requests.try_iter().collect();
+        assert_eq!(requests, ["PUT?", "HEAD", "PUT", "HEAD"]);
+    }
+
+    #[tokio::test]
+    async fn cold_objects_neither_fail_a_listing_nor_count_as_corrupt() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let ((bucket, requests), mut manifests) =
+            (limited_server(directory.path()), Manifests::default());
+        for expected_requests in [2, 1] {
+            let contents = manifests.update(&bucket, usize::MAX).await.expect("listed");
+            assert!(
+                contents
+                    .inaccessible()
+                    .is_some_and(|text| text.contains("cold storage"))
+            );
+            assert_eq!(contents.corruption().count(), 0);
+            assert_eq!(requests.try_iter().count(), expected_requests);
+        }
+        let mut download = Download::new(&bucket, &Manifest::default()).expect("created");
+        assert!(matches!(
+            download.next().await,
+            Err(ArchiveError::Unavailable(_))
+        ));
+        assert!(download.is_cold());
+    }
+}

@@ -1,0 +1,261 @@
+//! Reads the archive: the binlog files in object storage. `archiver` writes it. See
+//! docs/internals/archive.md.
+//!
+//! ```text
+//! leader      archiver ──> Upload ──> NAME.zst ──> read back ──> NAME.json
+//! each node   Archive: the manifests ──> archive dump ──> Download ──> Replay ──> client
+//! ```
+
+pub mod blocks;
+pub mod bucket;
+mod credentials;
+mod download;
+mod foreign_names;
+mod locate;
+mod location;
+mod manifests;
+mod read_failures;
+mod repair_copies;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use kingbus_api::refusal::Refusal;
+use kingbus_api::search::{FoundTransaction, SearchKey};
+use kingbus_api::status::Status;
+use kingbus_archive::{Backlog, Contents, Inventory, LogState, Lookup, RetainedStart};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_cdc::resume::{self, ResumeError};
+use kingbus_log::state::consumers::ARCHIVE;
+use kingbus_node::io::ListedFile;
+use kingbus_platform::config::{self, Config};
+use kingbus_platform::metrics::counters::ArchiveGauges;
+use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use kingbus_store::node::subscriptions::Subscription;
+use tokio::sync::watch::Receiver;
+
+pub use self::bucket::Bucket;
+pub use self::download::Download;
+pub use self::location::check_mounted;
+pub use self::manifests::Manifests;
+use self::read_failures::ReadFailures;
+pub use self::repair_copies::serve_repair_copies;
+
+/// A node tracks and serves at most this many archived files, the newest ones. Each uses about 2 kB
+/// of memory.
+const FILES_MAX: usize = 100_000;
+
+/// An error reading from the archive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ArchiveError {
+    /// A transient failure: a retry or another node may succeed.
+    Unavailable(String),
+    /// The data is missing or corrupt.
+    Lost(String),
+}
+
+impl From<ArchiveError> for String {
+    fn from(error: ArchiveError) -> String {
+        match error {
+            ArchiveError::Unavailable(text) | ArchiveError::Lost(text) => text,
+        }
+    }
+}
+
+/// This node's view of the archive. The default value has no archive configured.
+#[derive(Default)]
+pub struct Archive {
+    config: Option<Receiver<Arc<Config>>>,
+    /// Locked while the storage is being listed.
+    opened: tokio::sync::Mutex<Option<(Bucket, Manifests)>>,
+    seen: Mutex<Option<Listing>>,
+    /// Tasks to wake after each listing.
+    listeners: Mutex<Vec<Subscription>>,
+    failures: Arc<ReadFailures>,
+    gauges: Mutex<ArchiveGauges>,
+}
+
+/// The result of listing the archive.
+#[derive(Clone)]
+pub struct Listing {
+    pub bucket: Bucket,
+    pub contents: Arc<Contents>,
+    /// The closed files among the contents.
+    pub inventory: Arc<Inventory>,
+    /// The oldest file on the nodes at the time of the listing.
+    pub first_file: Option<String>,
+}
+
+impl Listing {
+    /// Whether nothing has been purged since the listing.
+    pub fn is_current(&self, status: &Status) -> bool {
+        self.first_file == status.first_file
+    }
+}
+
+impl Archive {
+    /// Creates a view that follows configuration reloads.
+    pub fn new(config: Receiver<Arc<Config>>) -> Archive {
+        Archive {
+            config: Some(config),
+            ..Archive::default()
+        }
+    }
+
+    /// Returns the archive configuration, or `None` if there is no archive.
+    pub fn settings(&self) -> Option<config::Archive> {
+        self.config.as_ref()?.borrow().archive.clone()
+    }
+
+    pub fn gauges(&self) -> MutexGuard<'_, ArchiveGauges> {
+        locked(&self.gauges)
+    }
+
+    /// Returns the latest listing without blocking.
+    pub fn seen(&self) -> Option<Listing> {
+        let settings = self.settings()?;
+        locked(&self.seen)
+            .clone()
+            .filter(|seen| *seen.bucket.settings() == settings)
+    }
+
+    /// Returns a listing made after the latest purge, or `None` if there is no archive.
+    pub async fn current(&self, status: &Status) -> Result<Option<Listing>, String> {
+        match self.seen().filter(|seen| seen.is_current(status)) {
+            Some(seen) => Ok(Some(seen)),
+            None => self.list(status).await,
+        }
+    }
+
+    /// Lists the storage again. Returns `None` if there is no archive.
+    pub async fn list(&self, status: &Status) -> Result<Option<Listing>, String> {
+        let mut opened = self.opened.lock().await;
+        let Some(settings) = self.settings() else {
+            return Ok(None);
+        };
+        let (bucket, manifests) = match &mut *opened {
+            Some(known) if *known.0.settings() == settings => known,
+            other => {
+                let bucket = Bucket::with_failures(&settings, self.failures.clone())?;
+                other.insert((bucket, Manifests::default()))
+            }
+        };
+        if bucket.has_old_credentials() {
+            *bucket = bucket.reopen()?;
+        }
+        let contents = manifests.update(bucket, FILES_MAX).await?;
+        if contents.is_empty() && LogState::from(status).archived > Some(0) {
+            return Err(format!(
+                "The archive {} is empty although this cluster has archived before: mount it. To start a \
+                 new archive, run `kingbus consumers remove {ARCHIVE}`",
+                settings.url
+            ));
+        }
+        let seen = Listing {
+            bucket: bucket.clone(),
+            inventory: contents.closed().clone(),
+            contents: Arc::new(contents),
+            first_file: status.first_file.clone(),
+        };
+        *locked(&self.seen) = Some(seen.clone());
+        locked(&self.listeners).iter().for_each(Subscription::wake);
+        Ok(Some(seen))
+    }
+
+    /// Wakes this subscriber after each listing.
+    pub fn wake_on_listing(&self, subscription: Subscription) {
+        locked(&self.listeners).push(subscription);
+    }
+
+    /// Wakes this subscriber when a download has found an object missing or corrupt.
+    pub fn wake_on_stale_listing(&self, subscription: Subscription) {
+        self.failures.wake_on_change(subscription);
+    }
+
+    /// Whether a download has found an object missing or corrupt since the latest listing.
+    pub fn is_listing_stale(&self) -> bool {
+        self.failures.is_listing_stale()
+    }
+
+    /// Returns the closed files among the node's `files` that are not archived yet.
+    pub fn backlog(&self, files: &[ListedFile], log: &LogState) -> Backlog {
+        let listing = self.seen();
+        Backlog::among(files, listing.as_ref().map(|seen| &*seen.contents), log)
+    }
+
+    /// Extends the binlog range in `status` back to include the archived files.
+    pub fn extend_start(&self, status: &mut Status) {
+        if let Some(seen) = self.seen() {
+            let RetainedStart { purged, scn, file } =
+                seen.inventory.extend_start(&RetainedStart::from(&*status));
+            (status.purged, status.first_scn, status.first_file) = (purged, scn, file);
+        }
+    }
+
+    /// Returns the GTID set up to and including the transaction `scn`. The outer error is
+    /// transient.
+    pub async fn executed_through(
+        &self,
+        requests: &NodeHandle,
+        status: &Status,
+        scn: Scn,
+    ) -> Result<Result<GtidSet, ResumeError>, Refusal> {
+        if let Some(known) = resume::behind(status, scn).transpose() {
+            return Ok(known);
+        }
+        let found = self.find(requests, SearchKey::Scn(scn)).await?;
+        Ok(resume::executed_through_found(scn, found))
+    }
+
+    /// Locates a transaction on the nodes or in the archive.
+    pub async fn find(
+        &self,
+        requests: &NodeHandle,
+        search_key: SearchKey,
+    ) -> Result<FoundTransaction, Refusal> {
+        let here = requests.find(search_key).await;
+        let status = requests.status().await;
+        let status = status.ok_or_else(|| Refusal::unavailable(NODE_UNRESPONSIVE))?;
+        let may_be_older = match (&here, search_key) {
+            (Ok(found), _) => found.is_first && !status.purged.is_empty(),
+            (Err(_), SearchKey::Gtid(gtid)) => status.purged.contains(&gtid),
+            (Err(_), SearchKey::Scn(scn)) => scn.number() < status.first_scn.number(),
+            (Err(_), SearchKey::Time(_)) => status.scn.number() < status.first_scn.number(),
+        };
+        if !may_be_older {
+            return here;
+        }
+        let Some(Listing {
+            bucket, inventory, ..
+        }) = self.current(&status).await.map_err(Refusal::unavailable)?
+        else {
+            return here;
+        };
+        let oldest = RetainedStart::from(&*status);
+        let Some((file, has_earlier)) = inventory.locate(search_key, &oldest) else {
+            let is_first = inventory.extend_start(&oldest).purged == oldest.purged;
+            return here.map(|found| FoundTransaction { is_first, ..found });
+        };
+        let (mut lookup, mut download) = (
+            Lookup::new(search_key, file.clone()),
+            Download::new(&bucket, file).map_err(Refusal::unavailable)?,
+        );
+        while let Some(block) = download.next().await.map_err(Refusal::unavailable)? {
+            if let Some(mut found) = lookup
+                .take(&block)
+                .map_err(|text| Refusal::unavailable(format!("{}: {text}", file.name)))?
+            {
+                found.is_first &= !has_earlier;
+                return Ok(found);
+            }
+        }
+        Err(Refusal::unavailable(format!(
+            "The transaction is missing from {} in the archive. Run `kingbus verify`.",
+            file.name
+        )))
+    }
+}
+
+fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}

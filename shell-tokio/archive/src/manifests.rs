@@ -1,0 +1,239 @@
+//! Reads, caches and writes an archive's manifests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use kingbus_archive::{Contents, FORMAT, Manifest, ManifestRead, Object, ObjectName, Objects};
+use kingbus_platform::os::timestamp;
+use kingbus_source::number;
+use object_store::{Error, ObjectStoreExt, PutMode};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::Bucket;
+use super::bucket::{is_cold, reason};
+
+/// Maximum number of concurrent manifest fetches.
+const FETCHES_MAX: usize = 32;
+
+/// Maximum manifest size. GTID sets can be heavily fragmented.
+const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+
+/// The storage is listed at most this many times while the leader keeps deleting listed manifests.
+const LISTINGS_MAX: usize = 3;
+
+/// A manifest in a cold storage class is requested again after this long.
+const COLD_RETRY: Duration = Duration::from_secs(3_600);
+
+/// JSON with fewer than half of these keys was written by another program.
+const KEYS: [&str; 6] = ["format", "cluster", "whole", "scn", "before", "gtids"];
+
+/// The cached manifests of one archive.
+#[derive(Default)]
+pub struct Manifests(BTreeMap<ObjectName, Cached>);
+
+struct Cached {
+    object: Object,
+    read: ManifestRead,
+    expires: Option<Instant>,
+}
+
+impl Manifests {
+    /// Lists the storage and fetches the changed manifests of the newest `files_max` files.
+    /// Manifests fetched before an error stay cached.
+    pub async fn update(&mut self, bucket: &Bucket, files_max: usize) -> Result<Contents, String> {
+        let mut objects = bucket.objects().await?;
+        for attempt in 1..=LISTINGS_MAX {
+            let has_all = self.fetch(bucket, &objects, files_max).await?;
+            if has_all || attempt == LISTINGS_MAX {
+                break;
+            }
+            objects = bucket.objects().await?;
+        }
+        let corrupt = bucket.failures.among(&objects);
+        let manifests = self.0.iter().map(|(name, cached)| (name, &cached.read));
+        Ok(Contents::new(objects, manifests, &corrupt))
+    }
+
+    /// Returns false if a listed manifest no longer exists.
+    async fn fetch(&mut self, bucket: &Bucket, all: &Objects, max: usize) -> Result<bool, String> {
+        let mut listed: Vec<_> = Contents::manifests_among(all).collect();
+        listed.sort_by_cached_key(|(name, _)| number(&name.file));
+        let listed: BTreeMap<_, _> = listed.into_iter().rev().take(max).collect();
+        let now = Instant::now();
+        self.0.retain(|name, cached| {
+            listed.get(name) == Some(&&cached.object) && cached.expires.is_none_or(|at| now < at)
+        });
+        let missing: Vec<(ObjectName, Object)> = (listed.into_iter())
+            .filter(|(name, _)| !self.0.contains_key(name))
+            .map(|(name, object)| (name.clone(), object.clone()))
+            .collect();
+        let fetch = |(name, object): (ObjectName, Object)| async move {
+            let read = read(bucket, &name, object.written_us / 1_000_000).await;
+            (name, object, read)
+        };
+        let mut fetched = stream::iter(missing).map(fetch).buffered(FETCHES_MAX);
+        let mut has_all = true;
+        while let Some((name, object, read)) = fetched.next().await {
+            let (read, expires) = match read {
+                Ok(read) => (read, None),
+                Err(Error::NotFound { .. }) => {
+                    has_all = false;
+                    continue;
+                }
+                Err(error) => {
+                    let text = String::from(bucket.read_error(&name, &error));
+                    match error {
+                        _ if is_cold(&error) => (ManifestRead::Cold(text), Some(now + COLD_RETRY)),
+                        Error::PermissionDenied { .. } => {
+                            (ManifestRead::Inaccessible(text), Some(now))
+                        }
+                        _ => return Err(text),
+                    }
+                }
+            };
+            let cached = Cached {
+                object,
+                read,
+                expires,
+            };
+            self.0.insert(name, cached);
+        }
+        Ok(has_all)
+    }
+}
+
+async fn read(bucket: &Bucket, name: &ObjectName, archived_s: u64) -> Result<ManifestRead, Error> {
+    let got = bucket.store.get(&bucket.path(name)).await?;
+    if got.meta.size > MANIFEST_BYTES_MAX {
+        return Ok(ManifestRead::Foreign);
+    }
+    Ok(match parse(&got.bytes().await?, name, archived_s) {
+        ManifestRead::Inaccessible(why) => {
+            ManifestRead::Inaccessible(bucket.failed(format_args!("read {name}"), why))
+        }
+        read => read,
+    })
+}
+
+fn parse(text: &[u8], name: &ObjectName, archived_s: u64) -> ManifestRead {
+    let json: Value = match serde_json::from_slice(text) {
+        Ok(json) => json,
+        Err(error) => return ManifestRead::Corrupt(error.to_string()),
+    };
+    if KEYS.iter().filter(|key| json.get(key).is_some()).count() < KEYS.len() / 2 {
+        return ManifestRead::Foreign;
+    }
+    if let Some(format) = json["format"].as_u64().filter(|n| *n != u64::from(FORMAT)) {
+        return ManifestRead::Inaccessible(format!(
+            "it has format {format}, which needs a newer version of kingbus"
+        ));
+    }
+    let file = serde_json::from_slice::<Manifest>(text).map_err(|error| error.to_string());
+    let unix_us = |text: &Option<String>| timestamp::parse(text.as_deref()?).ok();
+    match file.and_then(|file| file.check(name).map(|()| file)) {
+        Ok(file) => ManifestRead::Valid(Arc::new(Manifest {
+            first_commit_us: unix_us(&file.first_commit),
+            last_commit_us: unix_us(&file.last_commit),
+            archived_s,
+            ..file
+        })),
+        Err(text) => ManifestRead::Corrupt(text),
+    }
+}
+
+impl Bucket {
+    /// Writes the manifest, which marks the file as archived, and reads it back. Another node may
+    /// already have written one for the same content.
+    pub async fn put_manifest(&self, file: &Manifest, mode: PutMode) -> Result<(), String> {
+        let text = serde_json::to_string_pretty(file).expect("a manifest is serializable") + "\n";
+        let name = file.object();
+        let failed = |why: &str| self.failed(format_args!("write {name}"), why);
+        let written = self.put(&name, text.into(), mode).await;
+        written.map_err(|error| failed(&reason(&error)))?;
+        let read = read(self, &name, 0).await;
+        match read.map_err(|error| self.read_error(&name, &error))? {
+            ManifestRead::Valid(stored) if stored.sha256 == file.sha256 => Ok(()),
+            ManifestRead::Valid(_) => Err(failed(
+                "it describes different binlog. Give each cluster its own archive.url",
+            )),
+            ManifestRead::Foreign => Err(failed(
+                "another program's object has this name. Move it elsewhere",
+            )),
+            ManifestRead::Corrupt(why) => Err(failed(&format!("it was stored corrupt: {why}"))),
+            ManifestRead::Inaccessible(text) | ManifestRead::Cold(text) => Err(text),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_archive::ObjectKind;
+    use kingbus_platform::config;
+    use object_store::PutPayload;
+
+    use super::*;
+
+    fn manifest(name: &str) -> Manifest {
+        Manifest {
+            format: FORMAT,
+            name: name.to_owned(),
+            ..Manifest::default()
+        }
+    }
+
+    #[test]
+    fn foreign_newer_and_corrupt_manifests_are_told_apart() {
+        let own = serde_json::to_string(&manifest("b.1")).expect("JSON");
+        let parse = |text: &str| parse(text.as_bytes(), &manifest("b.1").object(), 0);
+        assert!(matches!(parse(&own), ManifestRead::Valid(_)));
+        for foreign in [r#"{"part": 2, "format": 7}"#, "[1]"] {
+            assert_eq!(parse(foreign), ManifestRead::Foreign);
+        }
+        let newer = own.replace(r#""format":1"#, r#""format":2"#);
+        assert!(matches!(parse(&newer), ManifestRead::Inaccessible(_)));
+        for corrupt in [
+            &own[..40],
+            &own.replace("gtids", "gtidz"),
+            &own.replace("b.1", "b.2"),
+        ] {
+            assert!(
+                matches!(parse(corrupt), ManifestRead::Corrupt(_)),
+                "{corrupt}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn any_binlog_name_is_listed_as_it_was_written() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let settings = config::Archive::at(&directory.path().display().to_string());
+        let bucket = Bucket::open(&settings.expect("a path")).expect("opened");
+        let names = [
+            "no.number",
+            "a#1.1",
+            "50% [x]~+.2",
+            "bïnlog.3",
+            "a/b.4",
+            "%41.5",
+        ];
+        for name in names {
+            let data = ObjectName::new(name, ObjectKind::Plain);
+            let written = bucket.put(&data, PutPayload::new(), PutMode::Create).await;
+            written.expect(name);
+            let written = bucket.put_manifest(&manifest(name), PutMode::Create).await;
+            written.expect(name);
+        }
+        let contents = Manifests::default().update(&bucket, usize::MAX).await;
+        let contents = contents.expect("listed");
+        let listed: Vec<_> = contents
+            .all()
+            .files()
+            .iter()
+            .map(|file| &*file.name)
+            .collect();
+        assert_eq!((listed, contents.corruption().count()), (names.to_vec(), 0));
+    }
+}

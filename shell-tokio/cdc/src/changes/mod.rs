@@ -1,0 +1,220 @@
+//! Starts change streams, for HTTP consumers, sinks and scans.
+
+mod snapshot_reader;
+mod snapshots;
+mod stream;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::schema::NameOrigin;
+use kingbus_api::search::SearchKey;
+use kingbus_api::stream_position::{Job, StreamPosition};
+use kingbus_base::budget::Budget;
+use kingbus_base::types::Index;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_cdc::snapshot::{self, Target};
+use kingbus_cdc::{Changes, StreamOptions, resume};
+use kingbus_log::state::cdc::Checkpoint;
+use kingbus_mysql_port::local_dump::LocalDumps;
+use kingbus_platform::os;
+use kingbus_platform::secret::Keys;
+use kingbus_schema::Selection;
+use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use kingbus_undo::scan::LineBuffer;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::Instant;
+use tracing::warn;
+
+use self::snapshot_reader::SnapshotReader;
+use self::snapshots::Snapshots;
+use self::stream::Stream;
+use crate::schema::subscriber::SchemaSubscriber;
+use crate::schema::tracker::SchemaTracker;
+
+/// Maximum number of line buffers in flight to one reader.
+const BUFFERS_MAX: usize = 2;
+
+/// A stream's lines, split anywhere. `None` follows an error line. Dropping it ends the stream.
+pub type Output = mpsc::Receiver<Option<Bytes>>;
+
+/// What the streams of a running node share.
+#[derive(Clone)]
+pub struct Streams {
+    pub node: Arc<NodeHandle>,
+    pub dumps: LocalDumps,
+    pub tracker: Arc<SchemaTracker>,
+    pub keys: Keys,
+    pub budget: Budget,
+    pub turns: Arc<Semaphore>,
+}
+
+/// The client of a stream.
+#[derive(Default)]
+pub struct Reader {
+    /// Its name in the status.
+    pub client: String,
+    /// The consumer whose snapshot requests the stream executes.
+    pub consumer: Option<String>,
+    /// Whether it stops at the end of the binlog.
+    pub ends: bool,
+    pub is_background: bool,
+    /// Disconnects it, if it stalls while others need its memory.
+    pub disconnect: Option<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl Streams {
+    /// Starts a stream after these transactions.
+    pub async fn open(
+        &self,
+        reader: Reader,
+        executed: GtidSet,
+        mut options: StreamOptions,
+    ) -> Result<Output, Refusal> {
+        let node = &self.node;
+        options.source = self
+            .tracker
+            .source_traits(node)
+            .await
+            .map_err(Refusal::unavailable)?;
+        let schema = SchemaSubscriber::new(self.tracker.clone(), node.clone());
+        let history = self
+            .tracker
+            .for_consumer(node, |file| !executed.contains_set(&file.gtids));
+        options.history = history.await.map_err(Refusal::unavailable)?;
+        if let Some(history) = options.history.as_ref().filter(|_| options.scan.is_none()) {
+            let privileges = options
+                .privileges
+                .clone()
+                .for_source(options.source.folds_case);
+            for name in privileges.unmatched_exclusions(history, &Selection::default()) {
+                warn!(
+                    "admin.readers: a token excludes {name}, which does not exist. Check its spelling"
+                );
+            }
+        }
+        if let Some(snapshot) = &mut options.snapshot {
+            snapshot.executed.clone_from(&executed);
+        }
+        let (share, (to, output)) = (options.share.clone(), mpsc::channel(BUFFERS_MAX));
+        let mut snapshots = Snapshots::new(self, &options, reader.consumer.clone());
+        let mut changes = Changes::new(options);
+        snapshots
+            .load_requests(&mut changes)
+            .await?
+            .iter()
+            .for_each(|patterns| changes.widen(patterns));
+        let request = DumpRequest {
+            is_background: reader.is_background,
+            ..resume::request(&reader.client, executed, reader.ends)
+        };
+        let dump = self
+            .dumps
+            .begin_for(request, share.clone())
+            .ok_or_else(|| Refusal::unavailable(NODE_UNRESPONSIVE))?;
+        let stream = Stream {
+            streams: self.clone(),
+            reader,
+            changes,
+            snapshots,
+            share,
+            to,
+            schema,
+            out: Vec::new(),
+            flushed: Instant::now(),
+        };
+        tokio::spawn(stream.run(dump));
+        Ok(output)
+    }
+
+    /// Starts a scan at the transaction with this number.
+    pub async fn scan(
+        &self,
+        reader: Reader,
+        first: u64,
+        options: StreamOptions,
+    ) -> Result<Output, Refusal> {
+        let status = self.node.current_status().await?;
+        let mut executed = self
+            .executed_through(Scn::new(status.scn.generation(), first.saturating_sub(1)))
+            .await?;
+        if first >= status.first_scn.number() {
+            // GTIDs that the source has skipped since then are no reason to refuse.
+            executed.union(&status.purged);
+        }
+        self.open(reader, executed, options).await
+    }
+
+    /// Returns the GTIDs up to a transaction, if the node or the archive has all later ones.
+    pub async fn executed_through(&self, scn: Scn) -> Result<GtidSet, Refusal> {
+        let (archive, mut status) = (self.dumps.archive(), self.node.current_status().await?);
+        if scn.number() + 1 < status.first_scn.number() {
+            archive
+                .current(&status)
+                .await
+                .map_err(Refusal::unavailable)?;
+            archive.extend_start(&mut status);
+        }
+        Ok(archive.executed_through(&self.node, &status, scn).await??)
+    }
+
+    /// Fails with the reason if a stream with these options cannot execute the job.
+    pub async fn check_snapshot(
+        &self,
+        job: &Job,
+        mut options: StreamOptions,
+    ) -> Result<(), Refusal> {
+        options.source = self
+            .tracker
+            .source_traits(&self.node)
+            .await
+            .map_err(Refusal::unavailable)?;
+        options.filter.widen(job.tables.parse().unwrap_or_default());
+        let target = Target::of(job, &options).map_err(|text| snapshot::failure(&text))?;
+        SnapshotReader::new(self, &options)
+            .check(&Arc::new(target))
+            .await?;
+        match self.node.current_status().await?.schema {
+            Some(schema) if schema.names == NameOrigin::None => Err(snapshot::failure(
+                "the changes after it would have no column names. Grant REFERENCES ON *.* to the \
+                 replication account, and run `kingbus schema snapshot`",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Prepares a position to be stored.
+    pub async fn checkpoint(&self, position: StreamPosition) -> Result<Checkpoint, Refusal> {
+        let status = self.node.current_status().await?;
+        let (scn, first, last) = (position.scn, status.first_scn, status.scn);
+        let entry = match scn.number() {
+            number if number > last.number() || scn.generation() > last.generation() => {
+                let text = format!("SCN {scn} has not been received yet; the newest is {last}");
+                return Err(Refusal::new(ErrorCode::NotReceived, text));
+            }
+            number if number == last.number() => Index(status.applied),
+            number if number < first.number() => Index(status.first),
+            _ => self.node.find(SearchKey::Scn(scn)).await?.entry,
+        };
+        Ok(Checkpoint {
+            position,
+            entry,
+            unix_s: os::unix_time(),
+        })
+    }
+}
+
+/// Passes on each line of a stream until it ends.
+pub async fn read_lines(
+    mut output: Output,
+    mut line: impl FnMut(&[u8]) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let mut buffer = LineBuffer::default();
+    while let Some(Some(bytes)) = output.recv().await {
+        buffer.take(&bytes, &mut line)?;
+    }
+    Ok(())
+}

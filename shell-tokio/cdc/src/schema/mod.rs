@@ -1,0 +1,6 @@
+//! Keeps the schema history current, and supplies it to change streams.
+
+mod snapshot;
+pub mod subscriber;
+mod tasks;
+pub mod tracker;

@@ -1,0 +1,244 @@
+//! Takes a snapshot of the source's schema and adds it to the stored history.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::schemas::NO_HISTORY;
+use kingbus_schema::{
+    Access, Draft, History, Name, Outcome, Read, Reply, Scope, Snapshot, SnapshotError,
+};
+use kingbus_sql_client::{Options, SqlClient};
+use kingbus_store::node::handle::NodeHandle;
+use kingbus_store::node::mariadb;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::tracker::{SchemaTracker, status, write};
+
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Timeout for the store to catch up with what the source has committed.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often, and at what interval, a read checks whether the source and the store have settled.
+const SETTLE_CHECKS_MAX: usize = 40;
+const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How often one read returns to the tables that had DDL while it ran.
+const ROUNDS_MAX: usize = 3;
+
+/// The origin of a snapshot request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Requester {
+    Operator,
+    /// Yields to an operator's concurrent snapshot or removal.
+    Leader,
+}
+
+impl SchemaTracker {
+    /// Reads all of the source's table definitions for an operator, and starts tracking.
+    pub async fn read_source(&self, node: &NodeHandle) -> Result<(), String> {
+        let read = Read {
+            scope: Scope::All,
+            unless: None,
+        };
+        match self.read(node, read, Requester::Operator).await {
+            Outcome::Stored(_) | Outcome::Unchanged => Ok(()),
+            Outcome::Failed(Some(access), error @ SnapshotError::Denied) => {
+                let grant = access.missing_grant().unwrap_or_default();
+                Err(format!("{error}. On the source: {grant}"))
+            }
+            Outcome::Failed(_, error) => Err(error.to_string()),
+        }
+    }
+
+    pub(crate) async fn read(
+        &self,
+        node: &NodeHandle,
+        read: Read,
+        requester: Requester,
+    ) -> Outcome {
+        let attempt = async {
+            let source = node.schemas().await.map_err(String::from)?.source;
+            let source =
+                source.ok_or("no source is configured. Run `kingbus source set`".to_owned())?;
+            let client =
+                SqlClient::connect(&source, &self.keys, &node.host.logins, Options::default())
+                    .await
+                    .map_err(String::from)?;
+            let mut session = Session {
+                tracker: self,
+                node,
+                client,
+                requester,
+            };
+            let outcome = session.run(read).await;
+            session.client.close().await;
+            outcome
+        };
+        attempt
+            .await
+            .unwrap_or_else(|error| Outcome::Failed(None, error))
+    }
+}
+
+/// One connection, so that all replies come from the same server.
+struct Session<'a> {
+    tracker: &'a SchemaTracker,
+    node: &'a NodeHandle,
+    client: SqlClient,
+    requester: Requester,
+}
+
+impl Session<'_> {
+    async fn run(&mut self, read: Read) -> Result<Outcome, SnapshotError> {
+        let [server, grants] = Access::statements(self.client.flavor());
+        let access = Access::parse([self.query(&server).await?, self.query(&grants).await?])?;
+        if read.unless.as_ref() == Some(&access) {
+            return Ok(Outcome::Unchanged);
+        }
+        Ok(match self.read(&access, read.scope).await {
+            Ok(()) => Outcome::Stored(access),
+            Err(error) => Outcome::Failed(Some(access), error),
+        })
+    }
+
+    async fn read(&mut self, access: &Access, mut scope: Scope) -> Result<(), SnapshotError> {
+        access.check()?;
+        if let Scope::Urgent(_) = scope {
+            self.round(access, std::mem::replace(&mut scope, Scope::All))
+                .await?;
+        }
+        for _ in 0..ROUNDS_MAX {
+            let (history, again) = self.round(access, scope).await?;
+            if again.is_empty() {
+                break;
+            }
+            scope = Scope::Missing(history, again);
+        }
+        Ok(())
+    }
+
+    /// Takes and [stores](Self::store) one snapshot.
+    async fn round(
+        &mut self,
+        access: &Access,
+        scope: Scope,
+    ) -> Result<(Arc<History>, BTreeSet<Name>), SnapshotError> {
+        let began = self.begin(access).await?;
+        let mut snapshot = Snapshot::new(access.clone(), scope);
+        while let Some(statement) = snapshot.statement() {
+            snapshot.take(self.query(&statement).await?)?;
+        }
+        // The binlog must include all DDL that ran during the snapshot.
+        self.await_store().await?;
+        self.store(&snapshot, began).await
+    }
+
+    /// Returns a transaction up to which the source's tables reflect the store.
+    async fn begin(&mut self, access: &Access) -> Result<Scn, SnapshotError> {
+        self.await_store().await?;
+        let began = self.await_generation(access).await?;
+        // With semi-sync, the store has a transaction before the source commits it.
+        let stored = status(self.node).await?.executed;
+        for _ in 0..SETTLE_CHECKS_MAX {
+            if self.executed().await?.contains_set(&stored) {
+                break;
+            }
+            sleep(SETTLE_INTERVAL).await;
+        }
+        Ok(began)
+    }
+
+    /// Returns the end of the store, once its newest binlog file is from this server.
+    async fn await_generation(&self, access: &Access) -> Result<Scn, SnapshotError> {
+        for _ in 0..SETTLE_CHECKS_MAX {
+            let (scn, server) = self.node.schemas().await.map_err(String::from)?.end;
+            if server == Some(access.server_uuid) {
+                return Ok(scn);
+            }
+            sleep(SETTLE_INTERVAL).await;
+        }
+        Err(SnapshotError::SourceChanged)
+    }
+
+    /// Waits until the store has all that the source has committed by now.
+    async fn await_store(&mut self) -> Result<(), SnapshotError> {
+        let executed = self.executed().await?.position();
+        let is_reached =
+            |status: &Status| status.serving && status.executed.contains_set(&executed);
+        let status = self
+            .node
+            .status_when(Instant::now() + CATCH_UP_TIMEOUT, is_reached)
+            .await;
+        status
+            .filter(|status| is_reached(status))
+            .map(drop)
+            .ok_or(SnapshotError::Lagging)
+    }
+
+    /// Stores the history with the snapshot. Also returns the tables that have to be read again.
+    async fn store(
+        &self,
+        snapshot: &Snapshot,
+        began: Scn,
+    ) -> Result<(Arc<History>, BTreeSet<Name>), SnapshotError> {
+        let (tracker, node) = (self.tracker, self.node);
+        let _writing = tracker.writing.lock().await;
+        let kept = node.schemas().await.map_err(String::from)?.kept;
+        let before = status(node).await?;
+        let mut history = match tracker.current(node).await? {
+            Some(history) => history,
+            None => {
+                tracker
+                    .catch_up(node, Draft::first(snapshot, began, &before))
+                    .await?
+            }
+        };
+        if status(node).await?.scn.generation() != began.generation() {
+            return Err(SnapshotError::SourceChanged);
+        }
+        let again = Arc::make_mut(&mut history).merge(snapshot, began.number());
+        let replaces = kept.map_or(NO_HISTORY, |kept| kept.entry);
+        write(
+            node,
+            &history,
+            &before,
+            (self.requester == Requester::Leader).then_some(replaces),
+        )
+        .await?;
+        Ok((history, again))
+    }
+
+    async fn executed(&mut self) -> Result<GtidSet, SnapshotError> {
+        if self.client.flavor().is_mariadb() {
+            return Ok(mariadb::logged(&mut self.client, self.node).await?);
+        }
+        let rows = self.query("SELECT @@GLOBAL.gtid_executed").await??;
+        rows.concat()
+            .concat()
+            .parse()
+            .map_err(|_| SnapshotError::Malformed)
+    }
+
+    /// The outer error means that the connection is lost.
+    async fn query(&mut self, statement: &str) -> Result<Reply, String> {
+        let reply = timeout(STATEMENT_TIMEOUT, self.client.query(statement)).await;
+        let late = |_| {
+            format!(
+                "the source did not respond within {} s",
+                STATEMENT_TIMEOUT.as_secs()
+            )
+        };
+        Ok(match reply.map_err(late)?? {
+            kingbus_source::Reply::Done => Ok(Vec::new()),
+            kingbus_source::Reply::Rows { rows, .. } => Ok(rows),
+            kingbus_source::Reply::Error { code, message } => {
+                Err(SnapshotError::Server(code, message))
+            }
+        })
+    }
+}

@@ -1,0 +1,171 @@
+//! Loads the schema history from the Raft log, updates it from the binlog, and stores it.
+//! [`Tracker`] and [`Draft`] make the decisions.
+
+use std::sync::Arc;
+
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::status::Status;
+use kingbus_archive::{Manifest, RetainedStart};
+use kingbus_archive_storage::{ArchiveError, Download};
+use kingbus_base::types::{Index, Span};
+use kingbus_base::version::Version;
+use kingbus_cdc::{CatchUp, resume};
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::schemas::{NewSchemas, Schemas};
+use kingbus_mysql_port::local_dump::{LocalDumps, Piece};
+use kingbus_platform::secret::Keys;
+use kingbus_schema::{Draft, History, Lookup, SnapshotError, SourceTraits, Tracker, Update};
+use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use tokio::sync::Mutex;
+use tracing::warn;
+
+/// Loads the schema history and keeps it current.
+pub struct SchemaTracker {
+    dumps: LocalDumps,
+    pub(crate) keys: Keys,
+    tracker: Mutex<Tracker>,
+    /// Held from fetching the history until its successor is stored.
+    pub(crate) writing: Mutex<()>,
+}
+
+impl SchemaTracker {
+    /// Creates a tracker that decrypts the source's password with `keys`.
+    pub fn new(dumps: LocalDumps, keys: Keys) -> SchemaTracker {
+        SchemaTracker {
+            dumps,
+            keys,
+            writing: Mutex::default(),
+            tracker: Mutex::default(),
+        }
+    }
+
+    /// Returns the traits of the current source, or of the last one.
+    pub async fn source_traits(&self, requests: &NodeHandle) -> Result<SourceTraits, String> {
+        let identity = requests.applied_catalog().await?.identity;
+        Ok(SourceTraits::of(&identity.unwrap_or_default().variables))
+    }
+
+    /// Returns the history up to the end of the store, or `None` if none is kept.
+    pub async fn current(&self, requests: &NodeHandle) -> Result<Option<Arc<History>>, String> {
+        let mut tracker = self.tracker.lock().await;
+        let Schemas { kept, is_lost, .. } = requests.schemas().await?;
+        let lost_before = match is_lost {
+            true => Some(status(requests).await?.first_scn),
+            false => None,
+        };
+        let (draft, entry) = match (
+            tracker.lookup(kept.map(|kept| kept.entry), lost_before),
+            kept,
+        ) {
+            (Lookup::Missing, _) | (_, None) => return Ok(None),
+            (Lookup::Load, Some(kept)) => (self.load(kept.span).await?, kept.entry),
+            (Lookup::Cached(draft), Some(kept)) => (draft, kept.entry),
+        };
+        let history = self.catch_up(requests, draft).await?;
+        tracker.cache(entry, history.clone());
+        Ok(Some(history))
+    }
+
+    /// Returns the history for a consumer that continues with the first file for which `is_unread`
+    /// holds. The current history forgets what only purged files need, so theirs comes from the
+    /// archive.
+    pub async fn for_consumer(
+        &self,
+        requests: &NodeHandle,
+        is_unread: impl Fn(&Manifest) -> bool,
+    ) -> Result<Option<Arc<History>>, String> {
+        let current = self.current(requests).await?;
+        let archive = self.dumps.archive();
+        if current.is_none() || archive.settings().is_none() {
+            return Ok(current);
+        }
+        let status = status(requests).await?;
+        // A consumer of the node's own binlog must not depend on the archive.
+        let Some(listing) = archive.seen() else {
+            return Ok(current);
+        };
+        let purged = listing.inventory.before(&RetainedStart::from(&*status));
+        let unread = &purged[purged.iter().take_while(|file| !is_unread(file)).count()..];
+        for file in unread {
+            match Download::schemas(&listing.bucket, file).await {
+                Ok(Some(mut history)) => {
+                    history.replaced_after = Some(file.scn.number());
+                    return Ok(Some(Arc::new(history)));
+                }
+                Ok(None) => {}
+                Err(ArchiveError::Lost(text)) => warn!("{text}"),
+                Err(ArchiveError::Unavailable(text)) => return Err(text),
+            }
+        }
+        Ok(current)
+    }
+
+    async fn load(&self, span: Span) -> Result<Draft, String> {
+        let body = self.dumps.entry(span).await.unwrap_or_default();
+        let history = match Command::decode(&body, Version::LAST) {
+            Ok(Command::Schemas { new: Some(new), .. }) => History::decode(&new.history),
+            _ => None,
+        };
+        let history =
+            history.ok_or("this node cannot read the schema history. Use another node")?;
+        Ok(Draft::stored(Arc::new(history)))
+    }
+
+    pub(crate) async fn catch_up(
+        &self,
+        requests: &NodeHandle,
+        draft: Draft,
+    ) -> Result<Arc<History>, String> {
+        let status = status(requests).await?;
+        let (until, mut catch_up) = match draft.update(status.scn) {
+            Update::Current(history) => return Ok(history),
+            Update::Behind(until, history) => (until, CatchUp::new(history, status.first_scn)),
+        };
+        let mut executed = self
+            .dumps
+            .archive()
+            .executed_through(requests, &status, until)
+            .await?
+            .map_err(|error| error.to_string())?;
+        executed.union(&status.purged);
+        let request = DumpRequest {
+            is_background: true,
+            ..resume::request("schema history", executed, true)
+        };
+        let mut dump = self.dumps.begin(request).ok_or(NODE_UNRESPONSIVE)?;
+        while let Piece::Events { head, body, .. } =
+            dump.next().await.map_err(|ended| ended.to_string())?
+        {
+            for events in [&*head, body.as_ref().map_or(&[], |body| body.events())] {
+                catch_up
+                    .take(events)
+                    .map_err(|unreadable| unreadable.to_string())?;
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(catch_up.finish())
+    }
+}
+
+pub(crate) async fn status(requests: &NodeHandle) -> Result<Box<Status>, String> {
+    Ok(requests.status().await.ok_or(NODE_UNRESPONSIVE)?)
+}
+
+/// Stores the history, which must cover everything applied as of `status`.
+pub(crate) async fn write(
+    requests: &NodeHandle,
+    history: &History,
+    status: &Status,
+    replaces: Option<Index>,
+) -> Result<(), SnapshotError> {
+    let history = history.encode(Version(status.cluster_version));
+    let new = NewSchemas {
+        needs: Index(status.applied),
+        replaces,
+        history: history.ok_or(SnapshotError::TooLarge)?,
+    };
+    Ok(requests
+        .set_schemas(Some(new))
+        .await
+        .map_err(String::from)?)
+}

@@ -1,0 +1,303 @@
+//! Produces a sink's records with librdkafka.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use kingbus_platform::config::user_input;
+use kingbus_platform::os;
+use kingbus_sink::{Config, Failure, Outcome, Record};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{
+    BaseRecord, DeliveryResult, Producer as _, ProducerContext, ThreadedProducer,
+};
+use rdkafka::{ClientConfig, ClientContext};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+const PORT: u16 = 9092;
+
+/// The header with a record's ID.
+const ID_HEADER: &str = "kingbus.id";
+
+/// A batch that takes longer is reported. The library keeps retrying it.
+const STALL: Duration = Duration::from_secs(3);
+
+const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
+const KNOWN_TOPICS_MAX: usize = 100_000;
+
+const CHECK: &str = "Check --kafka, and that --tls and the SASL options match the listener";
+
+type Producer = ThreadedProducer<Deliveries>;
+
+pub(super) struct Kafka {
+    config: ClientConfig,
+    producer: Option<Producer>,
+    /// The partitions and replicas of new topics, if they are created. -1 is the broker's default.
+    new_topics: Option<[i32; 2]>,
+    known_topics: BTreeSet<String>,
+}
+
+/// Collects the results of one batch from the library's thread.
+#[derive(Default)]
+struct Deliveries {
+    state: Mutex<State>,
+    done: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    pending: usize,
+    first_failed: Option<(usize, KafkaError)>,
+    /// The latest error of a connection.
+    cause: Option<String>,
+}
+
+impl Kafka {
+    pub(super) fn new(
+        Config {
+            producer, settings, ..
+        }: &Config,
+    ) -> Kafka {
+        let counts = [settings.partitions, settings.replication_factor]
+            .map(|count| count.map_or(-1, i32::from));
+        Kafka {
+            config: producer
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), value.clone()))
+                .collect(),
+            producer: None,
+            new_topics: (settings.create_topics == Some(true)).then_some(counts),
+            known_topics: BTreeSet::new(),
+        }
+    }
+
+    /// Has the library validate the certificates, and returns the brokers.
+    pub(super) async fn check(mut self) -> Result<String, String> {
+        let brokers = self
+            .config
+            .get("bootstrap.servers")
+            .unwrap_or_default()
+            .to_owned();
+        self.config.remove("bootstrap.servers");
+        self.connect().await?;
+        self.disconnect().await;
+        Ok(brokers)
+    }
+
+    pub(super) async fn send(
+        &mut self,
+        records: &[Record],
+        stalled: &(dyn Fn(String) + Sync),
+    ) -> Outcome {
+        let transient = |text| (0, Failure::transient(text));
+        self.create_topics(records).await.map_err(transient)?;
+        let producer = self.connect().await.map_err(transient)?;
+        let deliveries = producer.context();
+        deliveries.lock().pending = records.len();
+        if let Some((at, error)) = records
+            .iter()
+            .enumerate()
+            .find_map(|(at, record)| Some((at, produce(producer, record, at).err()?)))
+        {
+            deliveries.finish(records.len() - at, Some((at, error)));
+        }
+        while timeout(STALL, deliveries.done.notified()).await.is_err() {
+            stalled(
+                deliveries
+                    .lock()
+                    .cause
+                    .clone()
+                    .unwrap_or_else(|| format!("the brokers do not respond. {CHECK}")),
+            );
+        }
+        let Some((at, error)) = std::mem::take(&mut *deliveries.lock()).first_failed else {
+            return Ok(());
+        };
+        let code = error.rdkafka_error_code().unwrap_or(Code::Unknown);
+        let text = format!("topic {}: {code}", records[at].route.topic);
+        if let Code::MessageSizeTooLarge
+        | Code::MessageBatchTooLarge
+        | Code::InvalidRecord
+        | Code::InvalidMessage
+        | Code::InvalidTopic = code
+        {
+            return Err((at, Failure::Rejected(text)));
+        }
+        // After some errors, an idempotent producer refuses all further records.
+        self.disconnect().await;
+        let is_missing = matches!(code, Code::UnknownTopic | Code::UnknownTopicOrPartition);
+        Err((
+            at,
+            Failure::transient(
+                text + if is_missing {
+                    ". Create it, or set --create-topics"
+                } else {
+                    ""
+                },
+            ),
+        ))
+    }
+
+    /// Discards unsent records, and waits for the library's threads.
+    pub(super) async fn disconnect(&mut self) {
+        self.known_topics.clear();
+        let producer = self.producer.take();
+        os::blocking(|| drop(producer)).await;
+    }
+
+    async fn connect(&mut self) -> Result<&Producer, String> {
+        if self.producer.is_none() {
+            let config = self.config.clone();
+            let created =
+                os::blocking(move || config.create_with_context(Deliveries::default())).await;
+            self.producer = created.transpose().map_err(|error| match error {
+                // Its full text has the value, which may be a secret.
+                KafkaError::ClientConfig(_, _, key, _) => {
+                    format!("the Kafka client refuses the value of {key}")
+                }
+                other => other.to_string().replace("ssl.ca.pem", "ssl_ca"),
+            })?;
+        }
+        self.producer
+            .as_ref()
+            .ok_or_else(|| "the node is shutting down".to_owned())
+    }
+
+    async fn create_topics(&mut self, records: &[Record]) -> Result<(), String> {
+        let Some([partitions, replicas]) = self.new_topics else {
+            return Ok(());
+        };
+        let unknown = records
+            .iter()
+            .map(|record| &record.route)
+            .filter(|route| !self.known_topics.contains(&route.topic));
+        let unknown: BTreeSet<_> = unknown
+            .map(|route| (&*route.topic, if route.is_ddl { 1 } else { partitions }))
+            .collect();
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        let topics: Vec<_> = unknown
+            .iter()
+            .map(|(name, partitions)| {
+                NewTopic::new(name, *partitions, TopicReplication::Fixed(replicas))
+            })
+            .collect();
+        let failed = |error: KafkaError| format!("cannot create topics: {error}");
+        let admin: AdminClient<DefaultClientContext> = self.config.create().map_err(failed)?;
+        let options = AdminOptions::new()
+            .request_timeout(Some(CREATE_TIMEOUT))
+            .operation_timeout(Some(CREATE_TIMEOUT / 2));
+        let results = admin.create_topics(&topics, &options).await;
+        os::blocking(|| drop(admin)).await;
+        if self.known_topics.len() > KNOWN_TOPICS_MAX {
+            self.known_topics.clear();
+        }
+        for result in results.map_err(failed)? {
+            match result {
+                Ok(topic) | Err((topic, Code::TopicAlreadyExists)) => {
+                    self.known_topics.insert(topic)
+                }
+                Err((topic, code)) => {
+                    return Err(format!("cannot create the topic {topic}: {code}"));
+                }
+            };
+        }
+        Ok(())
+    }
+}
+
+/// Normalizes a list of brokers.
+pub(super) fn brokers(text: &str) -> Result<String, String> {
+    let all = text
+        .split([',', ' ', '\n', '\r', '\t'])
+        .filter(|one| !one.is_empty())
+        .map(|one| {
+            let (host, port) = user_input::host(one.trim_start_matches("PLAINTEXT://"))
+                .map_err(|error| format!("kafka: {error}"))?;
+            Ok(format!("{host}:{}", port.unwrap_or(PORT)))
+        });
+    let all = all.collect::<Result<Vec<_>, String>>()?.join(",");
+    if all.is_empty() {
+        Err("kafka: give at least one HOST:PORT".to_owned())
+    } else {
+        Ok(all)
+    }
+}
+
+/// Replaces the library's advice, which names its own settings.
+fn explain(reason: &str) -> String {
+    if let Some((cause, _)) = reason.split_once(", verify that ssl.ca.location") {
+        return format!(
+            "{cause}. Check --ssl-ca, and that the certificate has the broker's host name"
+        );
+    }
+    let cause = reason
+        .split(": increase receive.message")
+        .next()
+        .unwrap_or(reason);
+    format!("{cause}. {CHECK}")
+}
+
+fn produce(producer: &Producer, record: &Record, at: usize) -> Result<(), KafkaError> {
+    let [key, payload] = [&record.key, &record.value]
+        .map(|bytes| Some(&bytes[..]).filter(|bytes| !bytes.is_empty()));
+    let headers = Some(OwnedHeaders::new_with_capacity(1).insert(Header {
+        key: ID_HEADER,
+        value: Some(&record.id),
+    }));
+    let record = BaseRecord {
+        key,
+        payload,
+        headers,
+        partition: record.route.is_ddl.then_some(0),
+        ..BaseRecord::with_opaque_to(&record.route.topic, at)
+    };
+    producer.send(record).map_err(|(error, _)| error)
+}
+
+impl Deliveries {
+    fn finish(&self, count: usize, failed: Option<(usize, KafkaError)>) {
+        let mut state = self.lock();
+        state.first_failed = state
+            .first_failed
+            .take()
+            .into_iter()
+            .chain(failed)
+            .min_by_key(|(at, _)| *at);
+        state.pending -= count;
+        if state.pending == 0 {
+            self.done.notify_one();
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ClientContext for Deliveries {
+    fn log(&self, _: rdkafka::config::RDKafkaLogLevel, _: &str, _: &str) {}
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        let cause = &mut self.lock().cause;
+        if cause.is_none() || error.rdkafka_error_code() != Some(Code::AllBrokersDown) {
+            *cause = Some(explain(reason));
+        }
+    }
+}
+
+impl ProducerContext for Deliveries {
+    type DeliveryOpaque = usize;
+
+    fn delivery(&self, result: &DeliveryResult<'_>, at: usize) {
+        self.finish(
+            1,
+            result.as_ref().err().map(|(error, _)| (at, error.clone())),
+        );
+    }
+}

@@ -1,0 +1,275 @@
+//! Implements `kingbus archive`. It reads the archive directly, so it works when all nodes are
+//! down.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::{Args, Subcommand};
+use kingbus_archive::{FileScanner, Inventory, Manifest, RetainedStart};
+use kingbus_archive_storage::{Bucket, Download, Manifests};
+use kingbus_platform::config::{self, user_input};
+use kingbus_store::disk::copies;
+use serde_json::json;
+
+use super::output_file::{NewFile, sha256};
+use crate::client::{local_node, note};
+use crate::offline::stopped_node::StreamArg;
+use crate::status::text::table;
+use crate::terminal::output::{is_json, json_only, pretty, say, verified};
+use crate::terminal::progress::Progress;
+
+/// An empty archive means that the URL is wrong or the archive was lost.
+pub(crate) const EMPTY: &str = "The archive is empty. Check its URL.";
+
+/// The subcommands of `kingbus archive`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ArchiveCommand {
+    /// List the archived binlog files
+    List {
+        #[command(flatten)]
+        location: LocationArgs,
+    },
+    /// Download binlog files, for example for mysqlbinlog
+    Get {
+        #[command(flatten)]
+        location: LocationArgs,
+        /// Files to download [default: all]
+        #[arg(value_name = "FILE")]
+        files: Vec<String>,
+        /// Target directory; files that are already complete are skipped
+        #[arg(long, alias = "to", value_name = "DIR")]
+        output_dir: PathBuf,
+    },
+    /// Read the whole archive and report corruption, gaps and mixed histories
+    Verify {
+        #[command(flatten)]
+        location: LocationArgs,
+    },
+}
+
+/// Selects the archive.
+#[derive(Debug, Args)]
+pub(crate) struct LocationArgs {
+    /// Archive URL [default: archive.url of the configuration]
+    #[arg(long, value_name = "URL", env = "KINGBUS_ARCHIVE")]
+    url: Option<String>,
+    /// File of encryption keys [default: archive.key_file of the configuration, unless --url is given]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Configuration file [default: kingbus.toml in the current directory or in /etc/kingbus]
+    #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    stream: StreamArg,
+}
+
+impl LocationArgs {
+    fn open(&self) -> Result<Bucket, String> {
+        let given = match &self.url {
+            Some(_) if self.stream.other().is_some() => {
+                return Err(
+                    "With --url, omit --stream and end the URL with /streams/NAME-ID.".to_owned(),
+                );
+            }
+            Some(url) => config::Archive::at(url).map_err(|text| format!("--url: {text}"))?,
+            None => self.configured()?,
+        };
+        open(given, self.key_file.as_deref())
+    }
+
+    fn configured(&self) -> Result<config::Archive, String> {
+        let file = self.config.clone().unwrap_or_else(local_node::place);
+        let wrong = |text: String| format!("{}: {text}", file.display());
+        let text = user_input::read(&file)
+            .map_err(|error| wrong(format!("{error}. Pass --url or --config")))?;
+        let found = config::Archive::parse(&text).map_err(wrong)?;
+        let archive = found.ok_or_else(|| wrong("no [archive] section. Pass --url".to_owned()))?;
+        let Some(name) = self.stream.other() else {
+            return Ok(archive);
+        };
+        let data = config::Config::load(&file)
+            .map_err(|error| error.to_string())?
+            .data;
+        let id = copies::load(&data)?.registry.named(name).map(|(id, _)| id);
+        let unknown =
+            format!("There is no stream '{name}'. For a deleted one, pass its archive with --url.");
+        Ok(archive.of_stream(name, id.ok_or(unknown)?))
+    }
+}
+
+/// Opens the archive, with the keys from `--key-file` if given.
+pub(crate) fn open(mut given: config::Archive, key_file: Option<&Path>) -> Result<Bucket, String> {
+    if let Some(file) = key_file {
+        given.keys = config::Archive::keys_in(file).map_err(|text| format!("--key-file {text}"))?;
+    }
+    Bucket::open(&given)
+}
+
+/// Runs a command's future to completion on a new runtime.
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime
+        .map_err(|error| format!("Cannot start the runtime: {error}"))?
+        .block_on(work)
+}
+
+/// Returns the archive's files, including the archived part of the open file, and the problems that
+/// are detectable without reading them.
+pub(crate) async fn listed(
+    bucket: &Bucket,
+    oldest: Option<&RetainedStart>,
+) -> Result<(Inventory, Vec<String>), String> {
+    let contents = Manifests::default().update(bucket, usize::MAX).await?;
+    Ok((contents.all().clone(), contents.problems(oldest)))
+}
+
+/// Returns the newest manifest of a file. A running cluster may have replaced the parts of the open
+/// file while the earlier files were being read.
+async fn latest(
+    manifests: &mut Manifests,
+    bucket: &Bucket,
+    file: &Arc<Manifest>,
+) -> Result<Arc<Manifest>, String> {
+    if !file.is_partial() {
+        return Ok(file.clone());
+    }
+    let contents = manifests.update(bucket, usize::MAX).await?;
+    Ok(contents.all().get(&file.name).unwrap_or(file).clone())
+}
+
+impl ArchiveCommand {
+    pub(crate) fn run(self) -> Result<(), String> {
+        block_on(async {
+            match self {
+                ArchiveCommand::List { location } => list(&location.open()?).await,
+                ArchiveCommand::Get {
+                    location,
+                    files,
+                    output_dir,
+                } => get(&location.open()?, &files, &output_dir).await,
+                ArchiveCommand::Verify { location } => {
+                    match verify(&location.open()?, None, None).await? {
+                        (0, problems) if problems.is_empty() => Err(EMPTY.to_owned()),
+                        (files, problems) => verified(
+                            &format!("Verified {files} files; no problems found."),
+                            &problems,
+                        ),
+                    }
+                }
+            }
+        })
+    }
+}
+
+async fn list(bucket: &Bucket) -> Result<(), String> {
+    let (inventory, problems) = listed(bucket, None).await?;
+    let rows = inventory.files().iter().map(|file| {
+        [
+            match file.is_partial() {
+                true => format!("{} (open)", file.name),
+                false => file.name.clone(),
+            },
+            file.bytes.to_string(),
+            file.last_commit.clone().unwrap_or_default(),
+            file.gtids.to_string().replace('\n', ""),
+        ]
+    });
+    say(&match is_json() {
+        true => pretty(&json!(inventory.files())),
+        false => table(
+            ["FILE", "BYTES", "LAST COMMIT", "GTIDS"],
+            &rows.collect::<Vec<_>>(),
+        ),
+    })?;
+    problems.iter().for_each(|text| note(text));
+    Ok(())
+}
+
+async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String> {
+    let mut manifests = Manifests::default();
+    let contents = manifests.update(bucket, usize::MAX).await?;
+    let (inventory, problems) = (contents.all(), contents.problems(None));
+    let named = |name: &String| {
+        inventory.get(name).ok_or(format!(
+            "{name} is not archived. See `kingbus archive list`."
+        ))
+    };
+    let files: Vec<_> = match names {
+        [] if inventory.files().is_empty() => return Err(EMPTY.to_owned()),
+        [] if inventory.forks().next().is_some() => return Err(problems.join("\n")),
+        [] => inventory.files().iter().collect(),
+        names => names.iter().map(named).collect::<Result<_, _>>()?,
+    };
+    let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), None);
+    for file in &files {
+        let file = &latest(&mut manifests, bucket, file).await?;
+        if sha256(&to.join(&file.name), u64::MAX).is_ok_and(|there| there == file.sha256) {
+            progress.skip(file.bytes);
+            progress.say(&format!("{}: already downloaded", file.name))?;
+            continue;
+        }
+        let (mut download, mut new) = (
+            Download::with_digest(bucket, file)?,
+            NewFile::create(to, &file.name)?,
+        );
+        while let Some(block) = download.next().await? {
+            progress.add(&file.name, block.len());
+            new.write(&block)?;
+        }
+        progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
+        if !file.whole {
+            super::file_order::warn_of_offsets(&file.name);
+        }
+    }
+    super::file_order::explain(to)?;
+    // mysqlbinlog silently skips over a gap.
+    match names.is_empty() && !problems.is_empty() {
+        true => Err(problems.join("\n")),
+        false => {
+            json_only(&json!({ "files": Vec::from_iter(files.iter().map(|file| &file.name)) }))
+        }
+    }
+}
+
+/// Reads every archived file. Returns the file count and the problems found.
+pub(crate) async fn verify(
+    bucket: &Bucket,
+    oldest: Option<&RetainedStart>,
+    rate: Option<u64>,
+) -> Result<(usize, Vec<String>), String> {
+    let mut manifests = Manifests::default();
+    let contents = manifests.update(bucket, usize::MAX).await?;
+    let (files, mut problems) = (contents.all().files(), contents.problems(oldest));
+    let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), rate);
+    for file in files {
+        let file = &latest(&mut manifests, bucket, file).await?;
+        match check(bucket, file, &mut progress).await {
+            Ok(()) => progress.say(&format!("{} in the archive: OK", file.name))?,
+            Err(text) => problems.push(text),
+        }
+    }
+    Ok((files.len(), problems))
+}
+
+async fn check(
+    bucket: &Bucket,
+    file: &Arc<Manifest>,
+    progress: &mut Progress,
+) -> Result<(), String> {
+    let named = |text| format!("{} in the archive: {text}", file.name);
+    let (mut download, mut scanner) = (
+        Download::with_digest(bucket, file)?,
+        FileScanner::verifying(),
+    );
+    while let Some(block) = download.next().await? {
+        progress.add(&file.name, block.len());
+        scanner.take(&block).map_err(named)?;
+    }
+    Download::schemas(bucket, file).await?;
+    scanner
+        .finish(&file.gtids)
+        .and_then(|()| scanner.follows(&file.before))
+        .map_err(named)
+}

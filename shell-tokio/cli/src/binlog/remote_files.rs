@@ -1,0 +1,141 @@
+//! Lists and downloads binlog files through a node: first the archive's, then the node's own.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use kingbus_admin::v1::binlog::binlogs::Binlog;
+use kingbus_admin::v1::binlog::files::ArchivedFile;
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_source::number;
+
+use crate::client::{Client, encoded};
+
+/// One copy of a binlog file, on the node or in the archive.
+pub(crate) struct RemoteFile {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    pub(crate) before: GtidSet,
+    pub(crate) gtids: GtidSet,
+    /// GTIDs missing after this file.
+    pub(crate) gap: GtidSet,
+    /// The checksum from the manifest, or `None` for the node's own copy.
+    pub(crate) sha256: Option<String>,
+}
+
+impl RemoteFile {
+    /// Lists the node's files. The last one is still growing.
+    pub(crate) fn own(client: &Client) -> Result<Vec<RemoteFile>, String> {
+        let files: Vec<Binlog> = client.get("/v1/binlogs")?;
+        // A purge between the two requests may cover files in the list.
+        let mut had = client.get::<Status>("/status")?.purged;
+        files.iter().for_each(|file| had.subtract(&file.gtids));
+        let all = files.into_iter().map(
+            |Binlog {
+                 name, bytes, gtids, ..
+             }| {
+                let before = had.clone();
+                had.union(&gtids);
+                RemoteFile {
+                    name,
+                    bytes,
+                    before,
+                    gtids,
+                    gap: GtidSet::new(),
+                    sha256: None,
+                }
+            },
+        );
+        Ok(all.collect())
+    }
+
+    /// Lists the archived files.
+    pub(crate) fn archived(client: &Client) -> Result<Vec<RemoteFile>, String> {
+        let files: Vec<ArchivedFile> = client.get("/v1/archive/files")?;
+        let all = files.into_iter().map(
+            |ArchivedFile {
+                 name,
+                 bytes,
+                 sha256,
+                 before,
+                 gtids,
+                 gap,
+                 ..
+             }| {
+                RemoteFile {
+                    name,
+                    bytes,
+                    before,
+                    gtids,
+                    gap,
+                    sha256: Some(sha256),
+                }
+            },
+        );
+        Ok(all.collect())
+    }
+
+    /// Lists the archived files that precede the node's own.
+    pub(crate) fn older(client: &Client, own: &[RemoteFile]) -> Result<Vec<RemoteFile>, String> {
+        let Some(first) = own.first().filter(|first| !first.before.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let mut all = RemoteFile::archived(client)?;
+        all.retain(|file| {
+            number(&file.name) < number(&first.name) && first.before.contains_set(&file.gtids)
+        });
+        Ok(all)
+    }
+
+    /// Downloads the file, passing each block to `each`. Errors include the file name.
+    pub(crate) fn read(
+        &self,
+        client: &Client,
+        each: impl FnMut(&[u8]) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let directory = if self.sha256.is_some() {
+            "/v1/archive/files"
+        } else {
+            "/v1/binlogs"
+        };
+        let read = client.download(&format!("{directory}/{}", encoded(&self.name)), each);
+        read.map_err(|text| self.with_name(&text))
+    }
+
+    /// Whether a directory has this file. Another source's file may have the same name and size, but does not
+    /// start with the same bytes.
+    pub(crate) fn is_in(&self, directory: &Path, client: &Client) -> bool {
+        const COMPARED_BYTES: usize = 4_096;
+        let local = File::open(directory.join(&self.name)).ok();
+        let Some(local) =
+            local.filter(|file| file.metadata().is_ok_and(|it| it.len() == self.bytes))
+        else {
+            return false;
+        };
+        let (mut there, mut start) = (Vec::new(), Vec::new());
+        // An error ends the download.
+        let _ = self.read(client, |bytes| {
+            start.extend_from_slice(bytes);
+            if start.len() < COMPARED_BYTES {
+                Ok(())
+            } else {
+                Err(String::new())
+            }
+        });
+        local
+            .take(COMPARED_BYTES as u64)
+            .read_to_end(&mut there)
+            .is_ok()
+            && start.starts_with(&there)
+    }
+
+    pub(crate) fn with_name(&self, text: &str) -> String {
+        let place = if self.sha256.is_some() {
+            " in the archive"
+        } else {
+            ""
+        };
+        format!("{}{place}: {text}", self.name)
+    }
+}

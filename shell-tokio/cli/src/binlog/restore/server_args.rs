@@ -1,0 +1,136 @@
+//! Collects the two connections of a restore: from the command to the server, and from the server to
+//! a node.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use kingbus_admin::server::cross_site::is_loopback;
+use kingbus_admin::v1::binlog::restore_point::RestorePoint;
+use kingbus_api::dump::user_until;
+use kingbus_api::streams::{DEFAULT, login_name};
+use kingbus_failover::mysql::StoreAccount;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_platform::config::new_source::NewSource;
+use kingbus_platform::config::user_input;
+use kingbus_platform::secret::{Keys, Secret};
+
+use crate::client::node_args::NodeArgs;
+use crate::option_files::{prompt, secret};
+use crate::source::tls_args::TlsArgs;
+
+/// The longest password that `CHANGE REPLICATION SOURCE TO` accepts.
+const PASSWORD_BYTES_MAX: usize = 32;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Server to restore")]
+pub(super) struct ServerArgs {
+    /// Host of the MySQL server that holds the backup
+    #[arg(long, value_name = "HOST[:PORT]")]
+    host: String,
+    /// Its TCP port [default: 3306]
+    #[arg(long)]
+    port: Option<u16>,
+    /// An account on it that can manage replication
+    #[arg(long, default_value = "root")]
+    user: String,
+    /// File with that account's password [default: KINGBUS_RESTORE_PASSWORD, or a prompt]
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: TlsArgs,
+}
+
+impl ServerArgs {
+    /// Returns the server, with its secrets sealed by `keys`.
+    pub(super) fn definition(&self, keys: &Keys) -> Result<SourceDefinition, String> {
+        let given = secret(
+            self.password_file.as_ref(),
+            "--password-file",
+            "KINGBUS_RESTORE_PASSWORD",
+        )?;
+        let password = match given {
+            Some(password) => password,
+            None => prompt(&format!("Password of {} on {}", self.user, self.host))?
+                .unwrap_or(Secret::new("")),
+        };
+        let server = NewSource {
+            host: Some(self.host.clone()),
+            port: self.port,
+            user: Some(self.user.clone()),
+            password: Some(password.reveal().to_owned()),
+            ..self.tls.settings()?
+        };
+        server.apply(None, keys)
+    }
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Replication from the node")]
+pub(super) struct ChannelArgs {
+    /// The node's MySQL port, as the server reaches it [default: on the host of --admin]
+    #[arg(long = "node", value_name = "HOST[:PORT]")]
+    address: Option<String>,
+    /// A replication account of the node [default: its replicas.user]
+    #[arg(long, value_name = "NAME")]
+    replication_user: Option<String>,
+    /// File with that account's password [default: KINGBUS_REPLICAS_PASSWORD, that of the local
+    /// configuration, or a prompt]
+    #[arg(long, value_name = "FILE")]
+    replication_password_file: Option<PathBuf>,
+}
+
+impl ChannelArgs {
+    /// Returns how the server logs in to the node. `local` is this machine's address as the server
+    /// sees it.
+    pub(super) fn account(
+        &self,
+        (node, admin_address): (&NodeArgs, &str),
+        point: &RestorePoint,
+        local: IpAddr,
+    ) -> Result<StoreAccount, String> {
+        let (host, port) = match &self.address {
+            Some(address) => {
+                let (host, port) =
+                    user_input::host(address).map_err(|text| format!("--node: {text}"))?;
+                (host, port.unwrap_or(point.port))
+            }
+            None if is_loopback(admin_address) => (local.to_string(), point.port),
+            None => (user_input::host(admin_address)?.0, point.port),
+        };
+        let stream = node.stream.other().unwrap_or(DEFAULT);
+        let user = &login_name(
+            self.replication_user.as_ref().unwrap_or(&point.user),
+            stream,
+        );
+        let (option, variable) = ("--replication-password-file", "KINGBUS_REPLICAS_PASSWORD");
+        let configured = || {
+            let replicas = node.cluster.local_config()?.replicas;
+            (login_name(&replicas.user, stream) == *user).then_some(replicas.password)
+        };
+        let given = secret(self.replication_password_file.as_ref(), option, variable)?;
+        let password = match given.or_else(configured) {
+            Some(password) => Some(password),
+            None => prompt(&format!("Password of {user} on the node"))?,
+        };
+        let password = password.ok_or(format!(
+            "The password of the node's account {user} is needed. Give {option}, or set {variable}."
+        ))?;
+        if password.reveal().len() > PASSWORD_BYTES_MAX {
+            return Err(format!(
+                "MySQL cannot replicate with a password of over {PASSWORD_BYTES_MAX} bytes. Create another \
+                 account with `kingbus users add`, and pass it with --replication-user."
+            ));
+        }
+        Ok(StoreAccount {
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port,
+            user: user_until(
+                user,
+                point.last.as_ref().map(|last| last.scn).unwrap_or_default(),
+            ),
+            password: password.reveal().to_owned(),
+            compression: None,
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! Asks a node for the target of a restore, and for the binlog that leads to it.
+
+use kingbus_admin::v1::binlog::restore_point::RestorePoint;
+use kingbus_api::input::position::Position;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_archive::FileScanner;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_restore::Target;
+use kingbus_source::Release;
+
+use crate::binlog::find::{locate, position_text};
+use crate::binlog::remote_files::RemoteFile;
+use crate::client::{Client, encoded};
+use crate::status::fetch_status;
+
+/// Returns the point just before a position.
+pub(crate) fn before(client: &Client, position: &Position) -> Result<RestorePoint, Refusal> {
+    point(client, "before", position)
+}
+
+/// Returns the point just after a transaction.
+pub(super) fn through(client: &Client, position: &Position) -> Result<RestorePoint, Refusal> {
+    point(client, "through", position)
+}
+
+fn point(client: &Client, side: &str, position: &Position) -> Result<RestorePoint, Refusal> {
+    client.get(&format!(
+        "/v1/restore-point?{side}={}",
+        encoded(&position_text(position))
+    ))
+}
+
+/// Lists the files with transactions that a server is missing, oldest first. The archive is asked
+/// only if it is needed.
+pub(super) fn files_after(client: &Client, executed: &GtidSet) -> Result<Vec<RemoteFile>, String> {
+    let mut files = RemoteFile::own(client)?;
+    if files
+        .first()
+        .is_some_and(|first| !executed.contains_set(&first.before))
+    {
+        files.splice(..0, RemoteFile::older(client, &files)?);
+    }
+    files.retain(|file| !executed.contains_set(&file.gtids));
+    Ok(files)
+}
+
+/// Describes the way to a point for a server that has `executed`.
+pub(super) fn target(
+    client: &Client,
+    point: &RestorePoint,
+    executed: &GtidSet,
+) -> Result<Target, String> {
+    let files = files_after(client, executed)?;
+    let mut available = GtidSet::new();
+    files.iter().for_each(|file| available.union(&file.gtids));
+    let needed = point.executed.intersection(&available).minus(executed);
+    let last_file = files.iter().rfind(|file| file.gtids.intersects(&needed));
+    let mut server_ids: Vec<u32> = point.last.iter().map(|last| last.server_id).collect();
+    let mut firsts: Vec<Gtid> = needed
+        .ranges()
+        .map(|(tsid, gno, _)| Gtid { tsid, gno })
+        .collect();
+    firsts.dedup_by_key(|gtid| gtid.tsid.uuid);
+    for gtid in firsts {
+        match locate(client, &Position::Gtid(gtid)) {
+            Ok(first) => server_ids.push(first.server_id),
+            Err(refusal) if refusal.code == ErrorCode::Purged => {
+                available.subtract(&GtidSet::of(gtid))
+            }
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    server_ids.sort_unstable();
+    Ok(Target {
+        expected: point.executed.clone(),
+        known: fetch_status(client)?.status.executed,
+        available,
+        server_ids,
+        release: last_file.map(|file| release_of(client, file)).transpose()?,
+    })
+}
+
+/// Reads the version of the server that wrote a file from its first event.
+fn release_of(client: &Client, file: &RemoteFile) -> Result<Release, String> {
+    let mut scanner = FileScanner::default();
+    let read = file.read(client, |bytes| {
+        scanner.take(bytes)?;
+        // An error ends the download.
+        scanner
+            .format
+            .as_ref()
+            .map_or(Ok(()), |_| Err(String::new()))
+    });
+    match scanner.format {
+        Some(format) => Ok(Release::of(&format.server_version)),
+        None => Err(read
+            .err()
+            .unwrap_or_else(|| file.with_name("the file is empty"))),
+    }
+}
+
+/// Explains a time that does not divide the binlog cleanly, with both readings.
+pub(super) fn ambiguity(point: &RestorePoint) -> Option<String> {
+    let next = point.next.as_ref()?;
+    let (first, last) = (next.gtid, next.last_earlier?);
+    Some(format!(
+        "The time is ambiguous, because commit times are out of order.\n\
+         To apply nothing from that time on:  kingbus restore --before {first}\n\
+         To apply everything before it:       kingbus restore --through {last}"
+    ))
+}

@@ -1,0 +1,124 @@
+//! Implements `kingbus verify`, which reads all binlog on a node and in its archive and reports
+//! problems.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use kingbus_admin::v1::binlog::files::ArchiveStatus;
+use kingbus_api::input::size;
+use kingbus_archive::FileScanner;
+use kingbus_archive_storage::Bucket;
+use kingbus_platform::config::Config;
+use kingbus_platform::secret::hex;
+use sha2::{Digest, Sha256};
+
+use super::archive::{self, block_on};
+use super::remote_files::RemoteFile;
+use crate::client::Client;
+use crate::client::node_args::NodeArgs;
+use crate::offline::inspect_log;
+use crate::terminal::output;
+use crate::terminal::progress::Progress;
+
+/// Default read rate from a running node, in bytes per second.
+const ONLINE_BYTES_S: u64 = 50_000_000;
+
+/// At a lower rate the node would consider the client dead.
+const BYTES_S_MIN: u64 = 100_000;
+
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Read the data directory of a stopped node
+    #[arg(long)]
+    offline: bool,
+    /// Maximum bytes per second, such as 200MB [default: 50MB, or unlimited with --offline]
+    #[arg(long, value_name = "SIZE")]
+    rate: Option<String>,
+    /// Skip the archive
+    #[arg(long)]
+    no_archive: bool,
+}
+
+impl VerifyArgs {
+    pub(crate) fn run(&self) -> Result<(), String> {
+        let rate = self.rate.as_ref().map(|text| {
+            match size::parse_rate(text).map_err(|error| format!("--rate: {error}"))? {
+                rate @ BYTES_S_MIN.. => Ok(rate),
+                _ => Err(format!("--rate: `{text}` must be at least 100kB")),
+            }
+        });
+        let wrong = match (self.offline, rate.transpose()?) {
+            (true, rate) => self.offline(rate)?,
+            (false, rate) => self.online(rate.unwrap_or(ONLINE_BYTES_S))?,
+        };
+        output::verified("No corruption or gaps found.", &wrong)
+    }
+
+    fn offline(&self, rate: Option<u64>) -> Result<Vec<String>, String> {
+        let config =
+            Config::load(&self.node.cluster.config()).map_err(|error| error.to_string())?;
+        let (mut wrong, oldest) = inspect_log::inspect(&config, &self.node.stream, rate)?;
+        let config = self.node.stream.config(&config)?;
+        if let Some(given) = config.archive.filter(|_| !self.no_archive) {
+            let found = block_on(async {
+                archive::verify(&Bucket::open(&given)?, oldest.as_ref(), rate).await
+            });
+            wrong.extend(found.map_or_else(|text| vec![text], |(_, wrong)| wrong));
+        }
+        Ok(wrong)
+    }
+
+    /// Verifies through a running node, which locates each byte by its index and checks the
+    /// enclosing record.
+    fn online(&self, rate: u64) -> Result<Vec<String>, String> {
+        let client = self.node.client()?;
+        let (own, mut archived, mut wrong) = (RemoteFile::own(&client)?, Vec::new(), Vec::new());
+        if !self.no_archive {
+            archived = RemoteFile::archived(&client)
+                .map_err(|text| wrong.push(text))
+                .unwrap_or_default();
+            wrong.extend(client.get::<ArchiveStatus>("/v1/archive")?.flaws);
+        }
+        let mut progress = Progress::new(
+            own.iter().chain(&archived).map(|file| file.bytes).sum(),
+            Some(rate),
+        );
+        let mut seen = BTreeMap::new();
+        for (file, nth) in own.iter().chain(&archived).zip(1..) {
+            match check(&client, file, nth == own.len(), &mut progress) {
+                Err(text) => wrong.push(text),
+                Ok(Some(sha256)) if *seen.entry(&file.name).or_insert(sha256.clone()) != sha256 => {
+                    wrong.push(file.with_name("differs from the node's copy"));
+                }
+                Ok(_) => progress.say(&file.with_name("OK"))?,
+            }
+        }
+        Ok(wrong)
+    }
+}
+
+/// Verifies a file. Returns its SHA-256 if it is closed and has no holes.
+fn check(
+    client: &Client,
+    file: &RemoteFile,
+    grows: bool,
+    progress: &mut Progress,
+) -> Result<Option<String>, String> {
+    let (mut survey, mut digest) = (FileScanner::verifying(), Sha256::new());
+    file.read(client, |bytes| {
+        progress.add(&file.name, bytes.len());
+        digest.update(bytes);
+        survey.take(bytes)
+    })?;
+    let mut said = file.gtids.clone();
+    if grows {
+        said.union(&survey.gtids);
+    }
+    let right = survey
+        .finish(&said)
+        .and_then(|()| survey.follows(&file.before));
+    right.map_err(|text| file.with_name(&text))?;
+    Ok((!grows && survey.is_whole()).then(|| hex(&digest.finalize())))
+}

@@ -1,0 +1,132 @@
+//! Implements `kingbus consumers`.
+
+use clap::Subcommand;
+use kingbus_api::input::position::Position;
+use kingbus_api::status::ConsumerStatus;
+use kingbus_platform::config::units::span;
+use kingbus_platform::os::timestamp;
+use serde_json::json;
+
+use crate::binlog::find::locate;
+use crate::client::node_args::NodeArgs;
+use crate::client::{Method, encoded};
+use crate::status::text::table;
+use crate::terminal::output::{done, message, response};
+
+const PATH: &str = "/v1/consumers";
+
+#[derive(Debug, Subcommand)]
+pub enum ConsumersCommand {
+    /// List the consumers, with their position and lag in transactions
+    List(NodeArgs),
+    /// Store a consumer's position. The binlog after it is retained
+    Set {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Name of the consumer
+        name: String,
+        /// SCN or GTID of the last transaction that it has processed
+        #[arg(value_name = "POSITION")]
+        scn: String,
+    },
+    /// Add tables to the stream of a consumer or sink, or send their rows again, while it continues
+    Snapshot {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Name of the consumer or sink
+        name: String,
+        /// Tables, such as 'shop.orders,crm.*'
+        #[arg(long, value_name = "PATTERNS", required_unless_present = "cancel")]
+        tables: Option<String>,
+        /// The first primary key to read, or its first columns
+        #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+        from: Option<String>,
+        /// The last primary key to read, or its first columns
+        #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+        to: Option<String>,
+        /// Abandon the consumer's running and pending snapshots
+        #[arg(long, conflicts_with_all = ["tables", "from", "to"])]
+        cancel: bool,
+    },
+    /// Remove a consumer, and stop retaining binlog for it
+    Remove {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Name of the consumer
+        name: String,
+    },
+}
+
+impl ConsumersCommand {
+    /// Runs the command. The error is a message for the user.
+    pub fn run(self) -> Result<(), String> {
+        match self {
+            ConsumersCommand::List(node) => response(
+                node.client()?.ask(Method::Get, PATH)?,
+                |all: Vec<ConsumerStatus>| {
+                    let rows = all.into_iter().map(|one| {
+                        let updated = one
+                            .silent_s
+                            .map_or_else(String::new, |s| format!("{} ago", span(s)));
+                        [
+                            one.name,
+                            one.scn.to_string(),
+                            one.behind.to_string(),
+                            updated,
+                            one.snapshot.unwrap_or_default(),
+                        ]
+                    });
+                    table(
+                        ["CONSUMER", "SCN", "LAG", "UPDATED", "SNAPSHOT"],
+                        &rows.collect::<Vec<_>>(),
+                    )
+                },
+            ),
+            ConsumersCommand::Set { node, name, scn } => {
+                let path = format!("{PATH}/{}", encoded(&name));
+                let client = node.client()?;
+                let scn = match Position::parse(&scn, &timestamp::clock())? {
+                    Position::Scn(scn) => scn.0,
+                    last @ (Position::Gtid(_) | Position::Gtids(_) | Position::Latest) => {
+                        locate(&client, &last)?.scn.0
+                    }
+                    next @ (Position::Earliest | Position::Time(_) | Position::File { .. }) => {
+                        locate(&client, &next)?.scn.0.saturating_sub(1)
+                    }
+                };
+                client.ask(Method::Put(json!({ "scn": scn })), &path)?;
+                done(
+                    &format!("Consumer '{name}' is at SCN {scn}."),
+                    json!({ "consumer": name, "scn": scn }),
+                )
+            }
+            ConsumersCommand::Snapshot {
+                node,
+                name,
+                tables,
+                from,
+                to,
+                cancel,
+            } => {
+                let (method, text) = match cancel {
+                    true => (
+                        Method::Delete,
+                        "Cancelled the snapshots. Their tables may be incomplete.",
+                    ),
+                    false => (
+                        Method::Post(json!({ "tables": tables, "from": from, "to": to })),
+                        "Requested the snapshot. `kingbus consumers` shows its progress.",
+                    ),
+                };
+                node.client()?
+                    .ask(method, &format!("{PATH}/{}/snapshot", encoded(&name)))?;
+                message(text)
+            }
+            ConsumersCommand::Remove { node, name } => {
+                let path = format!("{PATH}/{}", encoded(&name));
+                node.client()?.ask(Method::Delete, &path)?;
+                message(&format!("Removed consumer '{name}'."))
+            }
+        }
+    }
+}

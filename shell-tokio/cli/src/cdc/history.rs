@@ -1,0 +1,180 @@
+//! Implements `kingbus history` and `kingbus row-index`.
+
+use clap::{Args, Subcommand};
+use kingbus_admin::v1::cdc::inspection::RowIndexStatus;
+use kingbus_api::inspection::{RowChange, RowHistory, RowState, Values};
+use kingbus_base::text::printable;
+use kingbus_platform::config::units::bytes;
+use serde_json::json;
+
+use crate::client::node_args::NodeArgs;
+use crate::client::{Method, note, with_query};
+use crate::terminal::output::{is_json, message, response, show};
+
+const INDEX: &str = "/v1/row-index";
+
+/// A longer value of a change is cut, except with `--json`.
+const VALUE_CHARS_MAX: usize = 200;
+
+#[derive(Debug, Args)]
+pub(crate) struct HistoryArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// The table
+    #[arg(value_name = "DATABASE.TABLE")]
+    table: String,
+    /// The primary key: 7, or 7,abc, or id=7,code=abc, or JSON
+    #[arg(allow_negative_numbers = true)]
+    key: String,
+    /// Start at this time or position; earliest includes the archive [default: the node's oldest binlog]
+    #[arg(long, value_name = "POSITION")]
+    since: Option<String>,
+    /// Stop before this time, or after this SCN or GTID [default: latest]
+    #[arg(long, value_name = "POSITION")]
+    until: Option<String>,
+    /// Show the row as it was at this time, or after this SCN or GTID
+    #[arg(long, alias = "at", value_name = "POSITION")]
+    as_of: Option<String>,
+    /// Scan the binlog even if the row index has the table
+    #[arg(long)]
+    scan: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum RowIndexCommand {
+    /// Show the indexed tables, and the size and lag of this node's index
+    Show(NodeArgs),
+    /// Choose the tables to index. Every node then rebuilds its index
+    Set {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Tables, such as 'shop.*,!shop.log'
+        #[arg(value_name = "PATTERNS")]
+        tables: String,
+    },
+    /// Delete the index on all nodes
+    Unset(NodeArgs),
+}
+
+impl HistoryArgs {
+    pub(crate) fn run(self) -> Result<(), String> {
+        let query = [
+            ("table", Some(self.table)),
+            ("key", Some(self.key)),
+            ("since", self.since),
+            ("until", self.until),
+            ("as_of", self.as_of),
+            ("scan", Some(self.scan.to_string())),
+        ];
+        // A generic JSON value would round long numbers.
+        let mut body = Vec::new();
+        self.node
+            .client()?
+            .download(&with_query("/v1/row-history", &query), |bytes| {
+                body.extend_from_slice(bytes);
+                Ok(())
+            })?;
+        let history: RowHistory = serde_json::from_slice(&body)
+            .map_err(|error| format!("cannot parse the response: {error}"))?;
+        if history.truncated {
+            note(
+                "warning: the history is too long, and some of it is left out. Narrow it with --until",
+            );
+        }
+        let nothing = format!(
+            "No change of this row is in the binlog from SCN {} on. Table and key must match exactly, \
+             including case. --since earliest also searches the archive.",
+            history.first_scn
+        );
+        match history.as_of {
+            _ if is_json() => show(&format!("{}\n", String::from_utf8_lossy(&body))),
+            Some(RowState { exists: None, .. }) => {
+                Err("The searched binlog does not show the row at that time. \
+                 If it has not changed since, read it from the table."
+                    .to_owned())
+            }
+            Some(RowState { row, uncertain, .. }) => {
+                if uncertain {
+                    note(
+                        "warning: the row may have differed, because of DDL, a statement-format write, \
+                         a partial row image or an unlogged cascade",
+                    );
+                }
+                let line =
+                    |(name, value)| printable(&format!("{name} = {value}")).into_owned() + "\n";
+                show(
+                    &row.map_or("The row did not exist at that time.\n".to_owned(), |row| {
+                        row.into_iter().map(line).collect()
+                    }),
+                )
+            }
+            None => {
+                show(&history.changes.iter().map(change).collect::<String>())?;
+                if history.changes.iter().all(|change| change.key.is_none()) {
+                    message(&nothing)
+                } else {
+                    Ok(())
+                }
+            }
+        }
+    }
+}
+
+fn change(change: &RowChange) -> String {
+    let columns = change.columns.iter().map(|name| {
+        let value = |row: &Values| match row.get(name).map(|value| value.get()) {
+            Some(text) if text.chars().count() > VALUE_CHARS_MAX => {
+                format!("{text:.VALUE_CHARS_MAX$}...")
+            }
+            text => text.unwrap_or("(not logged)").to_owned(),
+        };
+        format!(
+            "{name}: {}",
+            change
+                .before
+                .iter()
+                .chain(&change.after)
+                .map(value)
+                .collect::<Vec<_>>()
+                .join(" -> ")
+        )
+    });
+    let lines: String = columns
+        .chain(change.text.clone())
+        .map(|line| format!("    {}\n", printable(&line)))
+        .collect();
+    format!("{}  {}  {}\n{lines}", change.at, change.gtid, change.op)
+}
+
+impl RowIndexCommand {
+    pub fn run(self) -> Result<(), String> {
+        match self {
+            RowIndexCommand::Show(node) => response(
+                node.client()?.ask(Method::Get, INDEX)?,
+                |index: RowIndexStatus| {
+                    let Some(tables) = index.tables else {
+                        return "No table is indexed.\n".to_owned();
+                    };
+                    let state = format!(
+                        "{} transactions indexed, {} to go, {}",
+                        index.transactions,
+                        index.lag_transactions,
+                        bytes(index.bytes)
+                    );
+                    format!("{}: {}\n", printable(&tables), index.error.unwrap_or(state))
+                },
+            ),
+            RowIndexCommand::Set { node, tables } => {
+                node.client()?
+                    .ask(Method::Put(json!({ "tables": tables })), INDEX)?;
+                message(
+                    "The nodes build the index in the background. `kingbus row-index` shows the progress.",
+                )
+            }
+            RowIndexCommand::Unset(node) => {
+                node.client()?.ask(Method::Delete, INDEX)?;
+                message("Removed the row index.")
+            }
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Implements `kingbus query-server`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use kingbus_api::cdc::{QueryServerHealth, QueryServerStatus};
+use kingbus_base::text::printable;
+use kingbus_platform::config::units::span;
+use serde_json::json;
+
+use crate::client::node_args::NodeArgs;
+use crate::client::{Method, note};
+use crate::option_files::{optional_text, secret};
+use crate::source::tls_args::TlsArgs;
+use crate::terminal::output::{message, response};
+
+const PATH: &str = "/v1/query-server";
+
+#[derive(Debug, Subcommand)]
+pub enum QueryServerCommand {
+    /// Show the query server with its health and lag
+    Show(NodeArgs),
+    /// Log in to a server, and make it the query server
+    Set(Box<SetArgs>),
+    /// Remove the query server
+    Unset(NodeArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct SetArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Host name or IP address, preferably of a replica
+    #[arg(long, required_unless_present = "source")]
+    host: Option<String>,
+    /// TCP port [default: 3306]
+    #[arg(long)]
+    port: Option<u16>,
+    /// Use whichever server is the source, with the source's TLS settings
+    #[arg(long, conflicts_with_all = ["host", "port"])]
+    source: bool,
+    /// A read-only account with SELECT and REPLICATION CLIENT
+    #[arg(long)]
+    user: String,
+    /// File containing the password; or set KINGBUS_QUERY_PASSWORD
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: TlsArgs,
+    /// File with the server's RSA public key, which encrypts the password without TLS
+    #[arg(long, value_name = "FILE")]
+    public_key: Option<PathBuf>,
+}
+
+impl QueryServerCommand {
+    pub fn run(self) -> Result<(), String> {
+        match self {
+            QueryServerCommand::Show(node) => response(
+                node.client()?.ask(Method::Get, PATH)?,
+                |server: Option<_>| {
+                    server
+                        .as_ref()
+                        .map_or("No query server is configured.".to_owned(), describe)
+                        + "\n"
+                },
+            ),
+            QueryServerCommand::Set(set) => set.run(),
+            QueryServerCommand::Unset(node) => {
+                node.client()?.ask(Method::Delete, PATH)?;
+                message("Removed the query server.")
+            }
+        }
+    }
+}
+
+impl SetArgs {
+    fn run(&self) -> Result<(), String> {
+        let password = secret(
+            self.password_file.as_ref(),
+            "--password-file",
+            "KINGBUS_QUERY_PASSWORD",
+        )?;
+        let password = password.ok_or(
+            "a password is required. Use --password-file FILE, or set KINGBUS_QUERY_PASSWORD",
+        )?;
+        let tls = self.tls.settings()?;
+        let body = json!({
+            "source": self.source,
+            "host": self.host,
+            "port": self.port,
+            "user": self.user,
+            "password": password.reveal(),
+            "ssl_mode": tls.ssl_mode,
+            "ssl_ca": tls.ssl_ca,
+            "ssl_cert": tls.ssl_cert,
+            "ssl_key": tls.ssl_key,
+            "public_key": optional_text(&self.public_key, "--public-key")?,
+            "get_public_key": tls.get_public_key,
+        });
+        let answer = self.node.client()?.ask(Method::Put(body), PATH)?;
+        if let Some(warning) = answer["warning"].as_str() {
+            note(&format!("warning: {}", printable(warning)));
+        }
+        message("Set the query server. `kingbus query-server` shows its health and lag.")
+    }
+}
+
+pub(crate) fn describe(server: &QueryServerStatus) -> String {
+    let health = match &server.health {
+        None => "not checked yet".to_owned(),
+        Some(QueryServerHealth {
+            error: Some(text), ..
+        }) => text.clone(),
+        Some(QueryServerHealth {
+            lag_transactions: 0,
+            ..
+        }) => "healthy, no lag".to_owned(),
+        Some(health) => format!(
+            "lag {} ({} transactions)",
+            span(health.lag_ms / 1_000),
+            health.lag_transactions
+        ),
+    };
+    let role = if server.follows_source {
+        " (the current source)"
+    } else {
+        ""
+    };
+    printable(&format!(
+        "{}@{}{role}: {health}",
+        server.user,
+        server.address.as_deref().unwrap_or("none")
+    ))
+    .into_owned()
+}

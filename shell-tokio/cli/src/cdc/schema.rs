@@ -1,0 +1,106 @@
+//! Implements `kingbus schema`.
+
+use clap::Subcommand;
+use kingbus_api::schema::{ColumnDescription, KnownTable, NameOrigin, SchemaStatus};
+use serde_json::json;
+
+use crate::binlog::listings;
+use crate::client::Method;
+use crate::client::node_args::NodeArgs;
+use crate::status::text::table;
+use crate::terminal::output::{message, response};
+
+const PATH: &str = "/v1/schema";
+
+#[derive(Debug, Subcommand)]
+pub enum SchemaCommand {
+    /// List the tracked tables, with their columns and types
+    Show(NodeArgs),
+    /// Read the source's table definitions now, and resume tracking if it was stopped
+    #[command(alias = "read")]
+    Snapshot(NodeArgs),
+    /// Delete the schema history, and stop tracking until the next snapshot
+    #[command(alias = "forget")]
+    Remove(NodeArgs),
+}
+
+impl SchemaCommand {
+    /// Runs the command. The error is a message for the user.
+    pub fn run(self) -> Result<(), String> {
+        match self {
+            SchemaCommand::Show(node) => response(node.client()?.ask(Method::Get, PATH)?, tables),
+            SchemaCommand::Snapshot(node) => {
+                message(&listings::run_operation(&node.client()?, PATH, json!({}))?)
+            }
+            SchemaCommand::Remove(node) => {
+                node.client()?.ask(Method::Delete, PATH)?;
+                message(
+                    "Removed the schema history. Column names come only from the binlog until the next \
+                     `kingbus schema snapshot`.",
+                )
+            }
+        }
+    }
+}
+
+fn tables(all: Vec<KnownTable>) -> String {
+    let rows = all.into_iter().map(|one| {
+        let typed = |column: &ColumnDescription| match &column.column_type {
+            Some(column_type) => format!("{} {column_type}", column.name),
+            None => column.name.clone(),
+        };
+        let columns = match &one.definition {
+            Some(known) => known
+                .columns
+                .iter()
+                .map(typed)
+                .collect::<Vec<_>>()
+                .join(", "),
+            None if one.columns.is_empty() => "(unknown; see `kingbus status`)".to_owned(),
+            // An older node reports only names.
+            None => one.columns.join(", "),
+        };
+        [format!("{}.{}", one.database, one.table), columns]
+    });
+    table(["TABLE", "COLUMNS"], &rows.collect::<Vec<_>>())
+}
+
+/// Formats the `schema` lines of `kingbus status`.
+pub(crate) fn status_lines(status: &SchemaStatus) -> Vec<String> {
+    let report = &status.report;
+    let origin = match status.names {
+        NameOrigin::Binlog => "column names come from the binlog",
+        NameOrigin::History => "column names come from the schema history",
+        NameOrigin::Unknown => "the origin of column names is unknown",
+        NameOrigin::None => "the change stream has no column names",
+    };
+    let mut lines = vec![match report.tables {
+        _ if status.stopped => format!("{origin}; tracking is off until `kingbus schema snapshot`"),
+        Some(tables) => format!(
+            "{origin}; tables: {tables}, unknown: {}",
+            report.unknown_tables
+        ),
+        None => origin.to_owned(),
+    }];
+    lines.extend(
+        report
+            .error
+            .iter()
+            .map(|error| format!("cannot read table definitions: {error}")),
+    );
+    lines.extend(report.grant.iter().map(|grant| {
+        format!("to let kingbus see all table definitions, run on the source: {grant};")
+    }));
+    if report.unlogged_cascades > 0 {
+        let named = &report.unlogged_cascade_tables;
+        let more = match report.unlogged_cascades.saturating_sub(named.len() as u64) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        lines.push(format!(
+            "the source does not log foreign key cascades, so the change stream misses them in {}{more}",
+            named.join(", ")
+        ));
+    }
+    lines
+}

@@ -1,0 +1,56 @@
+//! Repeats a request that was refused only because an election is in progress.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+
+use super::{Client, Method};
+use crate::terminal::progress;
+
+/// How long a command waits for a leader. An election takes about a second.
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The first pause between two attempts. It doubles up to the maximum.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// Calls `attempt` until it is no longer refused for lack of a leader, or the time is up.
+    ///
+    /// A request that was refused with `no_leader` or `not_leader` has had no effect. One that timed
+    /// out may have, so it is never repeated.
+    pub(crate) fn with_leader<T>(
+        &self,
+        attempt: impl Fn() -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let needs_leader =
+            |refusal: &Refusal| matches!(refusal.code, ErrorCode::NoLeader | ErrorCode::NotLeader);
+        let mut result = attempt();
+        let (deadline, mut pause) = (Instant::now() + self.leader_timeout, PAUSE_MIN);
+        while result.as_ref().is_err_and(needs_leader) && Instant::now() < deadline {
+            progress::show("Waiting for a leader to be elected");
+            sleep(pause);
+            progress::show("");
+            pause = PAUSE_MAX.min(2 * pause);
+            // Each refused attempt is an event in the timeline, so wait for a leader first.
+            if !self.reports_no_leader() {
+                result = attempt();
+            }
+        }
+        result.map_err(|mut refusal| {
+            if refusal.code == ErrorCode::NoLeader {
+                refusal.text = format!(
+                    "no leader accepted the request within {} s. Check for quorum with `kingbus status`",
+                    self.leader_timeout.as_secs()
+                );
+            }
+            refusal
+        })
+    }
+
+    fn reports_no_leader(&self) -> bool {
+        let status = self.call_once(&Method::Get, "/status");
+        status.is_ok_and(|status| status["leader"].is_null())
+    }
+}

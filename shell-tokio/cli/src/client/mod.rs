@@ -1,0 +1,513 @@
+//! The HTTP client that the command line uses to talk to a node's admin port.
+
+mod election;
+pub(crate) mod local_node;
+pub(crate) mod node_args;
+
+use std::error::Error as StdError;
+use std::io::{self, Write};
+use std::sync::Once;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kingbus_admin::server::auth::USER_HEADER;
+use kingbus_admin::server::{cross_site, dispatch};
+use kingbus_admin::v1::cdc::changes::EVENT_STREAM;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_platform::os::http_error;
+use kingbus_platform::secret::Secret;
+use kingbus_platform::tls::{self, Authority};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
+use reqwest::redirect::Policy;
+use reqwest::{Certificate, Error, Request, Response, Url};
+use rustls::pki_types::ServerName;
+use rustls::{CertificateError, Error as TlsError};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::net::lookup_host;
+use tokio::runtime::Runtime;
+
+/// Request timeout. Changing the source has to wait for a quorum.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Timeout of requests for which the node may have to read the archive.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A node whose stream is silent is probed this often, and has this long to answer.
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Maximum response size. The largest response is the list of all files.
+const ANSWER_BYTES_MAX: usize = 256 << 20;
+
+/// A name present in every certificate issued by the cluster's own CA.
+const ANY_NODE: &str = "localhost";
+
+const JSON: &str = "application/json";
+
+/// A blocking client for one node's admin port. It must not be used from async code.
+pub(crate) struct Client {
+    stream: Option<String>,
+    address: String,
+    /// The server name used for TLS.
+    tls_name: String,
+    encryption: Encryption,
+    token: Option<Secret>,
+    /// Why no token could be loaded.
+    token_error: Option<String>,
+    /// How long a request waits for an election.
+    leader_timeout: Duration,
+    http: reqwest::Client,
+    runtime: Runtime,
+}
+
+/// Whether requests to a node use TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encryption {
+    /// Plain HTTP, as in version 0.1.
+    Never,
+    /// TLS, unless the node does not support it.
+    IfPossible,
+    /// TLS, or the request fails.
+    Always,
+}
+
+/// A resolver that always resolves this address, regardless of the request's host name.
+#[derive(Debug)]
+struct FixedResolver(String);
+
+impl Resolve for FixedResolver {
+    fn resolve(&self, _: Name) -> Resolving {
+        // reqwest replaces port 0 by the default port of the scheme.
+        let at = match self.0.rsplit_once(':') {
+            Some((_, port)) if !port.contains(']') => self.0.clone(),
+            Some(_) | None => format!("{}:0", self.0),
+        };
+        Box::pin(async { Ok(Box::new(lookup_host(at).await?) as Addrs) })
+    }
+}
+
+/// The HTTP method of a request, which also determines its timeout.
+pub(crate) enum Method {
+    Get,
+    /// A GET that may take a long time.
+    Search,
+    /// A streaming GET without a timeout.
+    Follow,
+    /// A GET of server-sent events, after the one with this ID.
+    Events(Option<String>),
+    Put(Value),
+    Patch(Value),
+    Post(Value),
+    Delete,
+}
+
+impl Client {
+    /// Creates a client that connects to `at` and addresses the node as `address`, which is either
+    /// the same or a host name. If `ca` (PEM) is given, the node's certificate must be issued by one
+    /// of its CAs.
+    pub(crate) fn new(
+        address: String,
+        at: String,
+        encryption: Encryption,
+        ca: Option<&str>,
+        token: Option<Secret>,
+        token_error: Option<String>,
+    ) -> Result<Client, String> {
+        let authorities = ca.map(tls::certificates).transpose();
+        let authorities = authorities.map_err(|text| format!("--ca {text}"))?;
+        let all = authorities.as_ref();
+        let is_cluster = all.is_some_and(|all| all.iter().all(Authority::is));
+        // The node's address is not necessarily a valid certificate name.
+        let is_name = ServerName::try_from(cross_site::name(&address)).is_ok();
+        let builder = reqwest::Client::builder()
+            // Requests may contain passwords, so they go directly to the node.
+            .no_proxy()
+            .redirect(Policy::none())
+            .http1_only()
+            // The runtime does not run between requests, so it would miss that the node has closed
+            // an idle connection.
+            .pool_max_idle_per_host(0)
+            .dns_resolver(FixedResolver(at));
+        let http = match &authorities {
+            None => builder.tls_danger_accept_invalid_certs(true).build(),
+            Some(all) => {
+                let all: Result<Vec<_>, _> =
+                    all.iter().map(|one| Certificate::from_der(one)).collect();
+                all.and_then(|all| builder.tls_certs_only(all).build())
+            }
+        };
+        let http = http.map_err(|error| format!("--ca: {}", http_error::describe(&error)))?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|error| format!("cannot start the async runtime: {error}"))?;
+        Ok(Client {
+            tls_name: match is_cluster || !is_name {
+                true => ANY_NODE.to_owned(),
+                false => address.clone(),
+            },
+            http,
+            runtime,
+            address,
+            stream: None,
+            encryption,
+            token,
+            token_error,
+            leader_timeout: election::LEADER_TIMEOUT,
+        })
+    }
+
+    /// Directs all requests to this stream.
+    pub(crate) fn in_stream(self, stream: Option<String>) -> Client {
+        Client { stream, ..self }
+    }
+
+    /// Sends a request. Returns the JSON response, or an error message with a suggested fix.
+    pub(crate) fn ask(&self, method: Method, path: &str) -> Result<Value, String> {
+        Ok(self.call(method, path)?)
+    }
+
+    /// Like [`Client::ask`], for callers that act on the error code.
+    pub(crate) fn call(&self, method: Method, path: &str) -> Result<Value, Refusal> {
+        self.with_leader(|| self.call_once(&method, path))
+    }
+
+    /// Like [`Client::call`], but does not wait for an election.
+    pub(crate) fn call_once(&self, method: &Method, path: &str) -> Result<Value, Refusal> {
+        let answer = self.request(method, path).map_err(Refusal::unavailable)?;
+        self.read(answer)
+    }
+
+    /// Opens a stream of server-sent events.
+    pub(crate) fn events(&self, path: &str, last_id: Option<&str>) -> Result<Response, Refusal> {
+        let response = self
+            .request(
+                &Method::Events(
+                    last_id.map(|id| id.split_whitespace().collect::<Vec<_>>().join(" ")),
+                ),
+                path,
+            )
+            .map_err(Refusal::unavailable)?;
+        if response
+            .headers()
+            .get(CONTENT_TYPE)
+            .is_some_and(|kind| kind.as_bytes().starts_with(EVENT_STREAM.as_bytes()))
+        {
+            return Ok(response);
+        }
+        self.read(response)?;
+        Err(Refusal::unavailable(format!(
+            "{} is not a kingbus admin port",
+            self.address
+        )))
+    }
+
+    /// Waits for the next bytes of that stream. Returns `None` at its end.
+    pub(crate) fn next_events(&self, response: &mut Response) -> Result<Option<Bytes>, Refusal> {
+        self.while_responsive(response.url().clone(), response.chunk())
+            .map_err(|error| {
+                let (address, error) = (&self.address, http_error::describe(&error));
+                Refusal::unavailable(format!(
+                    "the stream from {address} was interrupted: {error}"
+                ))
+            })
+    }
+
+    /// Waits for as long as the node at `url` answers probes. A stream may be silent for a long time,
+    /// so a timeout could not tell it from a frozen node.
+    fn while_responsive<T>(
+        &self,
+        mut url: Url,
+        waiting: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let probing = async {
+            loop {
+                tokio::time::sleep(PROBE_INTERVAL).await;
+                url.set_path("/livez");
+                url.set_query(None);
+                self.http
+                    .get(url.clone())
+                    .timeout(PROBE_TIMEOUT)
+                    .send()
+                    .await?;
+            }
+        };
+        self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                result = waiting => result,
+                error = probing => error,
+            }
+        })
+    }
+
+    /// Returns the node's address, as the operator gave it.
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Sends a GET and deserializes the response.
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Refusal> {
+        let read = serde_json::from_value(self.call(Method::Search, path)?);
+        read.map_err(|error| {
+            Refusal::rejected(format!(
+                "cannot parse the response; the node may run \
+            another version: {error}"
+            ))
+        })
+    }
+
+    /// Downloads a file, passing each block to `each` as it arrives.
+    pub(crate) fn download(
+        &self,
+        path: &str,
+        mut each: impl FnMut(&[u8]) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let mut answer = self.request(&Method::Follow, path)?;
+        if answer.status().as_u16() != 200 {
+            return Ok(self.read(answer).map(drop)?);
+        }
+        let ended = |error| {
+            format!(
+                "the download from {} was interrupted ({error}); see that node's \
+            server log",
+                self.address
+            )
+        };
+        while let Some(chunk) = self.next_chunk(&mut answer).map_err(ended)? {
+            each(&chunk)?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the next part of a response body. Returns `None` at its end.
+    fn next_chunk(&self, answer: &mut Response) -> Result<Option<Bytes>, String> {
+        let chunk = self.while_responsive(answer.url().clone(), answer.chunk());
+        chunk.map_err(|error| http_error::describe(&error))
+    }
+
+    fn request(&self, method: &Method, path: &str) -> Result<Response, String> {
+        let token = self
+            .token
+            .as_ref()
+            .map(|token| HeaderValue::from_bytes(format!("Bearer {}", token.reveal()).as_bytes()))
+            .transpose()
+            .map_err(|_| "the admin token contains a newline or another control character")?;
+        let path = self
+            .stream
+            .as_ref()
+            .map_or(path.to_owned(), |name| dispatch::in_stream(name, path));
+        let plain = format!("http://{}{path}", self.address);
+        let encrypted = format!("https://{}{path}", self.tls_name);
+        let answer = match self.encryption {
+            Encryption::Never => self.send(method, &plain, token),
+            Encryption::Always => self.send(method, &encrypted, token),
+            Encryption::IfPossible => match self.send(method, &encrypted, token.clone()) {
+                Err(error) if matches!(tls_error(&error), Some(TlsError::InvalidMessage(_))) => {
+                    note(&format!(
+                        "warning: {} does not support TLS (kingbus 0.1), so this request is sent unencrypted",
+                        self.address
+                    ));
+                    self.send(method, &plain, token)
+                }
+                answer => answer,
+            },
+        };
+        if answer
+            .as_ref()
+            .is_ok_and(|answer| answer.headers().contains_key(dispatch::UNUSED_DEFAULT))
+        {
+            static WARNED: Once = Once::new();
+            let text = "warning: without --stream, this applies to the stream 'default', \
+                        which has no source";
+            WARNED.call_once(|| note(text));
+        }
+        answer.map_err(|error| self.reason(&error))
+    }
+
+    fn read(&self, mut answer: Response) -> Result<Value, Refusal> {
+        let broken = |error| {
+            Refusal::unavailable(format!("invalid response from {}: {error}", self.address))
+        };
+        let mut body = Vec::new();
+        while let Some(chunk) = self.next_chunk(&mut answer).map_err(broken)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > ANSWER_BYTES_MAX {
+                return Err(broken(format!(
+                    "it is larger than {ANSWER_BYTES_MAX} bytes"
+                )));
+            }
+        }
+        let text = String::from_utf8_lossy(&body);
+        let value: Value = serde_json::from_str(&text).map_err(|_| {
+            let (address, status) = (&self.address, answer.status());
+            Refusal::unavailable(match status.is_server_error() {
+                true => format!("{address} responded with HTTP status {status}"),
+                false => format!("{address} is not a kingbus admin port"),
+            })
+        })?;
+        match (answer.status().as_u16(), value["error"].as_str()) {
+            (200 | 202, _) => Ok(value),
+            (401, _) if self.token.is_some() => {
+                let text = format!(
+                    "{} rejected the token. Check that it is that node's admin.token",
+                    self.address
+                );
+                Err(Refusal::new(ErrorCode::Unauthorized, text))
+            }
+            (401, _) => {
+                let token_error = self.token_error.as_ref();
+                let token_error = token_error.map_or(String::new(), |text| format!(" ({text})"));
+                let text = format!(
+                    "{} requires a token. Pass its admin.token with --token-file FILE or \
+                     KINGBUS_ADMIN_TOKEN{token_error}",
+                    self.address
+                );
+                Err(Refusal::new(ErrorCode::Unauthorized, text))
+            }
+            (_, Some(text)) => {
+                let code = value["code"].as_str().map(ErrorCode::from_name);
+                Err(Refusal::received(code, text.to_owned()))
+            }
+            (code, None) => Err(Refusal::unavailable(format!(
+                "{} responded with HTTP status {code}",
+                self.address
+            ))),
+        }
+    }
+
+    fn send(
+        &self,
+        method: &Method,
+        url: &str,
+        token: Option<HeaderValue>,
+    ) -> Result<Response, Error> {
+        let mut request = match method {
+            Method::Get => self.http.get(url).timeout(TIMEOUT),
+            Method::Search => self.http.get(url).timeout(SEARCH_TIMEOUT),
+            Method::Follow => self.http.get(url),
+            Method::Events(last_id) => last_id.iter().fold(
+                self.http.get(url).header(ACCEPT, EVENT_STREAM),
+                |request, id| request.header("last-event-id", id),
+            ),
+            Method::Delete => self.http.delete(url).timeout(TIMEOUT),
+            Method::Put(_) => self.http.put(url).timeout(TIMEOUT),
+            Method::Patch(_) => self.http.patch(url).timeout(TIMEOUT),
+            Method::Post(_) => self.http.post(url).timeout(TIMEOUT),
+        };
+        if let Method::Put(body) | Method::Patch(body) | Method::Post(body) = method {
+            request = request.header(CONTENT_TYPE, JSON).body(body.to_string());
+        }
+        if let Some(token) = token {
+            request = request.header(AUTHORIZATION, token);
+        }
+        if let Some(user) = login_name() {
+            request = request.header(USER_HEADER, user);
+        }
+        let mut request = request.build()?;
+        use_resolved_port(&mut request);
+        // `execute` starts the timer, so it has to be called inside the runtime.
+        let (url, sending) = (request.url().clone(), async {
+            self.http.execute(request).await
+        });
+        match matches!(method, Method::Events(_) | Method::Follow) {
+            true => self.while_responsive(url, sending),
+            false => self.runtime.block_on(sending),
+        }
+    }
+
+    /// Explains why a request failed and how to fix it.
+    fn reason(&self, error: &Error) -> String {
+        let address = &self.address;
+        let wrong = match tls_error(error) {
+            Some(TlsError::InvalidCertificate(wrong)) => wrong,
+            Some(TlsError::InvalidMessage(_)) => {
+                return format!(
+                    "{address} does not support TLS. Use http:// for a kingbus 0.1 node"
+                );
+            }
+            Some(_) | None => {
+                let error = http_error::describe(error);
+                return format!(
+                    "cannot reach kingbus at {address}: {error}. Check that `kingbus serve` is running, or \
+                     give its admin address with --admin or KINGBUS_ADMIN"
+                );
+            }
+        };
+        let text = match wrong {
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+                "its certificate was not issued by the CA in --ca. Use ca.pem from a node's data \
+                 directory, or the CA that issued admin.ssl_cert"
+                    .to_owned()
+            }
+            CertificateError::NotValidForNameContext { presented, .. } => format!(
+                "its certificate is valid for {}. Connect to one of these names",
+                tls::names(presented)
+            ),
+            other => tls::certificate_reason(other),
+        };
+        format!("cannot verify {address}, so no request was sent: {text}")
+    }
+}
+
+/// Returns the name of the person who runs this command, for the timeline.
+fn login_name() -> Option<HeaderValue> {
+    let names = ["KINGBUS_OPERATOR", "SUDO_USER", "USER", "LOGNAME"];
+    let name = names
+        .into_iter()
+        .find_map(|name| std::env::var(name).ok())?;
+    HeaderValue::from_bytes(name.as_bytes()).ok()
+}
+
+/// Moves the port of a host name from the URL to the `Host` header. In the URL it would override
+/// the port of [`FixedResolver`]. IP addresses are not resolved, so they keep theirs.
+fn use_resolved_port(request: &mut Request) {
+    if request.url().domain().is_none() {
+        return;
+    }
+    if let Ok(host) = HeaderValue::from_str(request.url().authority()) {
+        request.headers_mut().insert(HOST, host);
+    }
+    request
+        .url_mut()
+        .set_port(None)
+        .expect("the URL has a host");
+}
+
+/// Extracts the underlying TLS error, if any.
+fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a TlsError> {
+    // `io::Error::source` skips the error that it wraps.
+    match error.downcast_ref::<io::Error>() {
+        Some(wrapper) => tls_error(wrapper.get_ref()?),
+        None => error.downcast_ref().or_else(|| tls_error(error.source()?)),
+    }
+}
+
+/// Percent-encodes a path segment or query value.
+pub fn encoded(name: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
+    let each = name.bytes().map(|byte| match is_plain(byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    });
+    each.collect()
+}
+
+/// Appends the parameters that have a value.
+pub(crate) fn with_query(path: &str, parameters: &[(&str, Option<impl AsRef<str>>)]) -> String {
+    let given = parameters
+        .iter()
+        .filter_map(|(name, value)| Some(format!("{name}={}", encoded(value.as_ref()?.as_ref()))));
+    format!("{path}?{}", given.collect::<Vec<_>>().join("&"))
+}
+
+/// Prints a note to standard error.
+pub(crate) fn note(text: &str) {
+    // Ignore a closed standard error.
+    let _ = writeln!(std::io::stderr(), "{text}");
+}
+
+#[cfg(test)]
+mod tests;

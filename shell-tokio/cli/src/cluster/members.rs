@@ -1,0 +1,395 @@
+//! Implements `kingbus members`, which shows and changes cluster membership.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use kingbus_admin::v1::cluster::members::Change;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::states::MemberRole;
+use kingbus_api::status::{MemberStatus, Status};
+use kingbus_base::version::Version;
+use serde_json::json;
+
+use super::members_preview::removal;
+use super::stream;
+use crate::client::node_args::{ClusterArgs, NodeArgs};
+use crate::client::{Client, Method, note};
+use crate::status::{fetch_status, text};
+use crate::terminal::confirm::ConfirmArgs;
+use crate::terminal::output::{done, is_json, message, parse, pretty, show};
+
+/// Polling interval while a node catches up.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// A running node sends a health report within this time.
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval at which a waiting command repeats that the new node is unreachable.
+const REMINDER_PAUSE: Duration = Duration::from_secs(60);
+
+/// Maximum number of retries of a change that raced with one made by the leader itself.
+const CONFLICT_RETRIES_MAX: u32 = 5;
+
+/// The leader assigns a new node ID to a rejoining node within this time.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Subcommand)]
+pub enum MembersCommand {
+    /// List the members, with their role, lag and disk usage
+    List(NodeArgs),
+    /// Add a node as a learner, which replicates and serves the binlog but does not vote
+    Add {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// The new node's cluster.id
+        id: u64,
+        /// The new node's peer address, as HOST:PORT
+        address: String,
+        /// Promote it to voter once it has caught up, and wait for that
+        #[arg(long)]
+        voter: bool,
+    },
+    /// Promote learners that have caught up to voters
+    Promote {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Node IDs
+        #[arg(required = true)]
+        ids: Vec<u64>,
+        /// Remove this node in the same step; may be repeated
+        #[arg(long, value_name = "ID")]
+        remove: Vec<u64>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+    /// Demote voters to learners
+    Demote {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Node IDs
+        #[arg(required = true)]
+        ids: Vec<u64>,
+    },
+    /// Remove nodes from the cluster
+    Remove {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Node IDs
+        #[arg(required = true)]
+        ids: Vec<u64>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+    /// Replace a node: add the new one, wait until it has caught up, and remove the old one
+    Replace {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// ID of the node to remove
+        old: u64,
+        /// The new node's cluster.id. The node must be running
+        new: u64,
+        /// The new node's peer address, as HOST:PORT
+        address: String,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+    /// Move all streams off a node, and keep new ones away from it
+    Drain {
+        #[command(flatten)]
+        cluster: ClusterArgs,
+        /// Node ID
+        id: u64,
+    },
+    /// Let a drained node take streams again
+    Undrain {
+        #[command(flatten)]
+        cluster: ClusterArgs,
+        /// Node ID
+        id: u64,
+    },
+    /// Rejoin this node under a new node ID after its disk was replaced
+    Rejoin {
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+}
+
+impl MembersCommand {
+    /// Runs the command. The error is a message for the user.
+    pub fn run(self) -> Result<(), String> {
+        let (node, changes) = match self {
+            MembersCommand::List(node) => {
+                let client = node.client()?;
+                return show(&match is_json() {
+                    true => pretty(&with_health(
+                        client.ask(Method::Get, "/members")?,
+                        &fetch_status(&client)?.status,
+                    )),
+                    false => text::nodes(&fetch_status(&client)?.status),
+                });
+            }
+            MembersCommand::Replace {
+                node,
+                old,
+                new,
+                address,
+                confirm,
+            } => return replace(&node.client()?, old, new, address, &confirm),
+            MembersCommand::Drain { cluster, id } => {
+                stream::drain(&cluster.client()?, id)?;
+                return message(&format!("Node {id} is drained."));
+            }
+            MembersCommand::Undrain { cluster, id } => {
+                cluster
+                    .client()?
+                    .ask(Method::Delete, &format!("/v1/nodes/{id}/drain"))?;
+                return message(&format!("Node {id} can take streams again."));
+            }
+            MembersCommand::Rejoin { node } => return rejoin(&node.client()?),
+            MembersCommand::Add {
+                node,
+                id,
+                address,
+                voter: true,
+            } => return add_voter(&node.client()?, id, address),
+            MembersCommand::Add {
+                node, id, address, ..
+            } => (node, vec![add(id, address, false)]),
+            MembersCommand::Promote {
+                node,
+                ids,
+                remove,
+                confirm,
+            } => {
+                let effect = || removal(&fetch_status(&node.client()?)?.status, &remove, &ids);
+                let is_harmless = remove.is_empty() && !confirm.is_dry_run();
+                if !is_harmless && !confirm.proceed("Change the membership?", effect)? {
+                    return Ok(());
+                }
+                let promoted = ids.into_iter().map(Change::Promote);
+                let removed = remove.into_iter().map(Change::Remove);
+                (node, promoted.chain(removed).collect())
+            }
+            MembersCommand::Demote { node, ids } => {
+                (node, ids.into_iter().map(Change::Demote).collect())
+            }
+            MembersCommand::Remove { node, ids, confirm } => {
+                let effect = || removal(&fetch_status(&node.client()?)?.status, &ids, &[]);
+                if !confirm.proceed("Remove from the cluster?", effect)? {
+                    return Ok(());
+                }
+                (node, ids.into_iter().map(Change::Remove).collect())
+            }
+        };
+        let text: Vec<String> = changes.iter().map(describe).collect();
+        change(&node.client()?, changes)?;
+        message(&text.join("\n"))
+    }
+}
+
+fn describe(change: &Change) -> String {
+    match change {
+        Change::Add { node, .. } => format!("Added node {node} as a learner."),
+        Change::Promote(node) => format!("Promoted node {node} to voter."),
+        Change::Demote(node) => format!("Demoted node {node} to learner."),
+        Change::Remove(node) => format!("Removed node {node}."),
+    }
+}
+
+fn add(node: u64, address: String, voter: bool) -> Change {
+    Change::Add {
+        node,
+        address,
+        voter,
+    }
+}
+
+fn change(client: &Client, changes: Vec<Change>) -> Result<(), Refusal> {
+    let body = serde_json::to_value(changes).expect("changes are always encodable");
+    client.call(Method::Post(body), "/members").map(drop)
+}
+
+fn members(client: &Client) -> Result<Vec<MemberStatus>, String> {
+    parse(client.ask(Method::Get, "/members")?)
+}
+
+fn find(members: &[MemberStatus], id: u64) -> Option<&MemberStatus> {
+    members.iter().find(|member| member.node == id)
+}
+
+fn is_to_vote(member: &MemberStatus) -> bool {
+    member.role == MemberRole::Voter || member.becomes_voter
+}
+
+/// Adds a node and waits until it is a voter. Resumes an interrupted attempt.
+fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
+    let before = members(client)?;
+    let cluster_version = client.ask(Method::Get, "/status")?["speaks"].as_u64();
+    let by_itself = match find(&before, id) {
+        Some(member) => is_to_vote(member),
+        None => cluster_version >= Some(Version::SECOND.0.into()),
+    };
+    add_missing(client, &before, id, add(id, address, by_itself))?;
+    if !by_itself {
+        note("This command promotes the node. If it is interrupted, run it again.");
+    }
+    when_caught_up(client, id, |members| match find(members, id) {
+        Some(member) if member.role == MemberRole::Voter => Ok(Vec::new()),
+        Some(member) if by_itself && !is_to_vote(member) => Err(format!(
+            "node {id} was demoted in the meantime and remains a learner"
+        )),
+        Some(_) | None => Ok(vec![Change::Promote(id)]),
+    })?;
+    message(&format!("Node {id} is now a voter."))
+}
+
+/// Replaces node `old` with node `new`. Resumes an interrupted attempt.
+fn replace(
+    client: &Client,
+    old: u64,
+    new: u64,
+    address: String,
+    confirm: &ConfirmArgs,
+) -> Result<(), String> {
+    let before = members(client)?;
+    let Some(leaves) = find(&before, old) else {
+        return Err(format!(
+            "node {old} is not a member, so it cannot be replaced"
+        ));
+    };
+    let effect = || {
+        let promoted = Vec::from_iter(is_to_vote(leaves).then_some(new));
+        let removal = removal(&fetch_status(client)?.status, &[old], &promoted)?;
+        Ok(format!(
+            "Adds node {new} ({address}), and waits until it has caught up.\n{removal}"
+        ))
+    };
+    if !confirm.proceed("Replace the node?", effect)? {
+        return Ok(());
+    }
+    add_missing(client, &before, new, add(new, address, false))?;
+    if fetch_status(client)?
+        .overview
+        .is_some_and(|all| stream::count_on(&all, old) > 0)
+    {
+        stream::drain(client, old)?;
+    }
+    when_caught_up(client, new, |members| {
+        let votes = find(members, new).is_some_and(|member| member.role == MemberRole::Voter);
+        let promoted = (is_to_vote(leaves) && !votes).then_some(Change::Promote(new));
+        Ok(promoted.into_iter().chain([Change::Remove(old)]).collect())
+    })?;
+    message(&format!(
+        "Replaced node {old} with node {new}. You can now stop node {old}."
+    ))
+}
+
+/// Requests a rejoin and waits for the node's new ID. The node does the rest automatically.
+fn rejoin(client: &Client) -> Result<(), String> {
+    let (old, begun) = (client.get::<Status>("/status")?.node, Instant::now());
+    client.ask(Method::Post(json!({})), "/v1/rejoin")?;
+    while begun.elapsed() < REJOIN_TIMEOUT {
+        sleep(PAUSE);
+        // The node does not respond while it restarts.
+        if let Ok(Status { node, .. }) = client.get("/status")
+            && node != old
+        {
+            let text = format!(
+                "Node {old} has rejoined as node {node}. If it was a voter, it votes again once it has \
+                 caught up. Watch its progress with `kingbus status`."
+            );
+            return done(&text, json!({ "node": node }));
+        }
+    }
+    Err(format!(
+        "the leader has not contacted node {old} yet; the node keeps waiting. It must still be a member at \
+         the same address, and the other voters must have quorum. Check `kingbus status` on another node"
+    ))
+}
+
+fn add_missing(
+    client: &Client,
+    members: &[MemberStatus],
+    id: u64,
+    add: Change,
+) -> Result<(), String> {
+    if find(members, id).is_some() {
+        return Ok(());
+    }
+    change(client, vec![add])?;
+    note(&format!(
+        "Added node {id} as a learner. Waiting for it to catch up."
+    ));
+    Ok(())
+}
+
+/// Retries the outstanding membership changes until the new node has caught up, printing its lag in
+/// the meantime.
+fn when_caught_up(
+    client: &Client,
+    id: u64,
+    lacking: impl Fn(&[MemberStatus]) -> Result<Vec<Change>, String>,
+) -> Result<(), String> {
+    let (begun, mut told, mut overtaken) = (Instant::now(), String::new(), 0);
+    let mut reminder = begun + FIRST_REPORT_TIMEOUT;
+    loop {
+        let members = members(client)?;
+        let changes = lacking(&members)?;
+        // A node announces its version with its first message.
+        let unseen = find(&members, id).filter(|member| member.supported_version.is_none());
+        if let Some(MemberStatus { address, .. }) = unseen.filter(|_| Instant::now() >= reminder) {
+            reminder += REMINDER_PAUSE;
+            note(&format!(
+                "node {id} has not responded at {address} for {} s. Check that it is running with \
+                 cluster.id = {id}, join = true and the cluster secret, and that the other nodes can \
+                 reach this address. If the address is wrong, press Ctrl-C and run `kingbus members \
+                 remove {id}`",
+                begun.elapsed().as_secs()
+            ));
+        }
+        if changes.is_empty() {
+            return Ok(());
+        }
+        match change(client, changes) {
+            Ok(()) => return Ok(()),
+            Err(Refusal {
+                code: ErrorCode::InProgress | ErrorCode::AlreadyVoter,
+                ..
+            }) if overtaken < CONFLICT_RETRIES_MAX => {
+                overtaken += 1;
+            }
+            // The node has not caught up, or has not been seen yet.
+            Err(Refusal { code, text })
+                if code == ErrorCode::NotCaughtUp
+                    || (code == ErrorCode::WouldLoseQuorum
+                        && begun.elapsed() < FIRST_REPORT_TIMEOUT) =>
+            {
+                if text != told {
+                    // Drop the advice, which is meant for an operator who is not waiting.
+                    note(text.split_once("; ").map_or(&text, |(lacks, _)| lacks));
+                }
+                told = text;
+            }
+            Err(refusal) => return Err(refusal.text),
+        }
+        sleep(PAUSE);
+    }
+}
+
+/// Adds to each member what the table shows besides the membership.
+fn with_health(
+    mut members: serde_json::Value,
+    status: &kingbus_api::status::Status,
+) -> serde_json::Value {
+    for member in members.as_array_mut().into_iter().flatten() {
+        let node = status.nodes.iter().find(|node| member["node"] == node.node);
+        let current = node.filter(|node| !status.is_unreachable(node.node));
+        let report = current.and_then(|node| node.report.as_ref());
+        member["reachable"] = report.is_some().into();
+        member["lag_entries"] = report
+            .map(|report| status.commit.saturating_sub(report.applied))
+            .into();
+    }
+    members
+}

@@ -1,0 +1,365 @@
+//! Implements `kingbus stream`, and the draining of nodes.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use kingbus_admin::server::dispatch::in_stream;
+use kingbus_api::alert::Severity;
+use kingbus_api::input::{is_unlimited, size};
+use kingbus_api::states::SourceState;
+use kingbus_api::status::Status;
+use kingbus_api::streams::{
+    DEFAULT, Overview, StreamOverview, StreamState, parse_name, with_stream_option,
+};
+use kingbus_base::types::NodeId;
+use kingbus_log::members::configured;
+use kingbus_platform::config::units;
+use serde_json::json;
+
+use super::stream_text::{self, joined};
+use crate::client::node_args::ClusterArgs;
+use crate::client::{Client, Method, note};
+use crate::source::SourceArgs;
+use crate::status::standby_warning;
+use crate::terminal::confirm::ConfirmArgs;
+use crate::terminal::output::{done, message, response};
+
+const STREAMS: &str = "/v1/streams";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A new stream has a leader and has tried its source within this time.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Interval at which a waiting command says what it waits for.
+const REMINDER_PAUSE: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Subcommand)]
+pub enum StreamCommand {
+    /// List the streams, with their nodes, sources and lag
+    List(ClusterArgs),
+    /// Create a stream, with a source if --host and --user are given
+    Create {
+        #[command(flatten)]
+        stream: Target,
+        #[command(flatten)]
+        place: PlaceArgs,
+        #[command(flatten)]
+        settings: SettingsArgs,
+        #[command(flatten, next_help_heading = "Source")]
+        source: Box<SourceArgs>,
+    },
+    /// Change the port or the quota of a stream
+    Set {
+        #[command(flatten)]
+        stream: Target,
+        #[command(flatten)]
+        settings: SettingsArgs,
+    },
+    /// Move a stream to other nodes, while it keeps running
+    Move {
+        #[command(flatten)]
+        stream: Target,
+        #[command(flatten)]
+        place: PlaceArgs,
+    },
+    /// Discard one node's copy of a stream, and fetch it again from the other nodes
+    Rebuild {
+        #[command(flatten)]
+        stream: Target,
+        /// The node that has the copy
+        #[arg(long, value_name = "ID")]
+        node: u64,
+    },
+    /// Delete a stream with its binlog, accounts, consumers and sinks. Its archive is kept
+    #[command(alias = "remove")]
+    Delete {
+        #[command(flatten)]
+        stream: Target,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Target {
+    /// The stream's name
+    #[arg(value_parser = parse_name)]
+    name: String,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct PlaceArgs {
+    /// All nodes that are to store the stream [default: chosen by zone and load]
+    #[arg(long, value_name = "ID,...", value_delimiter = ',')]
+    #[arg(value_parser = |id: &str| id.trim().parse::<u64>())]
+    nodes: Option<Vec<u64>>,
+    /// Number of nodes: 3, 5, or 1 without redundancy [default: 3, or as before]
+    #[arg(long, value_name = "N")]
+    copies: Option<usize>,
+    /// Do not wait for the change to complete
+    #[arg(long)]
+    no_wait: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct SettingsArgs {
+    /// A MySQL port for this stream alone, or 0 for none
+    #[arg(long, value_name = "PORT")]
+    listen_port: Option<u16>,
+    /// Pause ingest while this much binlog is retained, such as 500GB, or `unlimited`
+    #[arg(long, value_name = "SIZE", value_parser = quota)]
+    quota: Option<u64>,
+}
+
+fn quota(text: &str) -> Result<u64, String> {
+    match is_unlimited(text) {
+        true => Ok(0),
+        false => size::parse_limit(text).map_err(|error| error.to_string()),
+    }
+}
+
+impl StreamCommand {
+    pub fn run(self) -> Result<(), String> {
+        match self {
+            StreamCommand::List(cluster) => response(
+                cluster.client()?.ask(Method::Get, STREAMS)?,
+                |all: Overview| stream_text::streams(&all.streams),
+            ),
+            StreamCommand::Create {
+                stream,
+                place,
+                settings,
+                source,
+            } => stream.create(&place, &settings, &source),
+            StreamCommand::Set {
+                stream,
+                settings: SettingsArgs { listen_port, quota },
+            } => {
+                if listen_port.is_none() && quota.is_none() {
+                    return Err("Nothing to change. Give --listen-port or --quota.".to_owned());
+                }
+                stream.ask(
+                    Method::Patch(json!({ "port": listen_port, "quota_bytes": quota })),
+                    "",
+                )?;
+                message(&format!("Changed the stream '{}'.", stream.name))
+            }
+            StreamCommand::Move { stream, place } => {
+                let client = stream.ask(
+                    Method::Post(json!({ "nodes": place.nodes, "copies": place.copies })),
+                    "/move",
+                )?;
+                stream.await_placement(&client, place.no_wait)
+            }
+            StreamCommand::Rebuild { stream, node } => {
+                let client = stream.ask(Method::Post(json!({ "node": node })), "/rebuild")?;
+                stream.await_placement(&client, false)
+            }
+            StreamCommand::Delete { stream, confirm } => stream.delete(&confirm),
+        }
+    }
+}
+
+impl Target {
+    fn ask(&self, method: Method, suffix: &str) -> Result<Client, String> {
+        let client = self.cluster.client()?;
+        client.ask(method, &format!("{STREAMS}/{}{suffix}", self.name))?;
+        Ok(client)
+    }
+
+    fn find<'a>(&self, all: &'a Overview) -> Result<&'a StreamOverview, String> {
+        all.stream(&self.name).ok_or_else(|| {
+            format!(
+                "There is no stream '{}'. See `kingbus stream list`.",
+                self.name
+            )
+        })
+    }
+
+    fn create(
+        &self,
+        place: &PlaceArgs,
+        settings: &SettingsArgs,
+        source: &SourceArgs,
+    ) -> Result<(), String> {
+        let (name, client, source) = (&self.name, self.cluster.client()?, source.optional_body()?);
+        let body = json!({
+            "name": name, "source": source, "nodes": place.nodes, "copies": place.copies,
+            "port": settings.listen_port, "quota_bytes": settings.quota,
+        });
+        client.ask(Method::Post(body), STREAMS)?;
+        let deadline = Instant::now() + CREATE_TIMEOUT;
+        loop {
+            let all: Overview = client.get(STREAMS)?;
+            let stream = self.find(&all)?;
+            let failure = all
+                .alerts
+                .iter()
+                .find(|one| one.alert.severity == Severity::Critical && one.streams.contains(name));
+            let is_served = all.nodes.iter().all(|node| {
+                !node.reachable
+                    || stream.nodes.contains(&node.node) == stream.serving.contains(&node.node)
+            });
+            let outcome = match (stream.source_state, failure) {
+                _ if place.no_wait => String::new(),
+                (Some(SourceState::Streaming), _) if is_served => {
+                    if let Some(warning) = standby_warning(&client.in_stream(Some(name.clone()))) {
+                        note(&with_stream_option(&warning, name));
+                    }
+                    format!("Replicating from the source. Replicas log in as USER@{name}.")
+                }
+                (Some(_), _) if source.is_none() && stream.state != StreamState::Creating => {
+                    format!("Configure its source with `kingbus source set --stream {name}`.")
+                }
+                (Some(_), Some(failure)) if failure.streams[0] == *name => {
+                    return Err(format!(
+                        "{}\nThe stream '{name}' exists and keeps trying. \
+                         Correct it with `kingbus source set \
+                         --stream {name}`, or run `kingbus stream delete {name}`.",
+                        failure.alert.text
+                    ));
+                }
+                _ if Instant::now() >= deadline => {
+                    note(
+                        "warning: the stream exists, but is not ready. Its first election needs all of \
+                         its nodes",
+                    );
+                    format!("See `kingbus status --stream {name}`.")
+                }
+                _ => {
+                    sleep(POLL_INTERVAL);
+                    continue;
+                }
+            };
+            return done(
+                &format!(
+                    "Created the stream '{name}' on {}.\n{outcome}",
+                    nodes(stream)
+                ),
+                json!(stream),
+            );
+        }
+    }
+
+    fn await_placement(&self, client: &Client, no_wait: bool) -> Result<(), String> {
+        let name = &self.name;
+        let all = wait(client, |all| {
+            let stream = self.find(all)?;
+            let is_waiting = !no_wait && stream.state != StreamState::Ready;
+            Ok(is_waiting.then(|| format!("The stream '{name}' is moving to {}", nodes(stream))))
+        })?;
+        let (stream, verb) = (
+            self.find(&all)?,
+            if no_wait { "is moving to" } else { "is on" },
+        );
+        if stream.nodes.len() == 1 && all.nodes.len() > 1 {
+            note("warning: the stream has only one copy, which is lost with that node's disk");
+        }
+        if stream.source.is_some() {
+            note(
+                "Replicas that know only other nodes need a new address, \
+                 as do former sources that kingbus attached.",
+            );
+        }
+        done(
+            &format!("The stream '{name}' {verb} {}.", nodes(stream)),
+            json!(stream),
+        )
+    }
+
+    fn delete(&self, confirm: &ConfirmArgs) -> Result<(), String> {
+        let (name, client) = (&self.name, self.cluster.client()?);
+        if name == DEFAULT {
+            return Err(
+                "The stream 'default' cannot be deleted. `kingbus source unset` stops it."
+                    .to_owned(),
+            );
+        }
+        let all = client.get(STREAMS)?;
+        let stream = self.find(&all)?;
+        let mut effect = format!(
+            "This would delete the stream '{name}' from {}: {} of binlog, \
+             and its accounts, consumers and sinks.\n\
+             Connected replicas and other readers: {}\n",
+            nodes(stream),
+            units::bytes(stream.retained_bytes),
+            stream.replicas
+        );
+        if let Ok(Status { consumers, .. }) = client.get(&in_stream(name, "/v1/status"))
+            && !consumers.is_empty()
+        {
+            let names: Vec<_> = consumers.iter().map(|consumer| &consumer.name).collect();
+            effect += &format!("Consumers and sinks: {}\n", joined(&names));
+        }
+        if let Some(source) = &stream.source {
+            effect +=
+                &format!("Commits on the source {source} will block if they wait for kingbus.\n");
+        }
+        if all.streams.iter().any(|one| one.port.is_some()) {
+            effect += "With both MySQL and MariaDB streams, the shared port then serves the oldest one's \
+                flavor.\n";
+        }
+        effect += &format!(
+            "Any archived files stay in streams/{name}-{}/.\n",
+            stream.id
+        );
+        if confirm.insist("Delete the stream?", &effect)? {
+            self.ask(Method::Delete, "")?;
+            message(&format!("Deleted the stream '{name}'."))?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the number of streams that a node stores.
+pub(crate) fn count_on(all: &Overview, id: u64) -> u64 {
+    let node = all
+        .nodes
+        .iter()
+        .find(|node| node.node == configured(NodeId(id)).0);
+    node.map_or(0, |node| node.streams)
+}
+
+/// Drains a node, and waits until it has no streams.
+pub(crate) fn drain(client: &Client, id: u64) -> Result<(), String> {
+    client.ask(Method::Put(json!({})), &format!("/v1/nodes/{id}/drain"))?;
+    let left = |all: &Overview| Some(count_on(all, id)).filter(|count| *count > 0);
+    wait(client, |all| {
+        Ok(left(all).map(|count| format!("Streams left on node {id}: {count}")))
+    })
+    .map(drop)
+}
+
+/// Polls the overview for as long as `pending` describes something to wait for.
+fn wait(
+    client: &Client,
+    pending: impl Fn(&Overview) -> Result<Option<String>, String>,
+) -> Result<Overview, String> {
+    let mut reminder = Instant::now();
+    loop {
+        let all: Overview = client.get(STREAMS)?;
+        let Some(mut text) = pending(&all)? else {
+            return Ok(all);
+        };
+        if Instant::now() >= reminder {
+            for node in all.nodes.iter().filter(|node| !node.reachable) {
+                text += &format!("; node {} is unreachable", node.node);
+            }
+            note(&format!("{text}. This continues if you press Ctrl-C."));
+            reminder += REMINDER_PAUSE;
+        }
+        sleep(POLL_INTERVAL);
+    }
+}
+
+fn nodes(stream: &StreamOverview) -> String {
+    format!(
+        "node{} {}",
+        if stream.nodes.len() == 1 { "" } else { "s" },
+        joined(&stream.nodes)
+    )
+}

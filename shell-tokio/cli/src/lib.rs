@@ -1,0 +1,299 @@
+//! Defines the command line and dispatches its subcommands.
+
+mod binlog;
+mod cdc;
+mod client;
+mod cluster;
+pub mod help;
+mod init;
+mod offline;
+mod option_files;
+mod source;
+mod status;
+mod terminal;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, FromArgMatches as _, Parser, Subcommand};
+use clap_complete::Shell;
+use kingbus_daemon::logging;
+use kingbus_platform::config::{Config, Log, Record};
+use serde_json::json;
+
+use self::binlog::archive::{ArchiveCommand, LocationArgs};
+use self::binlog::dump::DumpArgs;
+use self::binlog::find::FindArgs;
+use self::binlog::listings::BinlogsCommand;
+use self::binlog::purge::PurgeArgs;
+use self::binlog::replicas::ReplicasCommand;
+use self::binlog::restore::{RestoreArgs, RestorePointArgs};
+use self::binlog::verify::VerifyArgs;
+use self::cdc::changes::ChangesArgs;
+use self::cdc::history::{HistoryArgs, RowIndexCommand};
+use self::cdc::query_server::QueryServerCommand;
+use self::cdc::sink::SinkCommand;
+use self::cdc::{top, undo};
+use self::client::local_node;
+use self::client::node_args::{ClusterArgs, NodeArgs};
+use self::cluster::leader::LeaderCommand;
+use self::cluster::members::MembersCommand;
+use self::cluster::stream::StreamCommand;
+use self::cluster::upgrade::UpgradeCommand;
+use self::cluster::users::UsersCommand;
+use self::cluster::{doctor, events};
+use self::init::{ConvertArgs, InitArgs};
+use self::offline::import::ImportArgs;
+use self::offline::recover::RecoverArgs;
+use self::source::SourceCommand;
+use self::source::candidates::CandidatesCommand;
+use self::source::failover::{FailoverCommand, SwitchoverArgs};
+use self::status::StatusArgs;
+use self::terminal::output;
+use self::terminal::output::done;
+use crate::binlog::retention::RetentionCommand;
+use crate::cdc::consumers::ConsumersCommand;
+use crate::cdc::schema::SchemaCommand;
+
+/// A distributed store that replicates a MySQL binlog and serves it to replicas and CDC consumers
+#[derive(Debug, Parser)]
+#[command(name = "kingbus", version, max_term_width = 100)]
+pub struct Cli {
+    /// Print the result as JSON
+    #[arg(long, global = true, display_order = 100)]
+    json: bool,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Create the configuration of a new node or cluster
+    Init(Box<InitArgs>),
+    /// Create a configuration from a kingbus 0.8 one
+    Convert(Box<ConvertArgs>),
+    /// Validate a configuration file
+    CheckConfig {
+        /// Configuration file [default: ./kingbus.toml or /etc/kingbus/kingbus.toml]
+        #[arg(value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Used if FILE is not given
+        #[arg(long = "config", value_name = "FILE", env = "KINGBUS_CONFIG")]
+        named: Option<PathBuf>,
+    },
+    /// Run a node
+    Serve {
+        /// Configuration file; see kingbus.example.toml
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// Record the node's inputs in a new file, for debugging. The file contains binlog
+        #[arg(long, value_name = "FILE")]
+        record: Option<PathBuf>,
+        /// Stop recording when the file reaches this size
+        #[arg(long, value_name = "MIB", default_value_t = 4096, requires = "record")]
+        record_mib_max: u64,
+    },
+    /// Print a shell completion script
+    Completions {
+        /// The shell, such as bash, zsh or fish
+        shell: Shell,
+    },
+    /// Show the cluster's state and alerts
+    Status(StatusArgs),
+    /// Exit with an error unless the node serves replicas, for container probes
+    Health(NodeArgs),
+    /// Check the cluster and its MySQL servers against the production checklist
+    ///
+    /// Exits with 0 if no check fails, 1 if one does, and 2 if the node does not answer. Warnings do not
+    /// affect the exit code. Tokens, TLS and certificates are checked only on the node that is asked.
+    Doctor(NodeArgs),
+    /// Show the timeline of elections, failovers, alerts and operators' actions
+    Events(events::EventsArgs),
+    /// List the replicas and other binlog clients, with their lag
+    Replicas(Resource<ReplicasCommand>),
+    /// Manage the replication source
+    Source(Resource<SourceCommand>),
+    /// Manage the failover candidates
+    Candidates(Resource<CandidatesCommand>),
+    /// Manage automatic failover
+    Failover(Resource<FailoverCommand>),
+    /// Make a candidate the source
+    Switchover(SwitchoverArgs),
+    /// Manage streams, for several sources in one cluster
+    #[command(alias = "streams")]
+    Stream(Resource<StreamCommand, ClusterArgs>),
+    /// Manage the cluster's membership
+    Members(Resource<MembersCommand>),
+    /// Show the leader, or transfer leadership
+    Leader(Resource<LeaderCommand>),
+    /// Manage the accounts of the MySQL port
+    #[command(alias = "user")]
+    Users(Resource<UsersCommand>),
+    /// Prepare a rolling upgrade
+    Upgrade {
+        #[command(subcommand)]
+        command: UpgradeCommand,
+    },
+    /// Restart from one stopped node after quorum is permanently lost
+    Recover(RecoverArgs),
+    /// List the stored binlog files
+    Binlogs(Resource<BinlogsCommand>),
+    /// Locate a transaction by GTID, SCN, time or statement text
+    Find(FindArgs),
+    /// Download binlog files from the cluster and its archive
+    Dump(DumpArgs),
+    /// Roll a restored backup forward to a point in time, and verify the result
+    Restore(Box<RestoreArgs>),
+    /// Print the SQL for a manual point-in-time recovery
+    RestorePoint(RestorePointArgs),
+    /// Delete old binlog files on all nodes
+    Purge(PurgeArgs),
+    /// Manage how much binlog is retained
+    Retention(Resource<RetentionCommand>),
+    /// List, download or verify archived binlog files
+    Archive(Resource<ArchiveCommand, LocationArgs>),
+    /// Load binlog files or an archive into a stopped node
+    Import(ImportArgs),
+    /// Check a node's binlog and the archive for corruption and gaps
+    Verify(VerifyArgs),
+    /// Stream row changes, one JSON object per line
+    Changes(Box<ChangesArgs>),
+    /// Manage the stored positions of change consumers
+    Consumers(Resource<ConsumersCommand>),
+    /// Manage the schema history, which supplies column names
+    Schema(Resource<SchemaCommand>),
+    /// Manage the server that snapshots and SQL pass-through read from
+    QueryServer(Resource<QueryServerCommand>),
+    /// Manage the delivery of row changes to Kafka and webhooks
+    #[command(alias = "sinks")]
+    Sink(Resource<SinkCommand>),
+
+    /// List the largest transactions and the busiest tables
+    Top(top::TopArgs),
+    /// Show every change of one row
+    History(HistoryArgs),
+    /// Print or apply SQL that reverses row changes
+    Undo(Box<undo::UndoArgs>),
+    /// Manage the index that speeds up `kingbus history`
+    RowIndex(Resource<RowIndexCommand>),
+    #[command(hide = true)]
+    HandOver(NodeArgs),
+}
+
+/// A noun with its verbs. Without a verb, it is listed or shown.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+struct Resource<Verb: Subcommand, Options: Args = NodeArgs> {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    #[command(flatten)]
+    options: Options,
+}
+
+impl<Verb: Subcommand, Options: Args> Resource<Verb, Options> {
+    fn or(self, default: fn(Options) -> Verb) -> Verb {
+        self.verb.unwrap_or_else(|| default(self.options))
+    }
+}
+
+impl Cli {
+    /// Parses the process's arguments. Exits after printing help or a usage error.
+    pub fn from_command_line() -> Cli {
+        let matches = help::command().get_matches();
+        let levels = std::iter::successors(Some(&matches), |outer| Some(outer.subcommand()?.1));
+        if let Some(Ok(Some(name))) = levels
+            .last()
+            .map(|inner| inner.try_get_one::<String>("stream"))
+        {
+            output::STREAM.get_or_init(|| name.clone());
+        }
+        Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    }
+
+    /// Runs the command and returns the exit code, or an error message for the user.
+    pub fn run(self) -> Result<u8, String> {
+        output::set_json(self.json);
+        let done = match self.command {
+            Command::Init(init) => init.run(),
+            Command::Convert(convert) => convert.run(),
+            Command::CheckConfig { file, named } => {
+                check_config(&file.or(named).unwrap_or_else(local_node::place))
+            }
+            Command::Serve {
+                config,
+                record,
+                record_mib_max,
+            } => {
+                let mut log = Log::of(&config);
+                log.json |= self.json;
+                logging::start(&log);
+                let mut config = Config::load(&config).map_err(|error| error.to_string())?;
+                config.record = record.map(|file| Record {
+                    file,
+                    bytes_max: record_mib_max.saturating_mul(1 << 20),
+                });
+                kingbus_daemon::run(&config)
+            }
+            Command::Completions { shell } => {
+                output::response(help::completions(shell).into(), |script: String| script)
+            }
+            Command::Status(status) => return status.run(),
+            Command::Doctor(node) => return doctor::run(&node),
+            Command::Events(events) => events.run(),
+            Command::Health(node) => status::health(&node.client()?),
+            Command::Replicas(replicas) => replicas.or(ReplicasCommand::List).run(),
+            Command::Source(source) => source.or(SourceCommand::Show).run(),
+            Command::Candidates(candidates) => candidates.or(CandidatesCommand::List).run(),
+            Command::Failover(failover) => failover.or(FailoverCommand::Show).run(),
+            Command::Switchover(switchover) => switchover.run(),
+            Command::Stream(stream) => stream.or(StreamCommand::List).run(),
+            Command::Members(members) => members.or(MembersCommand::List).run(),
+            Command::Leader(leader) => leader.or(LeaderCommand::Show).run(),
+            Command::HandOver(node) => LeaderCommand::Transfer { node, id: None }.run(),
+            Command::Users(users) => users.or(UsersCommand::List).run(),
+            Command::Upgrade { command } => command.run(),
+            Command::Recover(recover) => recover.run(),
+            Command::Binlogs(binlogs) => binlogs.or(BinlogsCommand::List).run(),
+            Command::Find(find) => find.run(),
+            Command::Dump(dump) => dump.run(),
+            Command::Restore(restore) => restore.run(),
+            Command::RestorePoint(restore) => restore.run(),
+            Command::Purge(purge) => purge.run(),
+            Command::Retention(retention) => retention.or(RetentionCommand::Show).run(),
+            Command::Archive(archive) => archive
+                .or(|location| ArchiveCommand::List { location })
+                .run(),
+            Command::Import(import) => import.run(),
+            Command::Verify(verify) => verify.run(),
+            Command::Changes(changes) => changes.run(),
+            Command::Consumers(consumers) => consumers.or(ConsumersCommand::List).run(),
+            Command::QueryServer(server) => server.or(QueryServerCommand::Show).run(),
+            Command::Sink(sink) => sink.or(SinkCommand::List).run(),
+            Command::Top(top) => top.run(),
+            Command::History(history) => history.run(),
+            Command::Undo(undo) => undo.run(),
+            Command::RowIndex(index) => index.or(RowIndexCommand::Show).run(),
+            Command::Schema(schema) => schema.or(SchemaCommand::Show).run(),
+        };
+        done.map(|()| 0)
+            .map_err(|text| output::in_own_stream(&text))
+    }
+}
+
+fn check_config(file: &Path) -> Result<(), String> {
+    logging::start(&Log::default());
+    let config = Config::load(file).map_err(|error| error.to_string());
+    logging::flush();
+    let config = config?;
+    let mistakes: Vec<String> = config.mistakes().iter().map(ToString::to_string).collect();
+    if !mistakes.is_empty() {
+        return Err(mistakes.join("\n"));
+    }
+    if let Some(archive) = &config.archive {
+        kingbus_archive_storage::check_mounted(archive)?;
+    }
+    let (file, node) = (file.display().to_string(), config.node());
+    done(
+        &format!("{file} is valid for node {node}."),
+        json!({ "file": file, "node": node }),
+    )
+}

@@ -1,0 +1,113 @@
+//! Implements `kingbus import`, which builds a store from binlog files or an archive. An offline
+//! node ingests the files as if they came from a source.
+
+mod files;
+mod offline;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use kingbus_base::version::Version;
+use kingbus_platform::config::Config;
+use kingbus_platform::os;
+use kingbus_source::number;
+use serde_json::json;
+
+use self::files::{File, Files};
+use self::offline::OfflineNode;
+use crate::binlog::archive::block_on;
+use crate::offline::stopped_node::StreamArg;
+use crate::terminal::output::done;
+use crate::terminal::progress::Progress;
+
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    /// Configuration file of a node that has never had a source
+    #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
+    config: PathBuf,
+    /// Binlog files of one server, a directory containing them, or the URL of an archive
+    #[arg(value_name = "FILES|DIR|URL", required_unless_present = "archive")]
+    from: Vec<String>,
+    /// Resume from the configured archive: import its newest file, and serve older ones from the archive
+    #[arg(long, conflicts_with = "from")]
+    archive: bool,
+    /// File containing the archive's encryption keys, like archive.key_file
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    stream: StreamArg,
+}
+
+impl ImportArgs {
+    /// Runs the command. The error is a message for the user.
+    pub fn run(&self) -> Result<(), String> {
+        os::set_private_umask();
+        let of_node = Config::load(&self.config).map_err(|error| error.to_string())?;
+        let config = self.stream.config(&of_node)?;
+        let executed = block_on(async {
+            let files = match self.archive {
+                true => Files::end_of_archive(&config, self.key_file.as_deref()).await?,
+                false => Files::named(&self.from, &config, self.key_file.as_deref()).await?,
+            };
+            let (facts, schemas) = (files.facts().await?, files.schemas().await?);
+            let stopped = self.stream.open(&of_node)?;
+            let mut node = OfflineNode::open(&config, &stopped.identity)?;
+            let copied = match node.begin(facts).await {
+                Ok(stored) => copy(&files.all, stored, &mut node).await,
+                Err(text) => Err(text),
+            };
+            // `begin` has waited for the newest cluster version.
+            let schemas = schemas.and_then(|history| history.encode(Version::LAST));
+            let copied = match (copied, schemas) {
+                (Ok(()), Some(history)) => node.set_schemas(history).await,
+                (copied, _) => copied,
+            };
+            let executed = node.end().await;
+            copied.and(executed)
+        })?;
+        let others = match config.cluster {
+            Some(_) if config.stream.is_some() => " Add copies with `kingbus stream move`.",
+            Some(_) => " Add other nodes with `kingbus members add`.",
+            None => "",
+        };
+        let text = format!(
+            "Import complete. Executed GTIDs: {executed}\nStart this node, and configure a source with \
+             `kingbus source set` if there is one.{others}"
+        );
+        done(&text, json!({ "executed": executed.to_string() }))
+    }
+}
+
+/// Imports the files, resuming with the one in which the store ends.
+async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> Result<(), String> {
+    let from = match stored {
+        Some(stored) if number(&all[0].name) <= number(&stored) => {
+            let text = format!(
+                "the stored binlog ends in {stored}. Include that file, or give only later ones"
+            );
+            all.iter()
+                .position(|file| file.name == stored)
+                .ok_or(text)?
+        }
+        Some(_) | None => 0,
+    };
+    let mut progress = Progress::new(all[from..].iter().map(|file| file.bytes).sum(), None);
+    for (file, nth) in all.iter().zip(1..).skip(from) {
+        let copied = async {
+            let mut reader = file.open()?;
+            node.import().begin(&file.name, file.has_holes())?;
+            while let Some(bytes) = reader.next().await? {
+                progress.add(&file.name, bytes.len());
+                node.take(&bytes).await?;
+            }
+            node.import().end(nth == all.len())?;
+            node.wait_committed().await
+        };
+        let again = "The earlier files are imported; run the same command to resume";
+        copied
+            .await
+            .map_err(|text| format!("{}: {text}. {again}", file.name))?;
+        progress.say(&format!("{}: {} bytes", file.name, file.bytes))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! Opens the data of a stopped node, for the commands that work on its files.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use kingbus_api::streams::{DEFAULT, parse_name};
+use kingbus_platform::config::Config;
+use kingbus_platform::config::stream::{StreamCopy, copy_directory};
+use kingbus_store::disk::copies;
+use kingbus_store::disk::data_dir::Directory;
+use kingbus_store::node::identity::Identity;
+
+/// Selects the stream that a command works on.
+#[derive(Debug, Args)]
+pub struct StreamArg {
+    /// The stream, in a cluster with several sources
+    #[arg(long, value_name = "NAME", env = "KINGBUS_STREAM", value_parser = parse_name)]
+    #[arg(help_heading = "Connection options")]
+    pub(crate) stream: Option<String>,
+}
+
+/// One stream's view of a locked data directory.
+pub(crate) struct StoppedNode {
+    pub(crate) config: Config,
+    pub(crate) identity: Identity,
+    _lock: Directory,
+}
+
+impl StreamArg {
+    /// Returns the stream's name, unless it is the default one.
+    pub(crate) fn other(&self) -> Option<&str> {
+        self.stream.as_deref().filter(|name| *name != DEFAULT)
+    }
+
+    /// Returns the stream's directory within a node's.
+    pub(crate) fn directory(&self, data: &Path) -> Result<PathBuf, String> {
+        self.other().map_or(Ok(data.to_owned()), |name| {
+            Ok(copy_directory(data, &copies::find(data, name)?))
+        })
+    }
+
+    pub(crate) fn config(&self, node: &Config) -> Result<Config, String> {
+        let Some(name) = self.other() else {
+            return Ok(node.clone());
+        };
+        let id = copies::find(&node.data, name)?;
+        let founders = [(id.member, String::new())].into();
+        Ok(node.for_stream(&StreamCopy { id, founders }))
+    }
+
+    pub(crate) fn open(&self, node: &Config) -> Result<StoppedNode, String> {
+        let lock = Directory::open(&node.data)?;
+        let config = self.config(node)?;
+        let identity = Identity::find(node, &lock)?.of_stream(config.stream_id());
+        Ok(StoppedNode {
+            config,
+            identity,
+            _lock: lock,
+        })
+    }
+}

@@ -1,0 +1,45 @@
+//! Reads the files and secrets that command-line options name.
+
+use std::path::{Path, PathBuf};
+
+use kingbus_platform::config::user_input;
+use kingbus_platform::secret::Secret;
+
+use super::init::terminal::{Terminal, handle_interrupt};
+
+/// Reads a secret from a file or an environment variable.
+pub(crate) fn secret(
+    file: Option<&PathBuf>,
+    option: &str,
+    name: &str,
+) -> Result<Option<Secret>, String> {
+    let variable = |name| std::env::var(name).ok();
+    let text = match file {
+        None => variable(name),
+        Some(file) => Some(text_of(file, option)?),
+    };
+    Ok(text.map(|text| Secret::new(user_input::secret(&text))))
+}
+
+/// Reads the file named by a command-line option.
+pub(crate) fn text_of(file: &Path, option: &str) -> Result<String, String> {
+    let file = user_input::path(file, std::env::var("HOME").ok());
+    let file = file.map_err(|text| format!("{option} {text}"))?;
+    user_input::read(&file).map_err(|error| format!("{option} {}: {error}", file.display()))
+}
+
+pub(crate) fn optional_text(
+    file: &Option<PathBuf>,
+    option: &str,
+) -> Result<Option<String>, String> {
+    file.as_ref().map(|file| text_of(file, option)).transpose()
+}
+
+/// Asks for a password. Returns `None` without a terminal.
+pub(crate) fn prompt(question: &str) -> Result<Option<Secret>, String> {
+    let Some(terminal) = Terminal::open() else {
+        return Ok(None);
+    };
+    handle_interrupt(Some(&terminal));
+    terminal.ask_hidden(question).map(Some)
+}

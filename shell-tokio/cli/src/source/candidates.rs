@@ -1,0 +1,107 @@
+//! Implements `kingbus candidates`.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use kingbus_api::failover::{CheckCode, FailoverStatus};
+use serde_json::{Value, json};
+
+use super::{SourceArgs, failover_text};
+use crate::client::node_args::NodeArgs;
+use crate::client::{Client, Method, encoded};
+use crate::terminal::confirm::store_settings;
+use crate::terminal::output::{message, parse, response};
+
+const PATH: &str = "/v1/source/candidates";
+
+/// How long a listing waits for the first check of a new candidate.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(7);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CandidatesCommand {
+    /// List the failover candidates, with their blockers and warnings
+    List(NodeArgs),
+    /// Add a failover candidate, or change its settings
+    Add(AddArgs),
+    /// Remove a failover candidate
+    Remove(RemoveArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("host", |host| host.hide(true)))]
+pub struct AddArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// The MySQL server, or the name of SRV records that list several
+    #[arg(
+        value_name = "HOST[:PORT]",
+        required_unless_present = "host",
+        conflicts_with = "host"
+    )]
+    server: Option<String>,
+    #[command(flatten)]
+    source: Box<SourceArgs>,
+    /// Store the settings even if the server rejects them
+    #[arg(long)]
+    force: bool,
+    /// Lower values are preferred [default: unchanged, or 100]
+    #[arg(long)]
+    priority: Option<u32>,
+}
+
+#[derive(Debug, Args)]
+pub struct RemoveArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// The candidate
+    #[arg(value_name = "HOST[:PORT]")]
+    server: String,
+}
+
+impl CandidatesCommand {
+    pub(crate) fn run(self) -> Result<(), String> {
+        match self {
+            CandidatesCommand::List(node) => response(checked_status(&node.client()?)?, |status| {
+                failover_text::candidates(&status) + "\n" + &failover_text::summary(&status)
+            }),
+            CandidatesCommand::Add(AddArgs {
+                node,
+                server,
+                mut source,
+                priority,
+                force,
+            }) => {
+                source.host = server.or(source.host);
+                let mut body = json!({ "server": source.body()? });
+                if let Some(priority) = priority {
+                    body["priority"] = priority.into();
+                }
+                store_settings(&node.client()?, &Method::Post(body), PATH, force)?;
+                message("Saved the candidate. Check it with `kingbus candidates`.")
+            }
+            CandidatesCommand::Remove(RemoveArgs { node, server }) => {
+                node.client()?
+                    .ask(Method::Delete, &format!("{PATH}/{}", encoded(&server)))?;
+                message("Removed the candidate.")
+            }
+        }
+    }
+}
+
+/// Returns the failover status once every server has been checked.
+pub(crate) fn checked_status(client: &Client) -> Result<Value, String> {
+    let start = Instant::now();
+    loop {
+        let value = client.ask(Method::Get, PATH)?;
+        let is_pending = parse(value.clone()).is_ok_and(|status: FailoverStatus| {
+            let candidates = status.candidates.iter().flat_map(|one| &one.blockers);
+            candidates
+                .chain(&status.source_blockers)
+                .any(|check| check.code == CheckCode::NotChecked)
+        });
+        if !is_pending || start.elapsed() > FIRST_CHECK_TIMEOUT {
+            return Ok(value);
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}

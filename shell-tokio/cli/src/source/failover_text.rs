@@ -1,0 +1,144 @@
+//! Formats the failover status for `kingbus candidates`, `failover` and `switchover --dry-run`.
+
+use std::fmt::Write;
+
+use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
+use kingbus_log::state::failover_state::Server;
+
+use crate::status::text::table;
+
+pub(crate) fn address(candidate: &CandidateStatus) -> String {
+    let (host, port) = (candidate.host.clone(), candidate.port);
+    Server { host, port }.to_string()
+}
+
+/// Returns the table of candidates, followed by their blockers and warnings.
+pub(crate) fn candidates(status: &FailoverStatus) -> String {
+    if status.candidates.is_empty() {
+        return "There is no candidate. Add one with `kingbus candidates add`.\n".to_owned();
+    }
+    let row = |one: &CandidateStatus| {
+        let is_unreachable = one
+            .blockers
+            .iter()
+            .any(|check| check.code == CheckCode::Unreachable);
+        let writes = one
+            .read_only
+            .filter(|_| !is_unreachable)
+            .map_or(
+                "?",
+                |read_only| if read_only { "read-only" } else { "writable" },
+            );
+        let state = if one.blockers.is_empty() {
+            &one.text
+        } else {
+            "blocked"
+        };
+        let priority = if one.priority == u32::MAX {
+            "last".to_owned()
+        } else {
+            one.priority.to_string()
+        };
+        let version = one.version.as_deref().unwrap_or("?");
+        [&address(one), &priority, version, writes, state].map(str::to_owned)
+    };
+    let rows: Vec<_> = status.candidates.iter().map(row).collect();
+    let mut text = table(["SERVER", "PRIORITY", "VERSION", "WRITES", "STATE"], &rows);
+    checks(
+        &mut text,
+        "Source",
+        &status.source_blockers,
+        &status.source_warnings,
+    );
+    for one in &status.candidates {
+        checks(&mut text, &address(one), &one.blockers, &one.warnings);
+    }
+    text
+}
+
+fn checks(text: &mut String, title: &str, blockers: &[Check], warnings: &[Check]) {
+    if !blockers.is_empty() || !warnings.is_empty() {
+        let _ = writeln!(text, "\n{title}");
+    }
+    for (label, checks) in [("blocker", blockers), ("warning", warnings)] {
+        for check in checks {
+            let _ = writeln!(text, "  {label}: {}", check.text);
+        }
+    }
+}
+
+/// Returns the policy, the fences, and what is in progress.
+pub(crate) fn summary(status: &FailoverStatus) -> String {
+    let mut lines = vec![match status.after_ms.map(|ms| ms as f64 / 1_000.0) {
+        None => "Automatic failover: off".to_owned(),
+        Some(s) if status.promotes => {
+            format!("Automatic failover: after {s} s, promotes the best candidate")
+        }
+        Some(s) => format!(
+            "Automatic failover: after {s} s, switches to a candidate that was promoted externally"
+        ),
+    }];
+    if status.attaches_old_source {
+        lines[0] += ", and attaches the old source as a replica";
+    }
+    if !status.candidates.is_empty() {
+        let risk = status.fence_risk.as_deref().unwrap_or_default();
+        let line = format!(
+            "Fence if the source fails now: {}. {risk}",
+            status.failover_fence.as_str()
+        );
+        lines.push(line.trim_end().to_owned());
+    }
+    lines.extend(
+        status
+            .fence
+            .map(|fence| format!("Fence on the former source: {}.", fence.as_str())),
+    );
+    lines.extend(match &status.operation {
+        Some(one) => Some(format!(
+            "In progress: operation {}, to {}: {}",
+            one.id, one.to, one.step
+        )),
+        None => status
+            .switching_to
+            .as_ref()
+            .map(|to| format!("In progress: switch to {to}")),
+    });
+    lines.extend(status.hook.as_ref().map(|hook| match &hook.error {
+        Some(error) => format!(
+            "The `{}` hook of operation {} failed: {error}",
+            hook.event, hook.operation
+        ),
+        None => format!(
+            "The `{}` hook of operation {} is running.",
+            hook.event, hook.operation
+        ),
+    }));
+    lines.extend(
+        status
+            .failed
+            .as_ref()
+            .map(|failed| format!("Last failure: {failed}")),
+    );
+    lines.join("\n") + "\n"
+}
+
+/// Describes the steps of a switchover that the leader would accept.
+pub(crate) fn plan(status: &FailoverStatus, to: Option<String>, attaches: bool) -> String {
+    let to = to.or_else(|| status.next.clone());
+    let to = to.unwrap_or_else(|| "The candidate with the fewest blockers".to_owned());
+    let steps = [
+        format!("{to} catches up while writes continue, and any `before` hook runs."),
+        "The source becomes read-only, if it is running, and the rest of its binlog is stored."
+            .to_owned(),
+        format!("{to} applies the rest, and kingbus replicates from it."),
+        format!(
+            "{to} is made writable by kingbus, the `promote` hook or its group, and any `after` hook runs."
+        ),
+        "The old source is attached as a replica.".to_owned(),
+    ];
+    let steps = steps.iter().take(if attaches { 5 } else { 4 }).zip(1..);
+    steps
+        .map(|(step, number)| format!("{number}. {step}\n"))
+        .collect()
+}

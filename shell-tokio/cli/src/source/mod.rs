@@ -1,0 +1,385 @@
+//! Implements `kingbus source`.
+
+pub(crate) mod candidates;
+pub(crate) mod failover;
+mod failover_text;
+pub(crate) mod replica_sql;
+pub(crate) mod tls_args;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use kingbus_admin::v1::source::{SourceSettings, leaders_source};
+use kingbus_api::states::Commits;
+use kingbus_platform::config::parse_start;
+use serde_json::{Value, json};
+
+use self::candidates::{AddArgs, CandidatesCommand, RemoveArgs};
+use self::failover::{FailoverCommand, PromotionArgs, SwitchoverArgs};
+use super::binlog::listings;
+use super::client::node_args::NodeArgs;
+use super::client::{Client, Method, note};
+use super::option_files::{secret, text_of};
+use super::status::{self, text};
+use super::terminal::confirm::store_settings;
+use super::terminal::output::{detail, is_json, message, pretty, say};
+
+/// The fields that identify an account on a server.
+const ACCOUNT: [&str; 3] = ["host", "port", "user"];
+
+const SETTINGS: &str = "/v1/source/settings";
+
+#[derive(Debug, Subcommand)]
+pub enum SourceCommand {
+    /// Show the source and the state of replication
+    Show(NodeArgs),
+    /// Configure the source, or change some of its settings
+    ///
+    /// With both --host and --user, omitted options other than the TLS ones return to their defaults.
+    /// Otherwise only the given settings change. The leader tests them first.
+    Set {
+        /// Store the settings even if the server rejects them
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        node: NodeArgs,
+        #[command(flatten)]
+        source: Box<SourceArgs>,
+    },
+    /// Test the connection to a source without changing anything
+    Test {
+        #[command(flatten)]
+        node: NodeArgs,
+        #[command(flatten)]
+        source: Box<SourceArgs>,
+    },
+    /// Pause replication, like STOP REPLICA
+    Pause(NodeArgs),
+    /// Resume replication, like START REPLICA
+    Resume(NodeArgs),
+    /// Remove the source's settings. The stored binlog is kept and served
+    #[command(alias = "stop")]
+    Unset(NodeArgs),
+    // The released spellings of `candidates`, `failover` and `switchover`.
+    #[command(hide = true)]
+    Candidates(NodeArgs),
+    #[command(hide = true)]
+    Add(AddArgs),
+    #[command(hide = true)]
+    Remove(RemoveArgs),
+    #[command(hide = true)]
+    Failover {
+        #[command(flatten)]
+        node: NodeArgs,
+        #[arg(long, required_unless_present = "off")]
+        after: Option<String>,
+        #[command(flatten)]
+        promotion: PromotionArgs,
+        #[arg(long, conflicts_with_all = ["after", "promote"])]
+        off: bool,
+    },
+    #[command(hide = true)]
+    Switch(SwitchoverArgs),
+    #[command(hide = true)]
+    SkipHook(NodeArgs),
+}
+
+/// The connection settings of a source or a candidate.
+#[derive(Debug, Args)]
+pub struct SourceArgs {
+    /// Host name or IP address
+    #[arg(long)]
+    pub(crate) host: Option<String>,
+    /// TCP port [default: 3306]
+    #[arg(long)]
+    port: Option<u16>,
+    /// Account with the REPLICATION SLAVE privilege
+    #[arg(long)]
+    user: Option<String>,
+    /// File containing the password; or set KINGBUS_SOURCE_PASSWORD
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Where an empty cluster starts replicating: earliest, now, or after a GTID set [default: earliest]
+    #[arg(long, value_name = "POSITION")]
+    start: Option<String>,
+    /// Acknowledge transactions as a semi-sync replica (the default)
+    #[arg(long, conflicts_with = "no_semi_sync")]
+    semi_sync: bool,
+    /// Replicate asynchronously
+    #[arg(long)]
+    no_semi_sync: bool,
+    /// Connection compression: zlib, zstd, uncompressed, or a comma-separated list in order of preference
+    /// [default: uncompressed]
+    #[arg(long, value_name = "ALGORITHMS")]
+    compression_algorithms: Option<String>,
+    /// zstd compression level, 1 to 22 [default: 3]
+    #[arg(long, value_name = "LEVEL")]
+    zstd_compression_level: Option<u8>,
+    /// disabled, preferred, required, verify_ca or verify_identity, as with mysql [default: preferred, or
+    /// verify_ca with --ssl-ca]
+    #[arg(long, value_name = "MODE")]
+    ssl_mode: Option<String>,
+    /// CA certificates for verifying the source
+    #[arg(long, value_name = "FILE")]
+    ssl_ca: Option<PathBuf>,
+    /// Client certificate, if the account requires one
+    #[arg(long, value_name = "FILE")]
+    ssl_cert: Option<PathBuf>,
+    /// Private key of the client certificate
+    #[arg(long, value_name = "FILE")]
+    ssl_key: Option<PathBuf>,
+    /// Stop presenting a client certificate
+    #[arg(long, conflicts_with_all = ["ssl_cert", "ssl_key"])]
+    no_ssl_cert: bool,
+    /// The source's RSA public key (public_key.pem), which encrypts the password when TLS is not used
+    #[arg(long, value_name = "FILE")]
+    public_key: Option<PathBuf>,
+    /// Accept any RSA public key that the source sends. Use only on a trusted network
+    #[arg(long)]
+    get_public_key: bool,
+    /// Undo --public-key or --get-public-key
+    #[arg(long, conflicts_with_all = ["public_key", "get_public_key"])]
+    no_public_key: bool,
+}
+
+impl SourceCommand {
+    /// Runs the command. The error is a message for the user.
+    pub fn run(self) -> Result<(), String> {
+        match self {
+            SourceCommand::Test { node, source } => {
+                let client = node.client()?;
+                message(&listings::run_operation(
+                    &client,
+                    "/v1/source/test",
+                    source.body()?,
+                )?)
+            }
+            SourceCommand::Set {
+                node,
+                source,
+                force,
+            } => {
+                let client = node.client()?;
+                let (body, before) = (source.body()?, client.ask(Method::Get, SETTINGS).ok());
+                let blocks_commits = source.no_semi_sync && commits_wait(&client);
+                let needs_key = body["ssl_mode"] == "disabled"
+                    && body["public_key"].is_null()
+                    && body["get_public_key"] != true;
+                match &body {
+                    _ if source.is_complete() => {
+                        store_settings(&client, &Method::Put(body), "/source", force)?
+                    }
+                    Value::Object(named) if named.is_empty() => {
+                        let text =
+                            "Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD.";
+                        return Err(text.to_owned());
+                    }
+                    _ => store_settings(&client, &Method::Patch(body), "/v1/source", force)?,
+                };
+                warn_of_blocked_commits(blocks_commits);
+                if needs_key {
+                    note(
+                        "warning: without TLS, a caching_sha2_password account needs --public-key or \
+                         --get-public-key once the source has restarted",
+                    );
+                }
+                detail("Saved the source's settings.\n")?;
+                if let (Some(before), Ok(after)) = (before, client.ask(Method::Get, SETTINGS)) {
+                    detail(&changes(&before, &after))?;
+                }
+                message(&status::wait_until_streaming(&client))
+            }
+            SourceCommand::Unset(node) => {
+                let client = node.client()?;
+                let blocks_commits = commits_wait(&client);
+                client.ask(Method::Delete, "/source")?;
+                warn_of_blocked_commits(blocks_commits);
+                message("Removed the source.")
+            }
+            SourceCommand::Candidates(node) => CandidatesCommand::List(node).run(),
+            SourceCommand::Add(add) => CandidatesCommand::Add(add).run(),
+            SourceCommand::Remove(remove) => CandidatesCommand::Remove(remove).run(),
+            SourceCommand::Failover {
+                node,
+                after,
+                promotion,
+                ..
+            } => failover::set_policy(&node, after.as_deref(), &promotion),
+            SourceCommand::Switch(switchover) => switchover.run(),
+            SourceCommand::SkipHook(node) => FailoverCommand::SkipHook(node).run(),
+            SourceCommand::Pause(node) => {
+                let client = node.client()?;
+                let blocks_commits = commits_wait(&client);
+                client.ask(Method::Post(json!({})), "/v1/source/pause")?;
+                warn_of_blocked_commits(blocks_commits);
+                message("Paused replication until `kingbus source resume`.")
+            }
+            SourceCommand::Resume(node) => {
+                let client = node.client()?;
+                client.ask(Method::Post(json!({})), "/v1/source/resume")?;
+                message("Resumed replication. Check it with `kingbus status`.")
+            }
+            SourceCommand::Show(node) => {
+                let client = node.client()?;
+                if is_json() {
+                    return say(&pretty(&client.ask(Method::Get, "/source")?));
+                }
+                let answer = status::fetch_status(&client)?;
+                let settings = client.get(SETTINGS).map(|all| describe(&all));
+                say(&(text::source(&answer.status) + "\n" + &settings.unwrap_or_default()))
+            }
+        }
+    }
+}
+
+fn commits_wait(client: &Client) -> bool {
+    status::fetch_status(client)
+        .is_ok_and(|now| leaders_source(&now.status).commits == Commits::Quorum)
+}
+
+fn warn_of_blocked_commits(are_blocked: bool) {
+    if are_blocked {
+        note(
+            "warning: commits on the source wait for kingbus. They are now blocked until kingbus \
+             acknowledges again or semi-sync is disabled on the source",
+        );
+    }
+}
+
+/// Lists the stored settings under their names in `[source]`.
+fn describe(settings: &SourceSettings) -> String {
+    let is_set = |pem: &Option<String>| pem.as_ref().map(|_| "(PEM)".to_owned());
+    let algorithms = &settings.compression_algorithms;
+    let level = algorithms
+        .contains("zstd")
+        .then_some(settings.zstd_compression_level);
+    let all = [
+        ("semi_sync", Some(settings.semi_sync.to_string())),
+        ("ssl_mode", Some(settings.ssl_mode.clone())),
+        ("ssl_ca", is_set(&settings.ssl_ca)),
+        ("ssl_cert", is_set(&settings.ssl_cert)),
+        ("public_key", is_set(&settings.public_key)),
+        (
+            "get_public_key",
+            settings.get_public_key.then(|| "true".to_owned()),
+        ),
+        ("compression_algorithms", Some(algorithms.clone())),
+        (
+            "zstd_compression_level",
+            level.map(|level| level.to_string()),
+        ),
+    ];
+    let line = |(name, value): (_, Option<String>)| Some(format!("  {name}: {}\n", value?));
+    all.into_iter().filter_map(line).collect()
+}
+
+/// Lists the settings that have changed, and the TLS mode if it was kept.
+fn changes(before: &Value, after: &Value) -> String {
+    let shown = |value: &Value| match value {
+        Value::Null => "none".to_owned(),
+        Value::String(text) if text.contains("-----BEGIN") => "(PEM)".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    let line = |(name, new): (&String, &Value)| match &before[name] {
+        old if old != new => Some(format!("  {name}: {} -> {}\n", shown(old), shown(new))),
+        _ if name == "ssl_mode" && new != "preferred" => {
+            Some(format!("  {name}: {} (unchanged)\n", shown(new)))
+        }
+        _ => None,
+    };
+    after
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter_map(line)
+        .collect()
+}
+
+impl SourceArgs {
+    /// Whether the options describe a source from scratch.
+    fn is_complete(&self) -> bool {
+        self.host.is_some() && self.user.is_some()
+    }
+
+    /// Builds the source of a new stream, if any of its options is given.
+    pub(crate) fn optional_body(&self) -> Result<Option<Value>, String> {
+        let body = self.body()?;
+        let is_given = self.password_file.is_some()
+            || body
+                .as_object()
+                .is_some_and(|named| named.keys().any(|key| key != "password"));
+        match is_given && !self.is_complete() {
+            true => Err(
+                "A source needs --host and --user. The stream's own port is --listen-port."
+                    .to_owned(),
+            ),
+            false => Ok(is_given.then_some(body)),
+        }
+    }
+
+    /// Builds a request with the given options only.
+    pub(crate) fn body(&self) -> Result<Value, String> {
+        if let Some(start) = &self.start {
+            parse_start(start).map_err(|text| format!("--start: {text}"))?;
+        }
+        let variable = "KINGBUS_SOURCE_PASSWORD";
+        let password = secret(self.password_file.as_ref(), "--password-file", variable)?;
+        if password.is_none() && self.is_complete() {
+            return Err(format!(
+                "a password is required. Use --password-file FILE, or set {variable}"
+            ));
+        }
+        let flag = |on: bool, off: bool| (on || off).then_some(on);
+        let mut body = json!({
+            "host": self.host,
+            "port": self.port,
+            "user": self.user,
+            "start": self.start,
+            "semi_sync": flag(self.semi_sync, self.no_semi_sync),
+            "compression_algorithms": self.compression_algorithms,
+            "zstd_compression_level": self.zstd_compression_level,
+            "ssl_mode": self.ssl_mode,
+            "ssl_cert": self.no_ssl_cert.then_some(""),
+            "public_key": self.no_public_key.then_some(""),
+            "get_public_key": flag(self.get_public_key, self.no_public_key),
+        });
+        if let Value::Object(fields) = &mut body {
+            fields.retain(|_, value| !value.is_null());
+        }
+        for (field, option, file) in [
+            ("ssl_ca", "--ssl-ca", &self.ssl_ca),
+            ("ssl_cert", "--ssl-cert", &self.ssl_cert),
+            ("ssl_key", "--ssl-key", &self.ssl_key),
+            ("public_key", "--public-key", &self.public_key),
+        ] {
+            if let Some(file) = file {
+                body[field] = json!(text_of(file, option)?);
+            }
+        }
+        // A variable that was exported for an earlier command must not change the password on the side.
+        let names_other = body
+            .as_object()
+            .is_some_and(|named| named.keys().any(|key| !ACCOUNT.contains(&&**key)));
+        let is_meant = self.password_file.is_some() || self.user.is_some() || !names_other;
+        if let Some(password) = password.filter(|_| is_meant) {
+            body["password"] = password.reveal().into();
+        }
+        Ok(body)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reset_settings_and_a_kept_verification_are_shown() {
+        let before = json!({"semi_sync": false, "ssl_mode": "verify_ca", "user": "repl"});
+        let after = json!({"semi_sync": true, "ssl_mode": "verify_ca", "user": "repl"});
+        assert_eq!(
+            changes(&before, &after),
+            "  semi_sync: false -> true\n  ssl_mode: verify_ca (unchanged)\n"
+        );
+    }
+}

@@ -1,0 +1,25 @@
+//! Formats the archive's line in `kingbus status`.
+
+use kingbus_admin::v1::binlog::files::ArchiveStatus;
+
+use crate::client::Client;
+
+/// Returns the line, or nothing if the node has no archive or cannot report on it.
+pub(crate) fn line(client: &Client) -> String {
+    let status = client.get::<ArchiveStatus>("/v1/archive");
+    status.ok().and_then(describe).unwrap_or_default()
+}
+
+fn describe(status: ArchiveStatus) -> Option<String> {
+    let commits = (status.recoverable).and_then(|range| range.first_commit.zip(range.last_commit));
+    let state = match (status.files, commits) {
+        (None, _) => "not listed yet".to_owned(),
+        (Some(_), Some((first, last))) => format!("recoverable from {first:.19}Z to {last:.19}Z"),
+        (Some(_), None) => "no transactions yet".to_owned(),
+    };
+    let lag = match status.lag_transactions {
+        Some(count @ 1..) => format!(", lag {count} transactions ({} s)", status.lag_seconds),
+        Some(0) | None => String::new(),
+    };
+    Some(format!("\narchive   {}, {state}{lag}\n", status.url?))
+}

@@ -1,0 +1,182 @@
+//! Implements `kingbus status`, including `--watch` and `--check`.
+
+mod archive;
+pub(crate) mod text;
+
+use std::io::IsTerminal as _;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use kingbus_admin::v1::cluster::status::NodeStatus;
+use kingbus_admin::v1::source::{leaders_source, source_after};
+use kingbus_api::alert::Severity;
+use kingbus_api::doctor::Diagnosis;
+use kingbus_api::standby;
+use kingbus_api::states::SourceState;
+use serde_json::json;
+
+use super::client::node_args::NodeArgs;
+use super::client::{Client, Method, note};
+use super::cluster::stream_text;
+use super::terminal::output::{in_own_stream, is_json, json_only, parse, pretty, response, say};
+
+/// Refresh interval of `--watch`.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// Timeout and polling interval while waiting for a new source to stream.
+const STREAMING_TIMEOUT: Duration = Duration::from_secs(10);
+const STREAMING_POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Exit codes of `--check`.
+const FOUND: u8 = 1;
+const NO_ANSWER: u8 = 2;
+
+/// Moves the cursor to the top left and clears the screen.
+const WIPE: &str = "\x1b[H\x1b[J";
+
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Print only critical alerts and warnings. Exit with 0 if there are none, 1 if there are any, and 2 if
+    /// the node is unreachable
+    #[arg(long)]
+    check: bool,
+    /// Refresh every 2 seconds
+    #[arg(long, conflicts_with = "check")]
+    watch: bool,
+}
+
+impl StatusArgs {
+    /// Runs the command and returns the exit code.
+    pub(crate) fn run(self) -> Result<u8, String> {
+        if self.check {
+            return Ok(self.checked());
+        }
+        let client = self.node.client()?;
+        let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+        let describe = |status: &NodeStatus| match &status.overview {
+            Some(all) => stream_text::overview(all, colours),
+            None => text::status(status, colours) + &archive::line(&client),
+        };
+        if !self.watch {
+            let status = client.ask(Method::Get, "/status")?;
+            return response(status, |status| describe(&status)).map(|()| 0);
+        }
+        loop {
+            // Keep watching: an unresponsive node may come back.
+            let status = client.ask(Method::Get, "/status");
+            if is_json() {
+                say(&format!(
+                    "{}\n",
+                    status.unwrap_or_else(|error| json!({ "error": error }))
+                ))?;
+            } else {
+                let text = status.and_then(parse).map(|status| describe(&status));
+                let wipe = if colours { WIPE } else { "\n" };
+                say(&format!(
+                    "{wipe}{}",
+                    text.unwrap_or_else(|error| error + "\n")
+                ))?;
+            }
+            sleep(PAUSE);
+        }
+    }
+
+    fn checked(&self) -> u8 {
+        let status = match self.node.client().and_then(|client| fetch_status(&client)) {
+            Ok(status) => status,
+            Err(text) => {
+                note(&format!("kingbus: {text}"));
+                return NO_ANSWER;
+            }
+        };
+        let mut alerts = status
+            .overview
+            .as_ref()
+            .map_or(status.status.alerts, stream_text::alerts);
+        alerts.retain(|alert| alert.severity != Severity::Notice);
+        // If the output is closed, only the exit code matters.
+        let _ = say(&match is_json() {
+            true => pretty(&json!(alerts)),
+            false => alerts
+                .iter()
+                .map(|one| text::alert_line(one) + "\n")
+                .collect(),
+        });
+        if alerts.is_empty() { 0 } else { FOUND }
+    }
+}
+
+/// Waits briefly for a new source to stream, and describes the outcome.
+pub(crate) fn wait_until_streaming(client: &Client) -> String {
+    let until = Instant::now() + STREAMING_TIMEOUT;
+    // The leader reports once a second. Ignore reports from before the change.
+    let mut named_at = None;
+    loop {
+        let Ok(NodeStatus { status, .. }) = fetch_status(client) else {
+            return "The node is not responding. Check `kingbus status`.\n".to_owned();
+        };
+        let named_at = *named_at.get_or_insert(status.applied);
+        let source = source_after(&status, named_at);
+        let state = source.map(|source| source.state);
+        match (state, source.and_then(|source| source.error.as_ref())) {
+            (Some(SourceState::Streaming), None) => {
+                if let Some(warning) = standby_warning(client) {
+                    note(&in_own_stream(&warning));
+                }
+                return "Replicating from the source.\n".to_owned();
+            }
+            (Some(SourceState::Failed), Some(error)) => {
+                // The exit code is 0, so a script that discards the output would not notice.
+                note(
+                    "warning: the settings are saved, but replication has stopped. That blocks semi-sync \
+                     commits",
+                );
+                return format!("Cannot replicate from the source: {error}\n");
+            }
+            (Some(SourceState::Paused), _) => {
+                return "Replication is paused, so the settings were not tried. Check them with `kingbus \
+                        source test`.\n"
+                    .to_owned();
+            }
+            (state, _) if Instant::now() >= until => {
+                let state = state.map_or("not connected yet", SourceState::as_str);
+                return format!("Source state: {state}. Check `kingbus status`.\n");
+            }
+            (_, _) => sleep(STREAMING_POLL_INTERVAL),
+        }
+    }
+}
+
+/// Warns if kingbus has just joined the semi-sync of another replica. The alert takes longer.
+pub(crate) fn standby_warning(client: &Client) -> Option<String> {
+    let acknowledges = fetch_status(client).is_ok_and(|now| {
+        let source = leaders_source(&now.status);
+        source.semi_sync && source.semi_sync_enabled == Some(true)
+    });
+    if !acknowledges {
+        return None;
+    }
+    let results: Vec<Diagnosis> = client.get("/v1/doctor").unwrap_or_default();
+    let has_standby = results.iter().any(|result| result.check == standby::CHECK);
+    has_standby.then(|| format!("warning: {} {}", standby::RISK, standby::REMEDY))
+}
+
+/// Checks that the node serves replicas. The error gives the reason if it does not.
+pub(crate) fn health(client: &Client) -> Result<(), String> {
+    let NodeStatus {
+        status, overview, ..
+    } = fetch_status(client)?;
+    if status.serving || overview.is_some() && client.download("/readyz", |_| Ok(())).is_ok() {
+        return json_only(&json!({ "serving": true }));
+    }
+    let because = status.not_serving_because;
+    let because = because.unwrap_or_else(|| "starting".to_owned());
+    Err(format!("not serving replicas: {because}"))
+}
+
+pub fn fetch_status(client: &Client) -> Result<NodeStatus, String> {
+    parse(client.ask(Method::Get, "/status")?)
+}

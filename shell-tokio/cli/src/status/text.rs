@@ -1,0 +1,421 @@
+//! Formats the status as human-readable text.
+
+use std::fmt::Write as _;
+
+use kingbus_admin::v1::cluster::status::NodeStatus;
+use kingbus_admin::v1::source::leaders_source;
+use kingbus_api::alert::{AlertStatus, Severity};
+use kingbus_api::failover::CheckCode;
+use kingbus_api::report::Report;
+use kingbus_api::states::{Commits, DiskState, NodeRole, SourceState};
+use kingbus_api::status::{DiskStatus, ReplicaStatus, SourceStatus, Status};
+use kingbus_base::text::printable;
+use kingbus_platform::config::units::{bytes, span};
+
+/// A member is shown as unreachable after this long. Members report once a second.
+const UNREACHABLE_MS_SHOWN: u64 = 2_500;
+/// Lag below this is normal and is not shown.
+const LAG_MS_SHOWN: u64 = 2_000;
+
+pub(crate) fn alerts(all: &[AlertStatus], colours: bool) -> String {
+    let mut out = String::new();
+    for alert in all {
+        let AlertStatus {
+            text,
+            for_s,
+            means,
+            todo,
+            ..
+        } = alert;
+        let (severity, span) = (severity(alert.severity, colours), span(*for_s));
+        let (text, indent) = (text.trim_end_matches('.'), " ".repeat(10));
+        out += &format!("{severity} {text} (for {span})\n{indent}{means}\n{indent}{todo}\n");
+    }
+    out
+}
+
+/// Formats the status summary, alerts first.
+pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
+    let NodeStatus {
+        status, admin_open, ..
+    } = answer;
+    let mut out = alerts(&status.alerts, colours);
+    let mut line = |name: &str, text: String| {
+        writeln!(out, "{name:<9} {text}").expect("text can be written to a string");
+    };
+    let leader = status
+        .leader
+        .map_or("no leader".to_owned(), |id| format!("leader: node {id}"));
+    line(
+        "node",
+        format!(
+            "{}, {} ({leader}, term {})",
+            status.node,
+            role(status.role),
+            status.term
+        ),
+    );
+    line(
+        "serving",
+        match &status.not_serving_because {
+            Some(because) => format!("no: {because}"),
+            None => "yes".to_owned(),
+        },
+    );
+    line("source", source(status));
+    if leaders_source(status).host.is_some() {
+        line("commits", commits(leaders_source(status)).to_owned());
+    }
+    line(
+        "binlog",
+        match status.binlog.file.as_str() {
+            "" => "none yet".to_owned(),
+            file => format!("{file}:{}", status.binlog.position),
+        },
+    );
+    line(
+        "executed",
+        shortened(&status.executed.position().to_string()),
+    );
+    let purged = shortened(&status.purged.position().to_string());
+    line(
+        "purged",
+        match &status.first_file {
+            Some(file) => format!("{purged}; the oldest file is {file}"),
+            None => purged,
+        },
+    );
+    line(
+        "raft",
+        format!(
+            "last {}, committed {}, applied {}, segment {}",
+            status.last, status.commit, status.applied, status.disk.segment
+        ),
+    );
+    line(
+        "disk",
+        match &status.disk.error {
+            Some(error) => format!("{}: {error}", disk(status.disk.state)),
+            None => disk(status.disk.state).to_owned(),
+        },
+    );
+    if status.disk.scrub.within_s > 0 {
+        line("scrub", scrub(&status.disk));
+    }
+    // Version 1 binaries do not report these.
+    if status.cluster_version > 0 {
+        line("retention", retention(status));
+        line("version", version(status));
+    }
+    for text in status
+        .schema
+        .iter()
+        .flat_map(crate::cdc::schema::status_lines)
+    {
+        line("schema", printable(&text).into_owned());
+    }
+    if let Some(server) = &status.query_server {
+        line("queries", crate::cdc::query_server::describe(server));
+    }
+    for sink in &status.sinks {
+        line("sink", crate::cdc::sink::describe(sink));
+    }
+    if let Some(text) = admin_open {
+        line("admin", text.clone());
+    }
+    for one in &status.replicas {
+        line("replica", replica(one));
+    }
+    for one in &status.disconnected_replicas {
+        let (client, id, span) = (&one.client, one.server_id, span(one.disconnected_s));
+        line(
+            "replica",
+            format!("{client} (server ID {id}), disconnected for {span}"),
+        );
+    }
+    out + "\n" + &nodes(status)
+}
+
+/// Formats the table of nodes from their latest health reports.
+pub(crate) fn nodes(status: &Status) -> String {
+    let rows = status.members.iter().map(|member| {
+        let said = status.nodes.iter().find(|said| said.node == member.node);
+        let report = said.and_then(|said| said.report.as_ref());
+        let silent_ms = said.map_or(0, |said| said.silent_ms);
+        let is_own = member.node == status.node;
+        let is_silent = !is_own && silent_ms > UNREACHABLE_MS_SHOWN;
+        let role = match report {
+            _ if is_silent => format!("unreachable for {}", span(silent_ms / 1_000)),
+            // A report may predate the last election.
+            _ if status.leader == Some(member.node) => "leader".to_owned(),
+            Some(report) if report.role == NodeRole::Leader => "?".to_owned(),
+            Some(report) => role(report.role).to_owned(),
+            None => "?".to_owned(),
+        };
+        let change = match (member.outgoing, member.becomes_voter) {
+            (true, _) => ", changing",
+            (false, true) => ", future voter",
+            (false, false) => "",
+        };
+        let text = |of: fn(&Report) -> String| match report {
+            Some(_) if is_silent => "?".to_owned(),
+            report => report.map_or_else(String::new, of),
+        };
+        [
+            format!("{}{}", member.node, if is_own { "*" } else { "" }),
+            member.address.clone(),
+            member.role.to_string() + change,
+            role,
+            match report {
+                Some(report) if !is_silent => match report.behind_ms {
+                    ..=LAG_MS_SHOWN => "none".to_owned(),
+                    ms => span(ms / 1_000),
+                },
+                Some(_) | None => "?".to_owned(),
+            },
+            text(|report| disk(report.disk).to_owned()),
+            text(|report| bytes(report.kept_bytes)),
+            text(|report| report.free_bytes.map_or_else(String::new, bytes)),
+            text(|report| report.replicas.len().to_string()),
+        ]
+    });
+    let heads = [
+        "NODE", "ADDRESS", "MEMBER", "ROLE", "LAG", "DISK", "BINLOG", "FREE", "REPLICAS",
+    ];
+    table(heads, &rows.collect::<Vec<_>>())
+}
+
+/// Names a role. Two of the released JSON values are not the usual terms.
+fn role(role: NodeRole) -> &'static str {
+    match role {
+        NodeRole::Corrupt => "corrupt",
+        NodeRole::Outside => "not a member",
+        NodeRole::Candidate => "electing",
+        other => other.as_str(),
+    }
+}
+
+fn disk(state: DiskState) -> &'static str {
+    match state {
+        DiskState::Corrupt => "corrupt",
+        other => other.as_str(),
+    }
+}
+
+/// Formats rows under their headings, sizing each column to fit.
+pub(crate) fn table<const N: usize>(heads: [&str; N], rows: &[[String; N]]) -> String {
+    let heads = heads.map(str::to_owned);
+    // Cells hold names that clients and the source have chosen.
+    let escaped = |row: &[String; N]| row.each_ref().map(|cell| printable(cell).into_owned());
+    let all: Vec<_> = std::iter::once(&heads).chain(rows).map(escaped).collect();
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        let each = all.iter().map(|row| row[column].chars().count());
+        each.max().unwrap_or(0)
+    });
+    let line = |row: &[String; N]| {
+        let cells = row.iter().zip(widths);
+        let line: String = cells
+            .map(|(cell, width)| format!("{cell:<width$}  "))
+            .collect();
+        line.trim_end().to_owned() + "\n"
+    };
+    all.iter().map(line).collect()
+}
+
+/// Formats a severity, in color if enabled.
+fn severity(severity: Severity, colours: bool) -> String {
+    let (name, colour) = match severity {
+        Severity::Critical => ("CRITICAL", "1;31"),
+        Severity::Warning => ("WARNING", "1;33"),
+        Severity::Notice => ("NOTICE", "1"),
+    };
+    match colours {
+        true => format!("\x1b[{colour}m{name:<9}\x1b[0m"),
+        false => format!("{name:<9}"),
+    }
+}
+
+/// Formats an alert as one line.
+pub(crate) fn alert_line(alert: &AlertStatus) -> String {
+    let AlertStatus { text, for_s, .. } = alert;
+    let (text, severity) = (text.trim_end_matches('.'), severity(alert.severity, false));
+    format!("{severity} {text} (for {})", span(*for_s))
+}
+
+/// Shortens a GTID set with very many server UUIDs.
+fn shortened(gtids: &str) -> String {
+    const SHOWN_MAX: usize = 20;
+    let all: Vec<&str> = gtids.split(',').collect();
+    match all.len().saturating_sub(SHOWN_MAX) {
+        0 => or_none(gtids),
+        more => format!(
+            "{} and {more} more; --json shows all",
+            all[..SHOWN_MAX].join(",")
+        ),
+    }
+}
+
+/// Formats the cluster version and the nodes that hold back the next one.
+fn version(status: &Status) -> String {
+    let Status {
+        cluster_version,
+        supported_version,
+        ..
+    } = status;
+    if cluster_version >= supported_version {
+        return format!("cluster version {cluster_version}");
+    }
+    let older = status.members.iter().filter_map(|member| {
+        let is = member
+            .supported_version
+            .filter(|is| is < supported_version)?;
+        Some(format!("; node {} supports only {is}", member.node))
+    });
+    let older: String = older.collect();
+    let mut unseen = status
+        .members
+        .iter()
+        .filter(|member| member.supported_version.is_none());
+    if let Some(member) = unseen.next().filter(|_| older.is_empty()) {
+        return format!(
+            "cluster version {cluster_version}; may rise once node {} has been seen",
+            member.node
+        );
+    }
+    format!(
+        "cluster version {cluster_version}; moves to {supported_version} once all nodes are upgraded{older}"
+    )
+}
+
+fn scrub(disk: &DiskStatus) -> String {
+    let ended = match disk.scrub.ended_unix_s {
+        Some(unix_s) => format!(
+            "last pass completed {:.19}Z",
+            kingbus_platform::os::timestamp::text(unix_s * 1_000_000)
+        ),
+        None => "no pass completed yet".to_owned(),
+    };
+    format!(
+        "{}% of the current pass; {ended}; repairs since startup: {}",
+        disk.scrub.percent, disk.repaired
+    )
+}
+
+/// Formats the retention limits and where they are set.
+pub(crate) fn retention(status: &Status) -> String {
+    let by = match status.retention_agreed {
+        true => "set for the whole cluster",
+        false => "from this node's configuration",
+    };
+    format!("{}; {by}", status.retention)
+}
+
+/// Says what commits on the source wait for.
+fn commits(source: &SourceStatus) -> &'static str {
+    match source.commits {
+        Commits::Unknown => "unknown, because kingbus is not connected to the source",
+        Commits::Quorum => "wait until a quorum has them on disk",
+        Commits::Asynchronous => "do not wait for kingbus",
+        Commits::OtherReplicas if source.semi_sync => {
+            "wait for either kingbus or another semi-sync replica, whichever acknowledges first"
+        }
+        Commits::OtherReplicas => "wait for other semi-sync replicas, and not for kingbus",
+        Commits::Blocked => "blocked, waiting for a semi-sync acknowledgement",
+        Commits::MayBeBlocked => "blocked if the source is running with semi-sync",
+    }
+}
+
+/// Formats the source's state as one line.
+pub(crate) fn source(status: &Status) -> String {
+    let source = leaders_source(status);
+    let (Some(host), Some(port)) = (&source.host, source.port) else {
+        return match status.leader {
+            Some(_) => "none; configure one with `kingbus source set`".to_owned(),
+            None => "unknown until a leader is elected".to_owned(),
+        };
+    };
+    if port == 0 {
+        return "none; an import is running or did not finish".to_owned();
+    }
+    let state = match source.state {
+        SourceState::OnLeader if status.leader.is_none() => "stopped (no quorum)",
+        SourceState::OnLeader => "replicated by the leader",
+        state => state.as_str(),
+    };
+    let mut text = format!(
+        "{}@{host}:{port}, {state}",
+        source.user.as_deref().unwrap_or("?")
+    );
+    if let Some(version) = &source.version {
+        write!(text, ", version {version}").expect("text can be written to a string");
+    }
+    if source.semi_sync && source.semi_sync_enabled != Some(false) {
+        text.push_str(", semi-synchronous");
+    }
+    if source.encrypted {
+        text.push_str(", over TLS");
+    }
+    if let Some(operation) = source
+        .failover_state
+        .as_ref()
+        .and_then(|status| status.operation.as_ref())
+    {
+        text += &format!(
+            "\n          switching to {}: {}",
+            operation.to, operation.step
+        );
+    }
+    let warnings = source
+        .failover_state
+        .iter()
+        .flat_map(|status| &status.source_warnings);
+    for warning in warnings.filter(|check| check.code == CheckCode::NotFenced) {
+        text += &format!("\n          {}", warning.text);
+    }
+    if let Some(error) = &source.error {
+        write!(text, "\n          {error}").expect("text can be written to a string");
+    }
+    text
+}
+
+fn replica(replica: &ReplicaStatus) -> String {
+    let mut text = format!(
+        "{} (server ID {}), {}, sent up to entry {}",
+        replica.client, replica.server_id, replica.state, replica.sent_index
+    );
+    if let Some(at) = &replica.acknowledged {
+        write!(text, ", acknowledged up to {}:{}", at.file, at.position)
+            .expect("text can be written to a string");
+    }
+    if !replica.ahead.is_empty() {
+        write!(text, ", errant GTIDs: {}", replica.ahead).expect("text can be written to a string");
+    }
+    text
+}
+
+fn or_none(text: &str) -> String {
+    if text.is_empty() {
+        "none".to_owned()
+    } else {
+        text.to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_as_wide_as_they_need_to_be() {
+        let rows = [
+            ["a".to_owned(), "1".to_owned()],
+            ["bcd".to_owned(), String::new()],
+        ];
+        assert_eq!(table(["X", "Y"], &rows), "X    Y\na    1\nbcd\n");
+    }
+
+    #[test]
+    fn cells_cannot_break_lines() {
+        assert_eq!(table(["X"], &[["a\nb".to_owned()]]), "X\na\\nb\n");
+    }
+}

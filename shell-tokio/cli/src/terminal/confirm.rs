@@ -1,0 +1,98 @@
+//! Shows the effect of a destructive command, and asks for confirmation on a terminal.
+
+use clap::Args;
+use kingbus_api::refusal::ErrorCode;
+use serde_json::json;
+
+use super::output::{detail, done};
+use crate::client::{Client, Method};
+use crate::init::terminal::{Terminal, note};
+
+/// Flags of destructive commands.
+#[derive(Debug, Args)]
+pub struct ConfirmArgs {
+    /// Show the effect without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation. Without a terminal, this is implied except for `stream delete`
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl ConfirmArgs {
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
+    /// Like [`proceed`](Self::proceed), but without a terminal it needs `--yes`.
+    pub(crate) fn insist(&self, question: &str, effect: &str) -> Result<bool, String> {
+        if !self.yes && !self.dry_run && Terminal::open().is_none() {
+            return Err(format!(
+                "{effect}Nothing was changed. There is no terminal to ask on, so add --yes."
+            ));
+        }
+        self.proceed(question, || Ok(effect.to_owned()))
+    }
+
+    /// Shows the effect and returns whether to go ahead. Fails if the user declines.
+    ///
+    /// If nobody is asked, an error from `effect` is ignored and the node decides.
+    pub(crate) fn proceed(
+        &self,
+        question: &str,
+        effect: impl FnOnce() -> Result<String, String>,
+    ) -> Result<bool, String> {
+        if self.dry_run {
+            done(
+                &format!("{}Dry run: nothing was changed.", effect()?),
+                json!({ "dry_run": true }),
+            )?;
+            return Ok(false);
+        }
+        let Some(terminal) = Terminal::open().filter(|_| !self.yes) else {
+            detail(&effect().unwrap_or_default())?;
+            return Ok(true);
+        };
+        note(&effect()?);
+        match terminal.ask(&format!("{question} [y/N]"), Some(""), is_yes) {
+            Ok(true) => Ok(true),
+            Ok(false) | Err(_) => Err("cancelled; nothing was changed".to_owned()),
+        }
+    }
+}
+
+/// Stores a server's connection settings. If they do not work yet, it asks first or warns.
+pub(crate) fn store_settings(
+    client: &Client,
+    method: &Method,
+    path: &str,
+    force: bool,
+) -> Result<(), String> {
+    let send = |flag: &str| {
+        client.with_leader(|| client.call_once(method, &format!("{path}?{flag}=true")))
+    };
+    match send(if force { "force" } else { "strict" }) {
+        Err(refusal) if refusal.code == ErrorCode::Unavailable && !force => {
+            let confirm = ConfirmArgs {
+                dry_run: false,
+                yes: false,
+            };
+            note(&format!(
+                "warning: these settings do not work yet: {}\n",
+                refusal.text
+            ));
+            confirm.proceed("Store them anyway?", || Ok(String::new()))?;
+            send("force")?
+        }
+        sent => sent?,
+    };
+    Ok(())
+}
+
+fn is_yes(answer: &str) -> Result<bool, String> {
+    match answer.to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(true),
+        "" | "n" | "no" => Ok(false),
+        _ => Err("answer y or n".to_owned()),
+    }
+}

@@ -1,0 +1,90 @@
+//! Shows a one-line progress indicator for commands that read a lot of data, and limits their read
+//! rate.
+
+use std::io::{IsTerminal, Write, stderr};
+use std::time::{Duration, Instant};
+
+use super::output::detail;
+
+/// Minimum interval between progress updates.
+const PAUSE: Duration = Duration::from_millis(250);
+
+pub(crate) struct Progress {
+    total: u64,
+    done: u64,
+    bytes_s_max: Option<u64>,
+    began: Instant,
+    shown: Instant,
+    /// When the bytes read so far are within the rate limit.
+    due: Instant,
+}
+
+impl Progress {
+    /// Creates an indicator for about `total` bytes.
+    pub(crate) fn new(total: u64, bytes_s_max: Option<u64>) -> Progress {
+        let now = Instant::now();
+        Progress {
+            total,
+            done: 0,
+            bytes_s_max,
+            began: now,
+            shown: now,
+            due: now,
+        }
+    }
+
+    /// Records bytes read from file `name`, sleeping if the rate limit is exceeded.
+    pub(crate) fn add(&mut self, name: &str, bytes: usize) {
+        self.done += bytes as u64;
+        if let Some(rate) = self.bytes_s_max {
+            // Idle time does not earn a burst.
+            let now = Instant::now();
+            self.due += now.saturating_duration_since(self.due + PAUSE);
+            self.due += Duration::from_secs_f64(bytes as f64 / rate as f64);
+            std::thread::sleep(self.due.saturating_duration_since(now));
+        }
+        if self.shown.elapsed() >= PAUSE {
+            self.shown = Instant::now();
+            let percent = (self.done * 100 / self.total.max(1)).min(100);
+            let rate = self.done as f64 / 1e6 / self.began.elapsed().as_secs_f64();
+            show(&format!(
+                "{name}  {percent}% of {} MB  {rate:.0} MB/s",
+                self.total / 1_000_000
+            ));
+        }
+    }
+
+    /// Excludes `bytes` from the total.
+    pub(crate) fn skip(&mut self, bytes: u64) {
+        self.total = self.total.saturating_sub(bytes);
+    }
+
+    /// Prints a permanent line.
+    pub(crate) fn say(&self, line: &str) -> Result<(), String> {
+        show("");
+        detail(&format!("{line}\n"))
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        show("");
+    }
+}
+
+/// Replaces the progress line on the terminal.
+pub(crate) fn show(line: &str) {
+    if stderr().is_terminal() {
+        // Ignore a closed terminal.
+        let _ = write!(stderr(), "\r\x1b[K{line}");
+    }
+}
+
+/// Like [`show`], but without a terminal it prints an ordinary line.
+pub(crate) fn report(line: &str) {
+    if stderr().is_terminal() {
+        show(line)
+    } else {
+        crate::client::note(line)
+    }
+}

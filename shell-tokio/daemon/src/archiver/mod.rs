@@ -1,0 +1,218 @@
+//! Archives binlog to object storage, byte for byte. [`kingbus_archive`] makes the decisions;
+//! the tasks here perform the I/O, and wake on the node's events.
+
+mod archive_file;
+mod monitor;
+mod open_file;
+mod rounds;
+mod throttle;
+mod upload;
+mod verification;
+
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use kingbus_archive_storage::{Archive, Bucket};
+use kingbus_base::types::Index;
+use kingbus_binlog::gtid::Uuid;
+use kingbus_binlog::scn::Scn;
+use kingbus_cdc_runtime::schema::tracker::SchemaTracker;
+use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
+use kingbus_mysql_port::local_dump::LocalDumps;
+use kingbus_node::io::Event;
+use kingbus_platform::os::{self, Pool};
+use kingbus_store::node::handle::NodeHandle;
+use kingbus_store::node::subscriptions::Subscription;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tracing::Instrument as _;
+
+use self::archive_file::FileArchiver;
+use self::rounds::Rounds;
+use self::throttle::Throttle;
+
+/// Maximum number of streams that upload at once, and of those that verify.
+const TURNS_MAX: usize = 4;
+
+/// What the archivers of all streams share.
+pub struct Uploads {
+    thread: OnceLock<Pool>,
+    uploading: Semaphore,
+    verifying: Semaphore,
+}
+
+impl Default for Uploads {
+    fn default() -> Uploads {
+        Uploads {
+            thread: OnceLock::new(),
+            uploading: Semaphore::new(TURNS_MAX),
+            verifying: Semaphore::new(TURNS_MAX),
+        }
+    }
+}
+
+/// Runs the archive tasks from the moment an archive is configured.
+pub async fn run(
+    dumps: LocalDumps,
+    schemas: Arc<SchemaTracker>,
+    node: Arc<NodeHandle>,
+    cluster: Uuid,
+    uploads: Arc<Uploads>,
+) {
+    let reloads = node.events.subscribe(|_| false);
+    while dumps.archive().settings().is_none() {
+        reloads.wait().await;
+    }
+    let shared = Arc::new(Shared {
+        rounds: node.events.subscribe(affects_archiving),
+        lister: node.events.subscribe(affects_archiving),
+        reporter: node.events.subscribe(affects_archiving),
+        verification: node.events.subscribe(|_| false),
+        node,
+        dumps,
+        schemas,
+        started: Instant::now(),
+        error: Mutex::default(),
+        throttle: Throttle::default(),
+        uploads,
+    });
+    for task in [&shared.rounds, &shared.reporter, &shared.verification] {
+        shared.archive().wake_on_listing(task.clone());
+    }
+    shared
+        .archive()
+        .wake_on_stale_listing(shared.lister.clone());
+    let (own, rounds) = (shared.clone(), Rounds::new(shared.clone(), cluster));
+    // The uploads end when this task is aborted.
+    let (_running, stop) = oneshot::channel::<()>();
+    let thread = shared
+        .uploads
+        .thread
+        .get_or_init(|| Pool::new("archive", 1, os::set_background_priority));
+    let thread = thread.spawn(async move {
+        tokio::select! {
+            biased;
+            _ = stop => {}
+            () = rounds.run() => {}
+            () = verification::run(&own) => {}
+        }
+    });
+    let (lister, reporter, mut tasks) = (shared.clone(), shared.clone(), JoinSet::new());
+    tasks.spawn(thread.ended());
+    tasks.spawn(async move { monitor::refresh_listing(&lister).await }.in_current_span());
+    tasks.spawn(async move { monitor::report(&reporter).await }.in_current_span());
+    supervise(&shared.node, tasks).await;
+}
+
+/// Raises an alert when one of the tasks ends, which it does only if it panics, or with the node.
+async fn supervise(node: &NodeHandle, mut tasks: JoinSet<()>) {
+    tasks.join_next().await;
+    // The reporter would clear the alert.
+    drop(tasks);
+    let text = "The archiver has stopped. See the server log for the cause, and restart this node.";
+    node.report_archive_error(Some(text.into())).await;
+}
+
+fn affects_archiving(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::RoleChanged { .. }
+            | Event::FileStarted(_)
+            | Event::Purged(_)
+            | Event::ArchivePosition(_)
+            | Event::SourceChanged { .. }
+    )
+}
+
+/// State shared by the archive tasks.
+struct Shared {
+    node: Arc<NodeHandle>,
+    dumps: LocalDumps,
+    schemas: Arc<SchemaTracker>,
+    /// Wakes the task that uploads.
+    rounds: Subscription,
+    /// Wakes the task that refreshes the listing.
+    lister: Subscription,
+    /// Wakes the task that reports alerts and metrics.
+    reporter: Subscription,
+    /// Wakes the task that reads archived files again.
+    verification: Subscription,
+    started: Instant,
+    /// Why the last round failed.
+    error: Mutex<Option<String>>,
+    throttle: Throttle,
+    uploads: Arc<Uploads>,
+}
+
+impl Shared {
+    fn archive(&self) -> &Arc<Archive> {
+        self.dumps.archive()
+    }
+
+    fn file_archiver<'a>(&'a self, bucket: &'a Bucket) -> FileArchiver<'a> {
+        FileArchiver {
+            dumps: &self.dumps,
+            throttle: &self.throttle,
+            bucket,
+        }
+    }
+
+    /// Returns the monotonic time for the core's state machines.
+    fn now_ms(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
+    }
+
+    fn interval_ms(&self) -> u64 {
+        let settings = self.archive().settings().unwrap_or_default();
+        settings.upload_interval().as_millis() as u64
+    }
+
+    /// Records in the Raft log that everything before `entry` is archived.
+    async fn set_position(&self, scn: Scn, entry: Index) -> Result<(), String> {
+        let consumer = Consumer {
+            name: ARCHIVE.to_owned(),
+            scn,
+            entry,
+            reported_unix_s: os::unix_time(),
+        };
+        let recorded = self.node.consume(ConsumerChange::Is(consumer)).await;
+        recorded.map_err(|text| format!("Cannot record the archive's position: {text}"))
+    }
+
+    fn error(&self) -> Option<String> {
+        self.error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    fn set_error(&self, error: Option<String>) {
+        *self.error.lock().unwrap_or_else(PoisonError::into_inner) = error;
+        self.reporter.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_node::io::{AdminInput, Input};
+    use kingbus_store::node::inbox;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn panic_in_any_task_is_reported_to_the_node() {
+        for failing in 0..3 {
+            let task = |nth| async move {
+                assert_ne!(nth, failing, "the panic under test");
+                std::future::pending().await
+            };
+            let (inbox, _disk, mut inputs) = inbox::queues();
+            supervise(&NodeHandle::new(inbox), (0..3).map(task).collect()).await;
+            let input = inputs.next().await;
+            assert!(matches!(
+                input,
+                Some(Input::Admin(AdminInput::Archive { error: Some(_) }))
+            ));
+        }
+    }
+}

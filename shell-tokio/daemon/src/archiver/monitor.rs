@@ -1,0 +1,160 @@
+//! Keeps a node's archive listing current, and reports the archive's lag, errors and corruption.
+
+use std::time::Duration;
+
+use kingbus_api::states::DiskState;
+use kingbus_archive::{Backlog, BacklogMonitor, Contents, LogState, Notice};
+use kingbus_archive_storage::Listing;
+use kingbus_platform::metrics::counters::ArchiveGauges;
+use kingbus_platform::os::{self, timestamp};
+use tokio::time::{Instant, sleep};
+use tracing::{debug, info, warn};
+
+use super::Shared;
+
+/// Minimum interval between listings, and between reports.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The storage is listed whenever the Raft log records a change, and once per upload interval within
+/// these limits. The lower one applies while there is a backlog.
+const LISTING_AGE_MIN: Duration = Duration::from_secs(15);
+const LISTING_AGE_MAX: Duration = Duration::from_secs(600);
+
+/// Interval between reports while only the open file lags.
+const LAG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Lists the storage whenever its contents may have changed.
+pub(super) async fn refresh_listing(shared: &Shared) {
+    let archive = shared.archive();
+    let age_max = || match archive.seen().is_some() && archive.gauges().waiting == 0 {
+        true => Duration::from_millis(shared.interval_ms()).clamp(LISTING_AGE_MIN, LISTING_AGE_MAX),
+        false => LISTING_AGE_MIN,
+    };
+    let (mut listed, mut listed_at) = (None, Instant::now());
+    while let Some(status) = shared.node.next_status().await {
+        let log = LogState::from(&*status);
+        let now = Some((archive.settings(), log.archived, log.first));
+        if listed != now || listed_at.elapsed() >= age_max() || archive.is_listing_stale() {
+            if let Err(text) = archive.list(&status).await {
+                // The leader reports the error, and so does every dump that needs the archive.
+                debug!("{text}");
+            }
+            (listed, listed_at) = (now, Instant::now());
+        }
+        sleep(INTERVAL).await;
+        shared.lister.wait_until(listed_at + age_max()).await;
+    }
+}
+
+/// Updates the throttle, the metrics and the node's alerts after each change. While there is a
+/// backlog it does so every second, because they depend on its age and on the rate of commits.
+pub(super) async fn report(shared: &Shared) {
+    let (archive, mut monitor) = (shared.archive(), BacklogMonitor::default());
+    let (mut files, mut listed, mut corruption) = (Vec::new(), None, None);
+    while let Some(status) = shared.node.next_status().await {
+        let log = LogState::from(&*status);
+        let range = Some((log.first, log.current_file.clone()));
+        if listed != range
+            && let Ok(all) = shared.node.files().await
+        {
+            (files, listed) = (all, range.clone());
+        }
+        let (seen, now_ms) = (archive.seen(), shared.now_ms());
+        let (backlog, unarchived) = match (archive.settings(), &seen) {
+            (None, _) => Default::default(),
+            (Some(_), Some(seen)) => (
+                archive.backlog(&files, &log),
+                log.unarchived(&seen.contents),
+            ),
+            (Some(_), None) => (
+                archive.backlog(&files, &log),
+                log.unarchived(&Contents::default()),
+            ),
+        };
+        let lag_ms = monitor.lag_ms(unarchived, now_ms);
+        let may_wait = status.disk.state == DiskState::Ok && lag_ms < shared.interval_ms();
+        let is_throttled = backlog.is_throttled(&status.retention, status.quiet_ms, may_wait);
+        shared.throttle.set(is_throttled);
+
+        let age_s = monitor.age_ms(&backlog, now_ms) / 1_000;
+        let since_commit_s = backlog
+            .since_us
+            .map(|us| os::unix_time().saturating_sub(us / 1_000_000));
+        let gauges = ArchiveGauges {
+            waiting: backlog.files,
+            waiting_s: since_commit_s.unwrap_or(age_s),
+            lag_s: lag_ms / 1_000,
+            ..gauges_of(seen.as_ref())
+        };
+        if std::mem::replace(&mut *archive.gauges(), gauges).waiting < backlog.files {
+            shared.lister.wake();
+        }
+        let found = seen
+            .as_ref()
+            .and_then(|seen| describe_corruption(seen, &log));
+        if found != corruption {
+            found.iter().for_each(|text| warn!("{text}"));
+            corruption.clone_from(&found);
+            shared.node.report_archive_corruption(found).await;
+        }
+        let overdue = monitor.overdue(&log, shared.interval_ms(), now_ms);
+        let error = shared.error().or(overdue.map(str::to_owned));
+        let error = error.map(|why| describe(&backlog, &why));
+        if let Some(notice) = monitor.report(error.as_deref(), &log, now_ms) {
+            match notice {
+                Notice::Failing => warn!("{}", error.as_deref().unwrap_or_default()),
+                Notice::Recovered => info!("Archiving has resumed"),
+                Notice::Silent => {}
+            }
+            shared.node.report_archive_error(error).await;
+        }
+        sleep(INTERVAL).await;
+        if backlog.files == 0 && listed == range {
+            let next = Instant::now() + LAG_INTERVAL;
+            shared.reporter.wait_until(next).await;
+        }
+    }
+}
+
+fn gauges_of(seen: Option<&Listing>) -> ArchiveGauges {
+    let contents = seen.map(|seen| &*seen.contents);
+    let commits_us = contents.and_then(|contents| contents.recoverable()?.commits_us);
+    let (first_us, last_us) = commits_us.unwrap_or_default();
+    let counts = contents.map(|one| (one.corruption().count(), one.all().gaps(None).len()));
+    let (corrupt, gaps) = counts.unwrap_or_default();
+    ArchiveGauges {
+        first_commit_s: first_us / 1_000_000,
+        last_commit_s: last_us / 1_000_000,
+        corrupt_files: corrupt,
+        gaps,
+        ..ArchiveGauges::default()
+    }
+}
+
+fn describe_corruption(seen: &Listing, log: &LogState) -> Option<String> {
+    let settings = seen.bucket.settings();
+    let all = (seen.contents).corruption_to_report(log, settings.keep_s, os::unix_time());
+    let more = match all.len() {
+        0 => return seen.contents.all().forks().next().map(ToString::to_string),
+        1 => String::new(),
+        count => format!(" ({count} files are affected)"),
+    };
+    Some(format!(
+        "In the archive {}, {}{more}.",
+        settings.url, all[0]
+    ))
+}
+
+fn describe(backlog: &Backlog, why: &str) -> String {
+    let since = backlog.since_us.map_or_else(String::new, |us| {
+        format!(" since {:.19}Z", timestamp::text(us))
+    });
+    let waiting = match (&backlog.first, backlog.files) {
+        (None, _) => String::new(),
+        (Some(first), 1) => format!(" ({first} has been waiting{since})"),
+        (Some(first), files) => {
+            format!(" ({files} files from {first} on have been waiting{since})")
+        }
+    };
+    format!("The archive is lagging{waiting}: {why}")
+}

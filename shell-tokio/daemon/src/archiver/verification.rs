@@ -1,0 +1,102 @@
+//! Reads archived files again on the leader, and tells the node whether a purge may proceed.
+
+use std::time::Duration;
+
+use kingbus_api::status::Status;
+use kingbus_archive::{LogState, Manifest, Verifier};
+use kingbus_archive_storage::{ArchiveError, Bucket, Download, Listing};
+use kingbus_base::types::Index;
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::Shared;
+
+/// Delay after a failure, unless a purge is waiting.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// Answers the node's requests, and after each listing reads the files that have been modified.
+pub(super) async fn run(shared: &Shared) {
+    let (mut verifier, mut requests) = (Verifier::default(), shared.node.purge_check.subscribe());
+    requests.mark_changed();
+    let mut has_failed = false;
+    loop {
+        let listed = async {
+            if has_failed {
+                sleep(RETRY_DELAY).await;
+            }
+            shared.verification.wait().await;
+        };
+        let before = tokio::select! {
+            biased;
+            _ = requests.changed() => *requests.borrow_and_update(),
+            () = listed => None,
+        };
+        let Some(status) = shared.node.next_status().await else {
+            return;
+        };
+        let error = verify(shared, &mut verifier, &status, before).await.err();
+        has_failed = error.is_some();
+        if let Some(before) = before {
+            shared.node.report_archive_verified(before, error).await;
+        }
+    }
+}
+
+async fn verify(
+    shared: &Shared,
+    verifier: &mut Verifier,
+    status: &Status,
+    before: Option<Index>,
+) -> Result<(), String> {
+    let (archive, log) = (shared.archive(), LogState::from(status));
+    let listing = match before {
+        Some(_) => archive.list(status).await?,
+        None => archive.seen().filter(|_| log.is_leader),
+    };
+    let Some(Listing {
+        bucket, contents, ..
+    }) = listing
+    else {
+        return Ok(());
+    };
+    let (files, mut has_failed) = (shared.node.files().await?, false);
+    for file in verifier.due(&contents, &files, before, shared.now_ms()) {
+        let _turn = shared.uploads.verifying.acquire().await;
+        match read(&bucket, &file).await {
+            Ok(()) => verifier.passed(&contents, &file, shared.now_ms()),
+            Err(ArchiveError::Unavailable(text)) => return Err(text),
+            Err(ArchiveError::Lost(text)) => {
+                warn!("{text}");
+                has_failed = true;
+            }
+        }
+    }
+    // A new listing includes what the downloads have found, and wakes the task that repairs it.
+    let relisted = match has_failed {
+        true => archive.list(status).await?,
+        false => None,
+    };
+    let contents = relisted.map_or(contents, |listing| listing.contents);
+    let Some(file) = before.and_then(|before| verifier.unverified(&contents, &files, before))
+    else {
+        return Ok(());
+    };
+    if let Some((scn, entry)) = log.rewind(&contents, &files) {
+        shared.set_position(scn, entry).await?;
+    }
+    Err(format!("the archived copy of {file} is missing or corrupt"))
+}
+
+async fn read(bucket: &Bucket, file: &Manifest) -> Result<(), ArchiveError> {
+    let mut download = Download::with_digest(bucket, file)?;
+    loop {
+        match download.next().await {
+            Ok(Some(_)) => {}
+            Ok(None) => break,
+            // The listing has shown that it exists and has the right size.
+            Err(_) if download.is_cold() => return Ok(()),
+            Err(error) => return Err(error),
+        }
+    }
+    Download::schemas(bucket, file).await.map(drop)
+}

@@ -1,0 +1,345 @@
+//! Implements `kingbus serve`: opens the log, starts the node and its ports, and shuts them down in
+//! order.
+
+mod archiver;
+mod copy;
+mod corrupt;
+pub(crate) mod driver;
+mod host;
+pub mod logging;
+mod ports;
+pub mod reload;
+#[cfg(test)]
+mod reopen_tests;
+mod stream;
+pub mod systemd;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_host::{Host, Saved};
+use kingbus_log::members::{Member, Members};
+use kingbus_platform::config::Config;
+use kingbus_platform::config::rejoined::RejoinedId;
+use kingbus_platform::os::listen::bind;
+use kingbus_platform::os::{self, Pool, open_files};
+use kingbus_platform::secret::Keys;
+use kingbus_platform::tls::Authority;
+use kingbus_store::disk::data_dir::Directory;
+use kingbus_store::disk::open::{self, OpenError, Opened};
+use kingbus_store::disk::{self, Cache, Disk, DiskResponses, Reader, copies};
+use kingbus_store::node::host::HostHandle;
+use kingbus_store::node::identity::Identity;
+use kingbus_store::node::inbox::{self, Inbox, Inputs};
+use kingbus_store::node::rejoin;
+use kingbus_store::peers::{
+    self, AdvertisedAddresses, Credentials, Encryption, Peers, Switchboard,
+};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use self::driver::Network;
+use self::host::HostDriver;
+use self::ports::{Ports, STOP_TIMEOUT, StreamPorts};
+use self::stream::{OpenStream, RunningStream};
+use self::systemd::ServiceManager;
+use crate::archiver::Uploads;
+
+/// The applied entries that each of many streams keeps in memory.
+const STREAM_RECENT_ROWS_MAX: usize = 256;
+
+/// Runs a node until it is stopped. The error is a message for the operator.
+pub fn run(config: &Config) -> Result<(), String> {
+    os::set_private_umask();
+    os::disable_core_dumps();
+    open_files::check(config.replicas.connections_max, os::raise_open_files())?;
+    let directory = Directory::open(&config.data)?;
+    let config = &config.clone().with_token()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
+    let (changed, changes) = watch::channel(Arc::new(config.clone()));
+    let manager = ServiceManager::from_environment();
+    runtime.spawn(reload::keep(changed, manager.clone()));
+    let stop = shutdown_signal(&manager);
+    let ended = runtime.block_on(serve(changes, &directory, &manager, stop));
+    runtime.shutdown_timeout(Duration::from_millis(100));
+    logging::flush();
+    match config.clone().renumbered().node() == config.node() {
+        true => ended,
+        false => ended.and_then(|()| Err(rejoin::reexec())),
+    }
+}
+
+/// What all streams of a node have in common.
+struct Process {
+    config: watch::Receiver<Arc<Config>>,
+    /// The identity and the ports of the default stream, from which those of the others are derived.
+    identity: Identity,
+    ports: StreamPorts,
+    credentials: Credentials,
+    heard: Arc<AdvertisedAddresses>,
+    switchboard: Switchboard,
+    host: Arc<HostHandle>,
+    /// Drives all Raft nodes and their connections.
+    node_thread: Pool,
+    uploads: Arc<Uploads>,
+    started: Instant,
+}
+
+/// Runs a node in an open data directory on the current runtime until `stop`. The ports apply
+/// configuration changes. The error is a message for the operator.
+pub async fn serve(
+    changes: watch::Receiver<Arc<Config>>,
+    directory: &Directory,
+    manager: &ServiceManager,
+    stop: impl Future<Output = ()>,
+) -> Result<(), String> {
+    let config = changes.borrow().clone();
+    let config = &*config;
+    let identity = Identity::find(config, directory)?;
+    let uuid = identity.server_uuid;
+    let peers = match &config.cluster {
+        Some(cluster) => Some(bind("cluster.listen", &cluster.listen).await?),
+        None => None,
+    };
+    let replicas = bind("replicas.listen", &config.replicas.listen).await?;
+    let admin = bind("admin.listen", &config.admin.listen.to_string()).await?;
+    let keys = Keys::new(&identity.secret).with_previous(identity.secret_before.as_ref());
+    let authority = publish_authority(&keys, directory)?;
+    let saved = copies::load(directory.path()).unwrap_or_else(|text| {
+        warn!("{text}. Streams start once this node has the registry from a leader");
+        Saved::default()
+    });
+    let (node, queues) = (NodeId(config.node()), inbox::queues());
+    let host = Arc::new(HostHandle::new(Host::new(node, saved)));
+    let ports = Ports::open(
+        changes.clone(),
+        &identity,
+        &keys,
+        (replicas, admin),
+        &queues.0,
+        host.clone(),
+        authority,
+    );
+    if let Some(listen) = &config.admin.listen_08 {
+        ports.listen_08(bind("admin.listen_08", &listen.to_string()).await?);
+    }
+    let process = Arc::new(Process {
+        config: changes,
+        identity,
+        ports: ports.default.clone(),
+        credentials: Credentials {
+            cluster: uuid,
+            node,
+            encryption: Arc::new(peer_tls(config, &keys)),
+            keys,
+        },
+        heard: Arc::default(),
+        switchboard: Switchboard::new(host.clone()),
+        host,
+        node_thread: Pool::new("node", 1, os::set_short_time_slice),
+        uploads: Arc::default(),
+        started: Instant::now(),
+    });
+    if let Some(listener) = peers {
+        process.node_thread.spawn(peers::listen(
+            listener,
+            process.credentials.clone(),
+            process.heard.clone(),
+            process.switchboard.clone(),
+        ));
+    }
+    manager.ready();
+    tokio::spawn(
+        manager
+            .clone()
+            .keep_alive(ports.default.mysql.requests.clone()),
+    );
+    run_streams(&process, ports, queues, stop)
+        .await?
+        .map_or(Ok(()), |id| rejoin::take_over(id, &config.data))
+}
+
+/// Runs all streams until `stop`, or until this node is given a new ID to restart with.
+async fn run_streams(
+    process: &Arc<Process>,
+    ports: Ports,
+    queues: (Inbox, DiskResponses, Inputs),
+    stop: impl Future<Output = ()>,
+) -> Result<Option<RejoinedId>, String> {
+    let ((hosting, stop_host), mut host) = (oneshot::channel(), JoinSet::new());
+    host.spawn(HostDriver::new(process.clone())?.run(stop_host));
+    let mut default = None;
+    let result = tokio::select! {
+        biased;
+        () = stop => Ok(None),
+        result = process.run_default(queues, &mut default) => result,
+        _ = host.join_next() => Err("cannot manage the streams; see the server log above".to_owned()),
+    };
+    drop(hosting);
+    if let (Some(default), Ok(_)) = (&default, &result) {
+        default.step_down().await;
+    }
+    host.join_next().await;
+    ports.close().await;
+    if let Some(default) = default {
+        default.stop(STOP_TIMEOUT).await;
+    }
+    result
+}
+
+impl Process {
+    async fn run_default(
+        &self,
+        (inbox, answers, inputs): (Inbox, DiskResponses, Inputs),
+        running: &mut Option<RunningStream>,
+    ) -> Result<Option<RejoinedId>, String> {
+        let config = self.config.borrow().clone();
+        let (data, uuid) = (config.data.clone(), self.identity.server_uuid);
+        let opened = os::blocking(move || open::open_deferring_index(&data, uuid)).await;
+        let Opened { storage, recovered } =
+            match opened.ok_or("cannot open the Raft log; see the server log above")? {
+                Ok(opened) => opened,
+                Err(OpenError::Corrupt(corruption)) => {
+                    match corrupt::report(self, &config, &corruption).await {}
+                }
+                Err(OpenError::Failed(text)) => return Err(text),
+            };
+        let reader = Reader::new(
+            storage.files.clone(),
+            Arc::new(Cache::new(disk::CACHE_BYTES_MAX)),
+            answers.clone(),
+        );
+        let open = OpenStream {
+            disk: Disk::start(storage, &reader, answers),
+            network: Network::Own(Box::new(self.peers(&config, &reader))),
+            reloads: self.config.clone(),
+            identity: self.identity.clone(),
+            ports: self.ports.clone(),
+            config,
+            inbox,
+            inputs,
+            recovered,
+            reader,
+        };
+        let stream = running.insert(open.start(self).await?);
+        let mut renumbered = stream.node.renumbered.subscribe();
+        tokio::select! {
+            biased;
+            Ok(number) = renumbered.wait_for(Option::is_some) => Ok(*number),
+            text = stream.failure() => Err(text),
+        }
+    }
+
+    fn peers(&self, config: &Config, reader: &Reader) -> Peers {
+        let Some(cluster) = &config.cluster else {
+            return Peers::default();
+        };
+        let nodes = cluster
+            .nodes
+            .iter()
+            .map(|(id, address)| (NodeId(*id), address.clone()));
+        Peers::new(
+            self.credentials.clone(),
+            nodes.collect(),
+            self.heard.clone(),
+            reader.clone(),
+            self.switchboard.meters.clone(),
+        )
+    }
+}
+
+/// Writes `ca.pem`, and returns the CA that issues the certificates of the ports.
+fn publish_authority(keys: &Keys, directory: &Directory) -> Result<Authority, String> {
+    let mut authorities = Authority::for_each_secret(keys);
+    let pem: String = authorities.iter().map(Authority::pem).collect();
+    // During a rotation the ports keep using the previous CA, which gives replicas that verify
+    // against it time to get the new one.
+    let authority = authorities.pop().expect("there is a secret");
+    let known = directory.note("ca.pem");
+    if known.read()?.as_ref() != Some(&pem) {
+        known.keep(&pem)?;
+    }
+    Ok(authority)
+}
+
+fn peer_tls(config: &Config, keys: &Keys) -> Encryption {
+    let cluster = config.cluster.as_ref();
+    match cluster.and_then(|cluster| cluster.certificates.as_ref()) {
+        None => Encryption::from_secret(keys, NodeId(config.node())),
+        Some(given) => Encryption::from_certificates(given, keys)
+            .expect("they were checked when the configuration was read"),
+    }
+}
+
+/// Builds the core's configuration for this node.
+pub fn node_config(config: &Config, identity: &Identity) -> kingbus_node::Config {
+    let uuid = identity.server_uuid;
+    let [a, b, c, d, e, f, g, h, ..] = uuid.0;
+    kingbus_node::Config {
+        id: NodeId(config.node()),
+        members: initial_members(config),
+        cluster: uuid,
+        server_id: identity.server_id,
+        seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+        opening: os::random(),
+        segment_bytes: config.segment_bytes,
+        long_body_bytes: kingbus_node::config::LONG_BODY_BYTES_DEFAULT,
+        checkpoint_bytes: kingbus_node::config::CHECKPOINT_BYTES_DEFAULT,
+        recent_rows_max: match config.stream {
+            Some(_) => STREAM_RECENT_ROWS_MAX,
+            None => kingbus_node::config::RECENT_ROWS_MAX_DEFAULT,
+        },
+        limits: config.limits,
+        options: config.options,
+        supported_version: Version::LAST,
+    }
+}
+
+/// Returns the members until the log has any. A joining node has none.
+fn initial_members(config: &Config) -> Members {
+    let cluster = config.cluster.as_ref();
+    let own = cluster
+        .map(|cluster| cluster.nodes[&cluster.id].clone())
+        .unwrap_or_default();
+    let mut all: BTreeMap<u64, String> = match (&config.stream, cluster) {
+        (Some(copy), _) => copy
+            .founders
+            .iter()
+            .map(|(id, address)| (id.0, address.clone()))
+            .collect(),
+        (None, Some(cluster)) if cluster.join => BTreeMap::new(),
+        (None, Some(cluster)) => cluster.nodes.clone(),
+        (None, None) => [(config.node(), String::new())].into(),
+    };
+    // A stream may have been created before its node had an address.
+    all.entry(config.node())
+        .and_modify(|address| *address = own);
+    Members::new(
+        all.into_iter()
+            .map(|(id, address)| Member::voter(NodeId(id), address))
+            .collect(),
+    )
+}
+
+async fn shutdown_signal(manager: &ServiceManager) {
+    let signals = [SignalKind::terminate(), SignalKind::interrupt()].map(signal);
+    let [Ok(mut terminate), Ok(mut interrupt)] = signals else {
+        warn!("cannot install signal handlers; stop this process with SIGKILL");
+        return std::future::pending().await;
+    };
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    info!("stopping");
+    manager.stopping();
+}

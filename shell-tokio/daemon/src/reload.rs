@@ -1,0 +1,140 @@
+//! Reloads the configuration on SIGHUP, and warns about expiring certificates.
+//!
+//! Each port applies its part of the published configuration. Other changes take effect at the next
+//! restart and are logged: see [`RESTART_REQUIRED`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_platform::config::Config;
+use kingbus_platform::os;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{error, info, warn};
+
+use crate::logging;
+use crate::systemd::ServiceManager;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Publishes the configuration each time it is reloaded.
+pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
+    let began = config.borrow().clone();
+    let mut asked = match signal(SignalKind::hangup()) {
+        Ok(asked) => asked,
+        Err(error) => return warn!("cannot install the SIGHUP handler: {error}"),
+    };
+    let mut reloads = 0;
+    loop {
+        warn_of_certificates(&config.borrow());
+        config
+            .borrow()
+            .ambiguous
+            .iter()
+            .for_each(|value| warn!("{value}"));
+        tokio::select! {
+            () = sleep(DAY) => {}
+            _ = asked.recv() => {
+                manager.reloading();
+                reloads += 1;
+                reload_config(&began, &config, reloads).await;
+                manager.ready();
+            }
+        }
+    }
+}
+
+fn warn_of_certificates(config: &Config) {
+    let warnings = config.certificates.iter();
+    for text in warnings.filter_map(|good| good.warning(os::unix_time())) {
+        warn!("{text}");
+    }
+}
+
+/// `number` makes each result a distinct line, which the server log does not suppress as a repeat.
+async fn reload_config(began: &Config, config: &watch::Sender<Arc<Config>>, number: u64) {
+    let file = began.file.clone();
+    let load = move || {
+        let read = Config::load(&file).map_err(|error| error.to_string());
+        read.and_then(Config::with_token)
+    };
+    let read = os::blocking(load).await;
+    let read = match read {
+        Some(Ok(read)) => read,
+        Some(Err(error)) => {
+            return error!(
+                "reload {number} failed: {error}. The previous configuration stays in effect"
+            );
+        }
+        // The panic has already been reported.
+        None => return,
+    };
+    let fixed = fixed(began, &read);
+    logging::choose(&read.log);
+    config.send_replace(Arc::new(read));
+    info!("reloaded the configuration (reload {number}); it applies to new connections and logins");
+    if !fixed.is_empty() {
+        warn!(
+            "these changes take effect after a restart: {}",
+            fixed.join(", ")
+        );
+    }
+}
+
+/// Tests whether two configurations differ in one setting.
+type Differ = fn(&Config, &Config) -> bool;
+
+/// Keys and sections that require a restart. The ports apply all others on reload.
+pub const RESTART_REQUIRED: [(&str, Differ); 10] = [
+    ("data", |a, b| a.data != b.data),
+    ("segment_mib", |a, b| a.segment_bytes != b.segment_bytes),
+    ("replicas.listen", |a, b| {
+        a.replicas.listen != b.replicas.listen
+    }),
+    ("replicas.connections_max", |a, b| {
+        a.replicas.connections_max != b.replicas.connections_max
+    }),
+    ("admin.listen", |a, b| a.admin.listen != b.admin.listen),
+    ("admin.listen_08", |a, b| {
+        a.admin.listen_08 != b.admin.listen_08
+    }),
+    ("log.format", |a, b| a.log.json != b.log.json),
+    ("[identity]", |a, b| a.identity != b.identity),
+    ("[source]", |a, b| a.source != b.source),
+    ("[cluster]", |a, b| a.cluster != b.cluster),
+];
+
+/// Returns the changed settings that require a restart.
+fn fixed(began: &Config, read: &Config) -> Vec<&'static str> {
+    let changed = RESTART_REQUIRED
+        .iter()
+        .filter(|(_, differ)| differ(began, read));
+    changed.map(|(key, _)| *key).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_what_can_be_used_is_sent() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let write = |text: &str| std::fs::write(file.path(), text).expect("written");
+        let right =
+            "data = \"/d\"\n[replicas]\nlisten = \"127.0.0.1:1\"\nuser = \"u\"\npassword = \"p\"";
+        write(right);
+        let began = Arc::new(Config::load(file.path()).expect("accepted"));
+        let (config, mut seen) = watch::channel(began.clone());
+
+        write("data = ");
+        reload_config(&began, &config, 1).await;
+        assert!(!seen.has_changed().expect("open"));
+
+        write(&right.replace("\"p\"", "\"q\"").replace("/d", "/e"));
+        reload_config(&began, &config, 2).await;
+        let read = seen.borrow_and_update().clone();
+        assert!(read.replicas.password.is("q"));
+        assert_eq!(fixed(&began, &read), ["data"]);
+    }
+}

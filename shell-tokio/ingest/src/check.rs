@@ -1,0 +1,115 @@
+//! Tests the connection to a source and reports what the operator should know before starting the
+//! node.
+
+use kingbus_api::facts::SourceFacts;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_node::doctor;
+use kingbus_platform::config::Config;
+use kingbus_platform::secret::Keys;
+use kingbus_source::{Failure, Misconfiguration, Release, mariadb};
+
+/// Connects as a node would and describes the source. The error names the problem and the statement
+/// that fixes it.
+pub async fn check(
+    source: &SourceDefinition,
+    keys: &Keys,
+) -> Result<(String, SourceFacts), String> {
+    let identity = crate::Identity::anonymous(keys);
+    match crate::test_connection(&identity, source).await {
+        Ok(facts) => Ok((found(source, &facts), facts)),
+        Err(failure) => Err(with_remedy(failure, &source.user)),
+    }
+}
+
+/// Whether other semi-sync replicas acknowledge the commits of a source that has no node yet.
+pub async fn has_standby(
+    source: &SourceDefinition,
+    keys: &Keys,
+    config: &Config,
+) -> Result<bool, String> {
+    let seen = crate::inspect(&crate::Identity::anonymous(keys), config, source).await?;
+    Ok(doctor::has_standby(&seen, false))
+}
+
+fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
+    let SourceDefinition { host, port, .. } = source;
+    let encrypted = match facts.encrypted {
+        true => "over TLS",
+        false => "without TLS",
+    };
+    let mut out = format!(
+        "Source {host}:{port} is usable: {} {}, {encrypted}\n",
+        facts.flavor(),
+        facts.version
+    );
+    if facts.flavor().is_mariadb() {
+        let warning = match facts.semi_sync_enabled {
+            Some(true) => mariadb::wait_point_warning(&facts.variables),
+            _ => Some("Its commits do not wait for kingbus. See docs/guides/mariadb.md"),
+        };
+        let warnings = warning
+            .into_iter()
+            .chain(mariadb::sync_warning(&facts.variables));
+        out.extend(warnings.map(|text| format!("  {text}.\n")));
+    } else if !facts.semi_sync {
+        let word = Release::of(&facts.version).semi_sync_role();
+        out += &format!(
+            "  Its commits do not wait for kingbus. To change that, run INSTALL PLUGIN \
+             rpl_semi_sync_{word} SONAME 'semisync_{word}.so'; and then enable semi-sync as in \
+             docs/guides/sources.md.\n"
+        );
+    }
+    if !facts.purged.is_empty() {
+        out += "  It no longer has its first transactions: a new replica needs a copy of the data, see \
+                docs/guides/replicas.md\n";
+    }
+    out
+}
+
+/// Says how to enable GTIDs on a server of this release.
+fn enable_gtids(release: Release) -> String {
+    let statements = |scope: &str| {
+        format!(
+            "SET {scope} enforce_gtid_consistency = ON; SET {scope} gtid_mode = OFF_PERMISSIVE; \
+             SET {scope} gtid_mode = ON_PERMISSIVE; SET {scope} gtid_mode = ON;"
+        )
+    };
+    let settings = "gtid_mode=ON and enforce_gtid_consistency=ON";
+    match release {
+        _ if release.has_set_persist() => statements("PERSIST"),
+        _ if release.has_online_gtid_mode() => {
+            format!(
+                "{}\n  Then add {settings} to its my.cnf, or a restart turns them off",
+                statements("GLOBAL")
+            )
+        }
+        _ => format!("add log_slave_updates, {settings} to its my.cnf, and restart it"),
+    }
+}
+
+/// Appends the statement that fixes a connection error, if one is known.
+fn with_remedy(failure: Failure, user: &str) -> String {
+    let text = failure.text.replace(" with `kingbus source set`", "");
+    let grant = |account: &str| format!("GRANT REPLICATION SLAVE, REFERENCES ON *.* TO {account};");
+    let any_host = format!("'{user}'@'%'");
+    let remedy = match failure.cause {
+        Some(Misconfiguration::RegistrationRefused { account }) => {
+            grant(&account.unwrap_or(any_host))
+        }
+        Some(Misconfiguration::GtidsOff { release }) => enable_gtids(release),
+        Some(Misconfiguration::BinlogOff) => {
+            "remove skip-log-bin from its my.cnf, or add log_bin and server_id, and restart it"
+                .to_owned()
+        }
+        Some(
+            Misconfiguration::AccessDenied
+            | Misconfiguration::LoginPaused
+            | Misconfiguration::LoginRefused,
+        ) => format!(
+            "if the account is missing: CREATE USER {any_host} IDENTIFIED BY '...'; {}",
+            grant(&any_host)
+        ),
+        None => return text,
+    };
+    format!("{text}\n  On the source: {remedy}")
+}

@@ -1,0 +1,131 @@
+//! Runs the failover reconciler's tasks: visits to MySQL servers, DNS lookups and hooks.
+
+mod hooks;
+pub(crate) mod liveness;
+pub(crate) mod visit;
+mod webhook;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_failover::mysql::VisitResult;
+use kingbus_failover::{Task, TaskResult};
+use kingbus_node::io::SourceInput;
+use kingbus_platform::config::Config;
+use kingbus_platform::os::srv;
+use kingbus_store::node::handle::NodeHandle;
+use kingbus_store::node::inbox::Inbox;
+use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
+use tracing::Instrument as _;
+
+use super::Identity;
+
+/// A permit that takes longer than this is denied, since the node has probably lost its quorum.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The current configuration, which holds the replication account and the hooks. With `None`, no
+/// tasks are run.
+pub type ConfigHandle = Option<watch::Receiver<Arc<Config>>>;
+
+/// The tasks that may still ask for a permit.
+#[derive(Default)]
+pub(crate) struct Tasks {
+    permits: BTreeMap<u64, oneshot::Sender<bool>>,
+}
+
+/// A task's right to ask the node whether it may act.
+pub(crate) struct Permit {
+    number: u64,
+    inbox: Inbox,
+    answer: Option<oneshot::Receiver<bool>>,
+}
+
+impl Tasks {
+    pub(crate) fn start(
+        &mut self,
+        identity: &Identity,
+        inbox: &Inbox,
+        node: Arc<NodeHandle>,
+        number: u64,
+        task: Task,
+    ) {
+        let Some(config) = identity
+            .config
+            .as_ref()
+            .map(|changes| changes.borrow().clone())
+        else {
+            return;
+        };
+        let (sender, answer) = oneshot::channel();
+        self.permits.retain(|_, sender| !sender.is_closed());
+        self.permits.insert(number, sender);
+        let (mut identity, inbox, answer) = (identity.clone(), inbox.clone(), Some(answer));
+        tokio::spawn(
+            async move {
+                let mut permit = Permit {
+                    number,
+                    inbox,
+                    answer,
+                };
+                let result = match task {
+                    Task::Visit(server, visit) => {
+                        identity.port = node
+                            .required_port()
+                            .or(config.replicas.report_port)
+                            .unwrap_or(identity.port);
+                        let mut result =
+                            visit::run(&identity, &config, &server, &visit, Some(&mut permit))
+                                .await;
+                        // The reconciler changes only servers that it has observed.
+                        if let Ok(seen) = &result.observed
+                            && let Err(refusal) = node.check_source(&server, Some(seen.uuid))
+                        {
+                            *result =
+                                VisitResult::interrupted(true, refusal.text.trim_end_matches('.'));
+                        }
+                        TaskResult::Visited(result)
+                    }
+                    Task::Test(server) => {
+                        TaskResult::Tested(super::test_settings(&server, &identity.keys).await)
+                    }
+                    Task::Resolve(name) => {
+                        TaskResult::Resolved(srv::resolve(&name, &config.name_servers).await)
+                    }
+                    Task::Hook(hook) => match permit.request().await {
+                        true => TaskResult::HookRan(hooks::run(&config, &hook).await),
+                        false => TaskResult::HookCancelled,
+                    },
+                };
+                // The send fails only if the node has stopped.
+                let _ = permit
+                    .inbox
+                    .source(SourceInput::TaskFinished { number, result })
+                    .await;
+            }
+            .in_current_span(),
+        );
+    }
+
+    pub(crate) fn answer(&mut self, number: u64, is_granted: bool) {
+        if let Some(sender) = self.permits.remove(&number) {
+            let _ = sender.send(is_granted);
+        }
+    }
+}
+
+impl Permit {
+    /// Returns whether the task may act. Only the first request can succeed.
+    pub(crate) async fn request(&mut self) -> bool {
+        let (number, Some(answer)) = (self.number, self.answer.take()) else {
+            return false;
+        };
+        let is_asked = self
+            .inbox
+            .source(SourceInput::AwaitsPermit { number })
+            .await
+            .is_ok();
+        is_asked && matches!(timeout(PERMIT_TIMEOUT, answer).await, Ok(Ok(true)))
+    }
+}

@@ -1,0 +1,119 @@
+//! Carries the statements of one reconciler visit to a MySQL server, and the replies back.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use kingbus_api::streams::login_name;
+use kingbus_failover::mysql::{
+    Conversation, Details, Next, Observation, StoreAccount, Visit, VisitResult,
+};
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_platform::config::Config;
+use kingbus_protocol::compression::Algorithm;
+use kingbus_sql_client::{Options, SqlClient, late};
+use tokio::time::{Instant, timeout_at};
+
+use super::{Permit, liveness};
+use crate::Identity;
+
+/// Observes a server and its settings without changing anything.
+pub async fn inspect(
+    identity: &Identity,
+    config: &Config,
+    server: &SourceDefinition,
+) -> Result<Observation, String> {
+    let visit = Visit {
+        change: None,
+        details: Details::default(),
+    };
+    let result = run(identity, config, server, &visit, None).await;
+    result.observed.map_err(|unobserved| unobserved.text)
+}
+
+/// Runs a visit. Without a permit it is an inspection, which changes nothing.
+pub(crate) async fn run(
+    identity: &Identity,
+    config: &Config,
+    server: &SourceDefinition,
+    visit: &Visit,
+    permit: Option<&mut Permit>,
+) -> Box<VisitResult> {
+    let timeout = Duration::from_millis(visit.timeout_ms());
+    let (deadline, options) = (
+        Instant::now() + timeout,
+        Options {
+            timeout,
+            like: None,
+        },
+    );
+    let (answered, text) =
+        match SqlClient::connect(server, &identity.keys, &identity.logins, options).await {
+            Err(failure) if visit.details.liveness => {
+                let failure = liveness::confirm(failure, server, &identity.keys).await;
+                (failure.answered, failure.text)
+            }
+            Err(failure) => (failure.answered, failure.text),
+            Ok(client) => {
+                let account = store_account(config, identity.port, client.local);
+                let conversation = Conversation::new(visit, &account);
+                match timeout_at(deadline, converse(client, conversation, permit)).await {
+                    Ok(Ok(result)) => return result,
+                    Ok(Err(text)) => (true, text),
+                    Err(_) => (true, late(timeout)),
+                }
+            }
+        };
+    // The reconciler names the server itself.
+    let address = format!("{}: ", server.server());
+    Box::new(VisitResult::interrupted(
+        answered,
+        text.trim_start_matches(&address),
+    ))
+}
+
+async fn converse(
+    mut client: SqlClient,
+    mut conversation: Conversation,
+    mut permit: Option<&mut Permit>,
+) -> Result<Box<VisitResult>, String> {
+    if permit.is_none() {
+        conversation.include_settings();
+    }
+    loop {
+        match conversation.advance() {
+            Next::AwaitPermit => conversation.permit(match &mut permit {
+                Some(permit) => permit.request().await,
+                None => false,
+            }),
+            Next::Query(statement) => conversation.receive(client.query(&statement).await?),
+            Next::Done(result) => {
+                client.close().await;
+                return Ok(result);
+            }
+        }
+    }
+}
+
+/// Returns how the server reaches this node: at `report_host`, or at the address that the MySQL port is
+/// bound to, or else at the one from which this connection comes.
+fn store_account(config: &Config, port: u16, local: IpAddr) -> StoreAccount {
+    let replicas = &config.replicas;
+    let bound = replicas
+        .listen
+        .parse()
+        .ok()
+        .map(|address: SocketAddr| address.ip());
+    StoreAccount {
+        host: replicas.report_host.clone().unwrap_or_else(|| {
+            bound
+                .filter(|ip| !ip.is_unspecified())
+                .unwrap_or(local)
+                .to_string()
+        }),
+        port,
+        compression: (!replicas.compression.has(Algorithm::Uncompressed))
+            .then(|| replicas.compression.to_string()),
+        user: login_name(&replicas.user, config.stream_name()),
+        password: replicas.password.reveal().to_owned(),
+    }
+}

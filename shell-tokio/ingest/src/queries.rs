@@ -1,0 +1,213 @@
+//! Runs short-lived connections that query a server's state, and deliver no binlog to the node.
+
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::Flavor;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_platform::os;
+use kingbus_platform::secret::Keys;
+use kingbus_platform::tls::Stream;
+use kingbus_source::{Failure, HeaderReader, Input, Output, Session};
+use kingbus_sql_client::{Options, SqlClient, late};
+use tokio::time::timeout;
+
+use super::{
+    CONNECT_TIMEOUT, CloseReason, Identity, SourceStream, TRY_TIMEOUT, connect, connection_lost,
+    read, session, settings, unencrypted,
+};
+use crate::failover::liveness;
+
+impl Identity {
+    /// Returns an identity for a command, which runs outside a node.
+    pub(crate) fn anonymous(keys: &Keys) -> Identity {
+        Identity {
+            // A high ID is unlikely to collide with another replica's, which the source would then
+            // disconnect.
+            server_id: os::random::<u32>() | 1 << 31,
+            server_uuid: Uuid(os::random()),
+            port: 0,
+            keys: keys.clone(),
+            logins: Default::default(),
+            config: Default::default(),
+        }
+    }
+}
+
+/// Logs in and fetches only the server's state.
+pub(crate) async fn fetch_facts(
+    epoch: Epoch,
+    identity: &Identity,
+    definition: &SourceDefinition,
+) -> Result<SourceFacts, Failure> {
+    // This connection receives nothing that could be acknowledged.
+    let definition = SourceDefinition {
+        semi_sync: false,
+        ..definition.clone()
+    };
+    let fetched = timeout(
+        CONNECT_TIMEOUT,
+        ask(epoch, identity, &definition, FollowUp::Quit),
+    )
+    .await;
+    match fetched {
+        // Without a replication connection, nothing else shows whether the source is alive.
+        Ok(Err(failure)) if epoch == Epoch(0) => {
+            Err(liveness::confirm(failure, &definition, &identity.keys).await)
+        }
+        Ok(result) => result,
+        Err(_) => Err(late(CONNECT_TIMEOUT).into()),
+    }
+}
+
+/// Reads the header events of a MariaDB binlog file.
+pub(crate) async fn fetch_header(
+    identity: &Identity,
+    source: &SourceDefinition,
+    file: &str,
+) -> Result<Input, CloseReason> {
+    let fetch = async {
+        let (mut client, (mut reader, command)) = (
+            SqlClient::connect(source, &identity.keys, &identity.logins, Options::default())
+                .await?,
+            HeaderReader::new(file),
+        );
+        client.rows(HeaderReader::SETUP).await?;
+        client.send(&command).await?;
+        loop {
+            client.receive().await?;
+            if let Some(events) = reader.receive(&mut client.input)? {
+                return Ok(Input::Header(events));
+            }
+        }
+    };
+    let fetched = timeout(CONNECT_TIMEOUT, fetch)
+        .await
+        .unwrap_or_else(|_| Err("timed out".to_owned()));
+    fetched.map_err(|error| {
+        CloseReason::Lost(Failure {
+            answered: true,
+            ..format!("cannot read the header of {file}: {error}").into()
+        })
+    })
+}
+
+/// The action to take after fetching the server's state.
+#[derive(Clone, Copy)]
+enum FollowUp {
+    Quit,
+    /// Request a dump and wait for it to start.
+    Dump,
+}
+
+/// Logs in, fetches the server's state and performs `then`.
+async fn ask(
+    epoch: Epoch,
+    identity: &Identity,
+    definition: &SourceDefinition,
+    then: FollowUp,
+) -> Result<SourceFacts, Failure> {
+    let login = identity.logins.begin(definition, &identity.keys).await?;
+    let result = match (
+        ask_once(epoch, identity, definition, then).await,
+        unencrypted(definition),
+    ) {
+        (Err(CloseReason::NotEncrypted(_)), Some(plain)) => {
+            ask_once(epoch, identity, &plain, then).await
+        }
+        (result, _) => result,
+    };
+    let mut result = result.map_err(CloseReason::failure);
+    match &mut result {
+        Ok(_) => login.succeeded(),
+        Err(failure) => login.failed(failure),
+    }
+    result
+}
+
+async fn ask_once(
+    epoch: Epoch,
+    identity: &Identity,
+    definition: &SourceDefinition,
+    then: FollowUp,
+) -> Result<SourceFacts, CloseReason> {
+    // Only a test of the connection has an identity of its own to register with.
+    let mut session = match identity.config {
+        Some(_) => Session::for_queries(settings(identity, definition)?),
+        None => session(epoch, identity, definition)?,
+    };
+    let address = format!("{}:{}", definition.host, definition.port);
+    let stream = connect(&address).await?;
+    let mut wire = SourceStream {
+        stream: Stream::Plain(stream),
+        definition,
+        keys: &identity.keys,
+    };
+    let (mut facts, mut done) = (None, matches!(then, FollowUp::Quit));
+    loop {
+        let input = match read(&mut wire.stream, &mut session, usize::MAX).await {
+            Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
+            Ok(_) => Input::Received,
+            Err(error) => connection_lost(&error),
+        };
+        session.step(input);
+        while let Some(output) = session.poll() {
+            match output {
+                Output::Send(bytes) => {
+                    let sent = wire.send(&bytes).await;
+                    sent.map_err(|error| CloseReason::Lost(error.to_string().into()))?;
+                }
+                Output::Encrypt => wire.encrypt().await?,
+                Output::Established(said) => {
+                    session.step(match then {
+                        FollowUp::Quit => Input::Quit,
+                        FollowUp::Dump => Input::Dump {
+                            executed: said.executed.clone(),
+                            doubtful: GtidSet::default(),
+                            stored: None,
+                        },
+                    });
+                    facts = Some(said);
+                }
+                Output::Failed(failure) => return Err(CloseReason::Lost(failure)),
+                Output::Begun => done = true,
+                Output::Chunk { .. } | Output::Waits(_) => {}
+            }
+        }
+        if done && let Some(facts) = facts.take() {
+            return Ok(facts);
+        }
+    }
+}
+
+/// Tests a source as a node would use it, without needing a node: the login, the privileges and a
+/// dump. Errors include the source's address.
+pub async fn test_connection(
+    identity: &Identity,
+    source: &SourceDefinition,
+) -> Result<SourceFacts, Failure> {
+    let both = async {
+        let facts = ask(Epoch(0), identity, source, FollowUp::Quit).await?;
+        // The source must not wait for acknowledgements from this connection.
+        let source = SourceDefinition {
+            semi_sync: false,
+            ..source.clone()
+        };
+        ask(Epoch(0), identity, &source, FollowUp::Dump).await?;
+        Ok(facts)
+    };
+    let tested = timeout(TRY_TIMEOUT, both).await;
+    let tested = tested.unwrap_or_else(|_| Err(Failure::from(late(TRY_TIMEOUT))));
+    tested.map_err(|failure| failure.at(&source.server().to_string()))
+}
+
+/// Like [`test_connection`], but ends before a node that has forwarded the request gives up.
+pub async fn test_settings(server: &SourceDefinition, keys: &Keys) -> Result<Flavor, Failure> {
+    let tested = timeout(
+        CONNECT_TIMEOUT,
+        test_connection(&Identity::anonymous(keys), server),
+    )
+    .await;
+    let late = |_| Failure::from(late(CONNECT_TIMEOUT)).at(&server.server().to_string());
+    tested.map_err(late)?.map(|facts| facts.flavor())
+}

@@ -1,0 +1,58 @@
+//! Holds the MySQL port's reloadable settings: accounts, compression and TLS.
+
+use std::sync::Arc;
+
+use kingbus_platform::config::Replicas;
+use kingbus_platform::tls::{self, Authority};
+use kingbus_protocol::auth::Password;
+use kingbus_protocol::compression::Algorithms;
+use kingbus_server::{Account, StoredAccounts, Tls};
+use tokio_rustls::TlsAcceptor;
+
+/// The settings that apply to a connection from the moment it is accepted.
+pub struct Access {
+    /// The accounts that may log in.
+    pub account: Arc<Account>,
+    /// Those of the configuration that may log in to other streams too.
+    pub stream_account: Account,
+    /// Permitted compression algorithms.
+    pub compression: Algorithms,
+    /// The TLS acceptor, or `None` if TLS is unavailable.
+    pub acceptor: Option<TlsAcceptor>,
+    /// Whether TLS is offered or required.
+    pub tls: Tls,
+}
+
+impl Access {
+    /// Builds the settings from the configuration and the stored accounts. `authority` issues a
+    /// certificate if none is configured.
+    pub fn new(config: &Replicas, authority: &Authority, stored: Arc<StoredAccounts>) -> Access {
+        let password = Password::new(config.password.reveal().as_bytes());
+        let mut account = Account::new(config.user.clone(), &password);
+        if let Some((user, password)) = &config.operator {
+            let password = Password::new(password.reveal().as_bytes());
+            account = account.and_operator(user.clone(), &password);
+        }
+        let stream_account = match config.all_streams {
+            true => account.clone(),
+            false => account.clone().without_replication(),
+        };
+        let account = account.and_stored(stored);
+        let authorities = config.client_authorities.as_deref();
+        let acceptor = match &config.certificate {
+            Some((certificate, key)) => tls::acceptor(certificate, key, authorities),
+            None => tls::acceptor_of(authority, &config.listen, authorities),
+        };
+        Access {
+            account: Arc::new(account),
+            stream_account,
+            compression: config.compression.clone(),
+            acceptor: Some(acceptor.expect("it was checked when the configuration was read")),
+            tls: match (config.requires_certificate, config.requires_tls) {
+                (true, _) => Tls::ClientCertRequired,
+                (false, true) => Tls::Required,
+                (false, false) => Tls::Offered,
+            },
+        }
+    }
+}

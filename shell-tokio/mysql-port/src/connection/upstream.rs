@@ -1,0 +1,221 @@
+//! Runs a client's connection to the query server.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use kingbus_api::refusal::Refusal;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_platform::os;
+use kingbus_server::{Input, Output, PositionOf, UpstreamReply, UpstreamRequest};
+use kingbus_source::Reply;
+use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use tokio::io::AsyncReadExt;
+
+use super::super::client_writer::ClientWriter;
+use super::{CloseReason, Connection};
+use crate::query::{self, QuerySession, position};
+
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often a consistent snapshot is started until no transaction commits at the same moment.
+const SNAPSHOT_ATTEMPTS: usize = 100;
+
+pub(super) struct Upstream {
+    session: QuerySession,
+    /// What the last consistent snapshot sees.
+    snapshot: GtidSet,
+}
+
+impl Connection<'_> {
+    /// Executes a request, and gives the reply to the session.
+    pub(super) async fn pass_through(
+        &mut self,
+        line: &mut ClientWriter,
+        request: UpstreamRequest,
+    ) -> Result<(), CloseReason> {
+        let node = self
+            .port
+            .requests
+            .get()
+            .ok_or_else(|| CloseReason(NODE_UNRESPONSIVE.to_owned()))?;
+        let reply = match self.take_upstream(node, line).await {
+            Err(reply) => reply,
+            Ok(mut upstream) => {
+                let result = match request {
+                    UpstreamRequest::Forward(command) => self
+                        .forward(line, &mut upstream.session, &command)
+                        .await?
+                        .map_err(query::unavailable),
+                    UpstreamRequest::BeginSnapshot(statement) => {
+                        upstream.begin_snapshot(node, &statement).await
+                    }
+                    UpstreamRequest::Position(of) => match upstream.executed(node, of).await {
+                        Ok(executed) => {
+                            Ok(
+                                position::status_as_of(node, &self.port.feeds.archive, executed)
+                                    .await
+                                    .map_or_else(failed, UpstreamReply::Position),
+                            )
+                        }
+                        Err(refusal) => Err(refusal),
+                    },
+                };
+                upstream.session.is_busy = false;
+                self.upstream = Some(upstream);
+                result.unwrap_or_else(|refusal| UpstreamReply::Lost(refusal.text))
+            }
+        };
+        line.session.step(Input::Upstream {
+            reply,
+            unix_time: os::unix_time(),
+        });
+        Ok(())
+    }
+
+    /// Returns the connection, after opening it if necessary.
+    async fn take_upstream(
+        &mut self,
+        node: &NodeHandle,
+        line: &mut ClientWriter,
+    ) -> Result<Box<Upstream>, UpstreamReply> {
+        let server = node.applied_catalog().await.map_err(failed)?.query_server();
+        match (
+            self.upstream
+                .take()
+                .filter(|_| line.session.uses_upstream()),
+            server,
+        ) {
+            (Some(open), Some(server)) if open.session.is_to(&server) => Ok(open),
+            (Some(_), _) => Err(UpstreamReply::Lost(
+                "The query server has changed. Connect again.".to_owned(),
+            )),
+            (None, None) => Err(UpstreamReply::NoServer),
+            (None, Some(server)) => {
+                let login = line.session.upstream_login().clone();
+                let mut session = QuerySession::open(
+                    server,
+                    &self.port.keys,
+                    &self.port.host.logins,
+                    Some(&login),
+                )
+                .await
+                .map_err(failed)?;
+                for command in &login.commands {
+                    if let Reply::Error { code, message } = session
+                        .command(command)
+                        .await
+                        .map_err(UpstreamReply::Failed)?
+                    {
+                        return Err(UpstreamReply::Lost(format!(
+                            "The query server refuses this session's database or an earlier SET with error \
+                             {code}: {message}"
+                        )));
+                    }
+                }
+                line.session.upstream_opened();
+                Ok(Box::new(Upstream {
+                    session,
+                    snapshot: GtidSet::new(),
+                }))
+            }
+        }
+    }
+
+    /// Relays a response at the pace of the client. The inner error is the server's.
+    async fn forward(
+        &mut self,
+        line: &mut ClientWriter,
+        server: &mut QuerySession,
+        command: &[u8],
+    ) -> Result<Result<UpstreamReply, String>, CloseReason> {
+        let (interrupt, mut input) = (self.place.interrupt.clone(), [0; 256]);
+        let mut interrupted = pin!(interrupt.notified());
+        server.is_busy = true;
+        let mut result = server.send(command).await;
+        while result.is_ok() {
+            let Some(is_complete) = line.session.relay(&mut server.input) else {
+                return Ok(Err("its response is malformed".to_owned()));
+            };
+            while let Some(output) = line.session.poll() {
+                match output {
+                    Output::Send(bytes) => line.out.push(&bytes),
+                    Output::Close(text) => return Err(CloseReason(text)),
+                    other => unreachable!("a waiting session has no {other:?}"),
+                }
+            }
+            self.flush(line).await?;
+            if is_complete {
+                break;
+            }
+            tokio::select! {
+                biased;
+                () = &mut interrupted => {
+                    interrupted.set(interrupt.notified());
+                    // If that fails, the statement just continues.
+                    let _ = server.interrupt().await;
+                }
+                received = server.receive() => result = received,
+                read = self.stream.read(&mut input) => match &input[..read?] {
+                    [] => return Err(CloseReason("the client closed the connection".to_owned())),
+                    bytes => line.session.step(Input::Received { bytes, unix_time: os::unix_time() }),
+                },
+            }
+        }
+        Ok(result.map(|()| UpstreamReply::Relayed))
+    }
+}
+
+impl Upstream {
+    /// MySQL does not say which GTIDs a snapshot sees. If the sets before and after it keep differing, the
+    /// earlier one is taken, so that changes may repeat but are never missed.
+    async fn begin_snapshot(
+        &mut self,
+        node: &NodeHandle,
+        statement: &str,
+    ) -> Result<UpstreamReply, Refusal> {
+        let mut after = self.session.executed(node).await?;
+        for attempt in 1..=SNAPSHOT_ATTEMPTS {
+            if let Reply::Error { message, .. } = self
+                .session
+                .query(statement)
+                .await
+                .map_err(query::unavailable)?
+            {
+                return Ok(UpstreamReply::Failed(message));
+            }
+            self.snapshot = std::mem::replace(&mut after, self.session.executed(node).await?);
+            if self.snapshot == after {
+                break;
+            }
+            if self.session.flavor().is_mariadb() && attempt < SNAPSHOT_ATTEMPTS {
+                // What is committed can be told only outside a transaction.
+                self.session
+                    .rows("ROLLBACK")
+                    .await
+                    .map_err(query::unavailable)?;
+                after = self.session.executed(node).await?;
+            }
+        }
+        Ok(UpstreamReply::SnapshotBegun)
+    }
+
+    async fn executed(&mut self, node: &NodeHandle, of: PositionOf) -> Result<GtidSet, Refusal> {
+        match of {
+            PositionOf::Snapshot => Ok(self.snapshot.clone()),
+            PositionOf::Now => self.session.executed(node).await,
+            PositionOf::CaughtUp => {
+                self.session
+                    .executed_with(
+                        node,
+                        &node.current_status().await?.executed,
+                        CATCH_UP_TIMEOUT,
+                    )
+                    .await
+            }
+        }
+    }
+}
+
+fn failed(refusal: Refusal) -> UpstreamReply {
+    UpstreamReply::Failed(refusal.text)
+}

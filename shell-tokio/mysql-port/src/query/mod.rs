@@ -1,0 +1,212 @@
+//! Connects to the query server, and relates its GTID set to the stored binlog.
+
+pub mod monitor;
+pub mod position;
+
+use std::ops::{Deref, DerefMut};
+use std::time::Duration;
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_platform::secret::Keys;
+use kingbus_server::{UpstreamLogin, password_probes};
+use kingbus_source::Reply;
+use kingbus_sql_client::logins::Logins;
+use kingbus_sql_client::{Options, SqlClient, late};
+use kingbus_store::node::handle::NodeHandle;
+use kingbus_store::node::mariadb;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, timeout};
+
+/// One node takes at most this many of the server's connections. MySQL allows 151 by default.
+const SESSIONS_MAX: usize = 100;
+static SESSIONS: Semaphore = Semaphore::const_new(SESSIONS_MAX);
+
+/// For the login, and for statements that read no table.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
+
+/// A client may have changed the session's character set and row limit.
+const EXECUTED: &str = "SELECT CAST(@@GLOBAL.gtid_executed AS BINARY) LIMIT 1";
+
+/// A connection to the query server.
+pub struct QuerySession {
+    /// `None` only while it is dropped.
+    client: Option<(SqlClient, SemaphorePermit<'static>)>,
+    pub server: SourceDefinition,
+    pub uuid: String,
+    keys: Keys,
+    logins: Logins,
+    id: u64,
+    /// Whether a statement may be running. A server does not notice a closed connection until that ends, and
+    /// keeps its locks meanwhile.
+    pub is_busy: bool,
+}
+
+impl QuerySession {
+    pub async fn open(
+        server: SourceDefinition,
+        keys: &Keys,
+        logins: &Logins,
+        like: Option<&UpstreamLogin>,
+    ) -> Result<QuerySession, Refusal> {
+        let permit = SESSIONS.try_acquire().map_err(|_| {
+            unavailable(format!(
+                "this node already has {SESSIONS_MAX} connections to it"
+            ))
+        })?;
+        let options = Options {
+            like,
+            ..Options::default()
+        };
+        let connect = async { Ok(SqlClient::connect(&server, keys, logins, options).await?) };
+        let mut client = in_time(connect).await?;
+        let identity = <[String; 4]>::try_from(in_time(identify(&mut client)).await?);
+        let [id, uuid, comment, gtid_mode] = identity.unwrap_or_default();
+        if comment.starts_with("kingbus") || gtid_mode != "ON" {
+            let text = format!(
+                "{} is a kingbus node or does not use GTIDs, so it cannot be the query server. Choose a \
+                 MySQL server with gtid_mode = ON.",
+                server.server()
+            );
+            return Err(Refusal::new(ErrorCode::InvalidRequest, text));
+        }
+        Ok(QuerySession {
+            client: Some((client, permit)),
+            server,
+            uuid,
+            keys: keys.clone(),
+            logins: logins.clone(),
+            id: id.parse().unwrap_or(0),
+            is_busy: false,
+        })
+    }
+
+    /// Whether this is still the configured server and account.
+    pub fn is_to(&self, server: &SourceDefinition) -> bool {
+        (self.server.server(), &self.server.user) == (server.server(), &server.user)
+    }
+
+    pub async fn executed(&mut self, node: &NodeHandle) -> Result<GtidSet, Refusal> {
+        if self.flavor().is_mariadb() {
+            return in_time(mariadb::committed(self, node)).await;
+        }
+        let text = in_time(self.rows(EXECUTED)).await?.concat().concat();
+        text.parse()
+            .map_err(|error| unavailable(format!("its gtid_executed is malformed: {error}")))
+    }
+
+    /// Returns the server's GTID set as soon as it includes `wanted`, or after `patience`.
+    pub async fn executed_with(
+        &mut self,
+        node: &NodeHandle,
+        wanted: &GtidSet,
+        patience: Duration,
+    ) -> Result<GtidSet, Refusal> {
+        let began = Instant::now();
+        loop {
+            let executed = self.executed(node).await?;
+            if executed.contains_set(wanted) || began.elapsed() >= patience {
+                return Ok(executed);
+            }
+            sleep(POLL_INTERVAL_MAX.min(began.elapsed() / 4)).await;
+        }
+    }
+
+    /// Returns a warning if the account can read the server's passwords.
+    pub async fn password_warning(&mut self) -> Result<Option<String>, Refusal> {
+        for (query, warning) in password_probes() {
+            if let Reply::Rows { .. } = in_time(self.query(&query)).await? {
+                return Ok(Some(warning));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a task that interrupts the running statement from another connection.
+    pub fn interrupt(&self) -> impl Future<Output = Result<(), Refusal>> + use<> {
+        let (server, keys, uuid, id) = (
+            self.server.clone(),
+            self.keys.clone(),
+            self.uuid.clone(),
+            self.id,
+        );
+        let logins = self.logins.clone();
+        in_time(async move {
+            let mut other = SqlClient::connect(&server, &keys, &logins, Options::default()).await?;
+            // Behind a load balancer, the ID may be someone else's.
+            if identify(&mut other).await?.get(1) == Some(&uuid) {
+                other.query(&format!("KILL QUERY {id}")).await?;
+            }
+            other.close().await;
+            Ok(())
+        })
+    }
+}
+
+impl Deref for QuerySession {
+    type Target = SqlClient;
+
+    fn deref(&self) -> &SqlClient {
+        &self.client.as_ref().expect("it is open").0
+    }
+}
+
+impl DerefMut for QuerySession {
+    fn deref_mut(&mut self) -> &mut SqlClient {
+        &mut self.client.as_mut().expect("it is open").0
+    }
+}
+
+impl Drop for QuerySession {
+    fn drop(&mut self) {
+        let interrupt = self.is_busy.then(|| self.interrupt());
+        if let Some(((client, permit), runtime)) =
+            self.client.take().zip(Handle::try_current().ok())
+        {
+            runtime.spawn(async move {
+                client.close().await;
+                if let Some(interrupt) = interrupt {
+                    // Otherwise the statement runs to completion.
+                    let _ = interrupt.await;
+                }
+                drop(permit);
+            });
+        }
+    }
+}
+
+async fn identify(client: &mut SqlClient) -> Result<Vec<String>, String> {
+    let identity = client.flavor().identity_variable();
+    let gtid_mode = if client.flavor().is_mariadb() {
+        "'ON'"
+    } else {
+        "@@gtid_mode"
+    };
+    Ok(client
+        .rows(&format!(
+            "SELECT CONNECTION_ID(), {identity}, @@version_comment, {gtid_mode}"
+        ))
+        .await?
+        .concat())
+}
+
+pub fn unavailable(cause: String) -> Refusal {
+    Refusal::unavailable(format!("Cannot use the query server: {cause}"))
+}
+
+pub fn not_configured() -> Refusal {
+    Refusal::rejected(
+        "No query server is configured, so kingbus cannot read tables. Run `kingbus query-server set`.",
+    )
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<T, String>>) -> Result<T, Refusal> {
+    timeout(RESPONSE_TIMEOUT, call)
+        .await
+        .unwrap_or_else(|_| Err(late(RESPONSE_TIMEOUT)))
+        .map_err(unavailable)
+}

@@ -1,0 +1,132 @@
+//! Serves a dump from the archive until it reaches the binlog that the nodes still have.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::DumpError;
+use kingbus_api::gtid_position;
+use kingbus_archive::{Manifest, Next, Replay, RetainedStart};
+use kingbus_archive_storage::{Archive, ArchiveError, Bucket, Download};
+use kingbus_base::budget::Reservation;
+use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use tokio::time::{Instant, timeout_at};
+use tracing::info;
+
+use crate::feed::ArchiveSink;
+
+/// Memory of a dump from the archive: the client's credit, and a block in each stage before that.
+const DUMP_BYTES: usize = 7 << 20;
+
+/// Sends a client the requested transactions that only the archive has. Returns the request for the
+/// remainder, or `None` if the archive is not involved.
+pub async fn serve_archived(
+    archive: &Archive,
+    requests: &NodeHandle,
+    (mut request, server_id): (DumpRequest, u32),
+    to: &ArchiveSink,
+) -> Result<Option<DumpRequest>, (DumpError, String)> {
+    let unavailable = |text| (DumpError::ArchiveUnavailable, text);
+    let ask = || async {
+        requests
+            .status()
+            .await
+            .ok_or_else(|| unavailable(NODE_UNRESPONSIVE.to_owned()))
+    };
+    let (client, heartbeat) = (
+        request.client.clone(),
+        Duration::from_millis(request.heartbeat_ms),
+    );
+    let mut status = ask().await?;
+    if request.is_by_gtid_position() {
+        match gtid_position::resolve(&request.executed, &status.executed) {
+            Ok(executed) => request.executed = executed,
+            Err(_) => return Ok(None),
+        }
+    }
+    let Some(mut replay) = Replay::new(request, server_id, &RetainedStart::from(&*status)) else {
+        return Ok(None);
+    };
+    // A rejection stops a replica permanently, so it must be based on a fresh listing.
+    let mut doubts = false;
+    let mut reserved = None;
+    loop {
+        let seen = match doubts {
+            true => archive.list(&status).await,
+            false => archive.current(&status).await,
+        };
+        let Some(seen) = seen.map_err(unavailable)? else {
+            return Ok(None);
+        };
+        match replay.choose(&seen.inventory, &RetainedStart::from(&*status)) {
+            Next::Node(rest) => return Ok(Some(rest)),
+            Next::Refuse(reason, text) if doubts => {
+                // The missing file may only be temporarily inaccessible.
+                let denied = seen.contents.inaccessible();
+                return Err(denied.map_or((reason, text), |text| unavailable(text.clone())));
+            }
+            Next::Refuse(..) => doubts = true,
+            Next::File(file) => {
+                let memory = match reserved.take() {
+                    Some(memory) => memory,
+                    None => match to.share.reserve(DUMP_BYTES) {
+                        Ok(memory) => Arc::new(memory),
+                        Err(denied) => return Err(unavailable(denied.to_string())),
+                    },
+                };
+                let to = (to, &*reserved.insert(memory));
+                info!("{client} is reading {} from the archive", file.name);
+                let sent = send(&mut replay, (&seen.bucket, &file), heartbeat, to).await;
+                sent.map_err(|error| match error {
+                    ArchiveError::Unavailable(text) => unavailable(text),
+                    ArchiveError::Lost(text) => (DumpError::DataLost, text),
+                })?;
+                (status, doubts) = (ask().await?, false);
+            }
+        }
+    }
+}
+
+async fn send(
+    replay: &mut Replay,
+    (bucket, file): (&Bucket, &Arc<Manifest>),
+    heartbeat: Duration,
+    (to, memory): (&ArchiveSink, &Arc<Reservation>),
+) -> Result<(), ArchiveError> {
+    let mut download = Download::new(bucket, file)?;
+    let mut due = Instant::now() + heartbeat;
+    loop {
+        let mut coming = pin!(download.next());
+        let block = loop {
+            if heartbeat.is_zero() {
+                break coming.await;
+            }
+            if let Ok(block) = timeout_at(due, &mut coming).await {
+                break block;
+            }
+            let mut beat = Vec::new();
+            replay.heartbeat(&mut beat);
+            to.send(beat, memory).await;
+            due = Instant::now() + heartbeat;
+        };
+        let block = block.map_err(|error| match error {
+            ArchiveError::Lost(text) => {
+                ArchiveError::Lost(format!("{text}. Its transactions are '{}'", file.gtids))
+            }
+            ArchiveError::Unavailable(_) => error,
+        })?;
+        let mut out = Vec::with_capacity(block.as_ref().map_or(0, Vec::len));
+        let taken = match &block {
+            Some(block) => replay.take(block, &mut out),
+            None => replay.end(&mut out),
+        };
+        if !out.is_empty() {
+            to.send(out, memory).await;
+            due = Instant::now() + heartbeat;
+        }
+        if taken.is_err() || block.is_none() {
+            return taken.map_err(ArchiveError::Lost);
+        }
+    }
+}

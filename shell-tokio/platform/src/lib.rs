@@ -1,0 +1,8 @@
+//! Provides what every other shell crate needs: the operating system, secrets, TLS, metrics and the
+//! configuration.
+
+pub mod config;
+pub mod metrics;
+pub mod os;
+pub mod secret;
+pub mod tls;

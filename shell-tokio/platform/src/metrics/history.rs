@@ -1,0 +1,76 @@
+//! Samples the node's status over the last hour, for the charts in the web UI.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use kingbus_api::status::Status;
+use serde::Serialize;
+
+/// One hour of samples, each under 100 bytes.
+const SAMPLES_MAX: usize = 720;
+
+/// The node's state at one point in time.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Sample {
+    /// Unix time in milliseconds.
+    pub at_ms: u64,
+    /// Total bytes written to the log, including purged ones.
+    pub log_bytes: u64,
+    /// Total transactions stored, including purged ones.
+    pub transactions: u64,
+    /// Time from the last transaction's commit on the source to its arrival on this node, if one
+    /// arrived recently.
+    pub source_lag_ms: Option<u64>,
+    /// Lag of this node's slowest client. None: the node has no clients.
+    pub replicas_behind_ms: Option<u64>,
+}
+
+/// The samples, oldest first.
+#[derive(Debug, Default)]
+pub struct History(Mutex<VecDeque<Sample>>);
+
+impl History {
+    /// Takes a sample. Returns false if the node has no health report to take it from.
+    pub fn sample(&self, status: &Status) -> bool {
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        let at_ms = now.as_millis() as u64;
+        let own = status.nodes.iter().find(|node| node.node == status.node);
+        let Some(report) = own.and_then(|own| own.report.as_ref()) else {
+            return false;
+        };
+        let mut samples = self.lock();
+        if samples.len() == SAMPLES_MAX {
+            samples.pop_front();
+        }
+        let behind = report.replicas.iter().map(|replica| replica.behind_ms);
+        samples.push_back(Sample {
+            at_ms,
+            log_bytes: report.log_bytes,
+            transactions: report.transactions,
+            source_lag_ms: source_lag(status, now).map(|lag| lag.as_millis() as u64),
+            replicas_behind_ms: behind.max(),
+        });
+        true
+    }
+
+    /// Returns all samples, oldest first.
+    pub fn all(&self) -> Vec<Sample> {
+        self.lock().iter().cloned().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Sample>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the time from the last transaction's commit on the source to its arrival here, by the
+/// two hosts' clocks.
+pub fn source_lag(status: &Status, now: Duration) -> Option<Duration> {
+    let committed = Duration::from_micros(status.last_commit_us?);
+    let came = now.saturating_sub(Duration::from_millis(status.quiet_ms));
+    Some(came.saturating_sub(committed))
+}

@@ -1,6 +1,0 @@
-//! Serves the endpoints under `/v1`.
-
-pub(crate) mod binlog;
-pub(crate) mod cdc;
-pub(crate) mod cluster;
-pub mod source;

@@ -1,0 +1,111 @@
+//! Gives the core's maintenance jobs access to the segments and the index.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kingbus_base::types::{Index as LogIndex, SegmentId};
+use kingbus_log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_log::{LogPosition, Store};
+use kingbus_platform::os::{self, File};
+use tracing::{info, warn};
+
+use super::files::{self, Files};
+use super::index::Index;
+use super::retry::retry_on_emfile;
+use crate::disk::data_dir::StateFile;
+
+/// Files next to the log that are safe to lose: the node's corruption and scrub records, and a
+/// recent checkpoint.
+pub(crate) const NOTES: &str = "scrub";
+pub(crate) const BOOKMARK: &str = "bookmark";
+
+/// A longer file is truncated when read, and fails its checksum.
+const NOTE_BYTES_MAX: usize = 16 << 20;
+
+/// The segments and the index, as owned by the index thread.
+pub struct Storage {
+    pub files: Arc<Files>,
+    pub(crate) index: Index,
+    /// Whether the index has failed or is being rebuilt.
+    pub(crate) is_gone: bool,
+}
+
+/// Reads one of those side files. Returns no bytes if it is unreadable.
+pub(crate) fn note(files: &Files, name: &str) -> Bytes {
+    let file = File::open(files.directory().with_file_name(name));
+    let read = file.and_then(|file| files::read_at(&file, 0, NOTE_BYTES_MAX));
+    read.unwrap_or_default()
+}
+
+impl Storage {
+    pub(super) fn keep(&self, name: &str, bytes: &[u8]) {
+        if let Err(text) = StateFile(self.files.directory().with_file_name(name)).keep(bytes) {
+            warn!("{text}");
+        }
+    }
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}
+
+impl Store for Storage {
+    fn segments(&mut self) -> Result<Vec<SegmentId>, String> {
+        Ok(self.files.list().map_err(text)?.into_keys().collect())
+    }
+
+    fn read(&mut self, (segment, offset): LogPosition, len: usize) -> Result<Bytes, String> {
+        // Bypass the page cache, which would mask what is on disk and whose contents readers need.
+        match retry_on_emfile(|| os::read_direct(&self.files.path(segment), offset, len)) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
+            read => return read.map_err(text),
+        }
+        let file = self.files.reopen(segment, false).map_err(text)?;
+        os::uncache(&file, offset, len);
+        files::read_at(&file, offset, len).map_err(text)
+    }
+
+    fn write(&mut self, (segment, offset): LogPosition, parts: &[Bytes]) -> Result<(), String> {
+        let write = || -> io::Result<()> {
+            let file = self.files.reopen(segment, !self.files.is_purged(segment))?;
+            files::write_at(&file, offset, parts)?;
+            self.files.close(segment);
+            self.files.sync_and_uncache(segment)
+        };
+        write().map_err(text)
+    }
+
+    fn rows(&mut self, from: LogIndex, to: LogIndex) -> Result<Vec<Row>, String> {
+        self.index
+            .rows(from, to, (to.0 - from.0) as usize)
+            .map_err(text)
+    }
+
+    fn checkpoint(&mut self, at: LogIndex) -> Result<Option<Checkpoint>, String> {
+        self.index.checkpoint(at).map_err(text)
+    }
+
+    fn file(&mut self, at: LogIndex) -> Result<Option<BinlogFile>, String> {
+        self.index.file(at).map_err(text)
+    }
+
+    fn clear_index(&mut self) -> Result<(), String> {
+        self.is_gone = true;
+        self.index = Index::recreate(self.index.directory()).map_err(text)?;
+        Ok(())
+    }
+
+    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), String> {
+        self.index.put(&ops).map_err(text)
+    }
+
+    fn resume_index(&mut self) {
+        self.is_gone = false;
+        info!("the index was rebuilt");
+    }
+
+    fn keep_notes(&mut self, notes: &[u8]) {
+        self.keep(NOTES, notes);
+    }
+}

@@ -1,0 +1,70 @@
+//! Changes the source's settings on behalf of HTTP, SQL and the configuration file.
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::catalog::{Catalog, SourceDefinition};
+use kingbus_platform::config::new_source::{NewSource, describe};
+use kingbus_platform::secret::Keys;
+use kingbus_platform::tls;
+use kingbus_source::settings::{NamedSettings, SourceChange};
+use tracing::warn;
+
+use super::handle::NodeHandle;
+
+/// Validates a request to change the source. The error is a message for the user.
+pub fn plan(new: NewSource, catalog: &Catalog, keys: &Keys) -> Result<SourceChange, String> {
+    plan_named(new.named(catalog.source.as_ref(), keys)?, catalog, keys)
+}
+
+/// Like [`plan`], for settings that are already parsed.
+pub fn plan_named(
+    named: NamedSettings,
+    catalog: &Catalog,
+    keys: &Keys,
+) -> Result<SourceChange, String> {
+    let change = SourceChange::plan(named, catalog, |a, b| keys.open(a) == keys.open(b));
+    let change = change.map_err(describe)?;
+    tls::check_source(&change.definition.encryption, keys).map_err(describe)?;
+    Ok(change)
+}
+
+impl NodeHandle {
+    /// Refuses another stream's source.
+    pub fn check_source(
+        &self,
+        source: &SourceDefinition,
+        uuid: Option<Uuid>,
+    ) -> Result<(), Refusal> {
+        self.host
+            .lock()
+            .view()
+            .check_source(Some(self.stream), &source.server().to_string(), uuid)
+    }
+
+    /// Returns the stream's own port, if its replicas cannot use the shared one.
+    pub fn required_port(&self) -> Option<u16> {
+        self.host.lock().view().required_port(self.stream)
+    }
+
+    /// Writes the entries of a change to the Raft log.
+    pub async fn change_source(&self, change: SourceChange) -> Result<(), Refusal> {
+        self.check_source(&change.definition, None)?;
+        if let Some(update) = change.update {
+            let has_candidates = !update.resealed.is_empty();
+            match self.update_source(update).await {
+                Ok(()) if change.names_server => {}
+                // Before cluster version 3, the source can only be replaced as a whole.
+                Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
+                    if has_candidates {
+                        warn!(
+                            "the candidates still use the old password. Update them with `kingbus \
+                             candidates add`"
+                        );
+                    }
+                }
+                result => return result,
+            }
+        }
+        self.set_source(Some(change.definition)).await
+    }
+}

@@ -1,0 +1,280 @@
+//! Sets up mutual TLS between nodes. A node's messages are accepted only under the node ID that its
+//! certificate is valid for.
+//!
+//! Each node issues its own certificate with the CA derived from the cluster secret. The name
+//! contains the node ID and the CA's tag, as in `node-3.5f0c81d2.kingbus`, so both sides know which
+//! of two secrets is in use during a rotation. An operator may provide certificates instead. Those
+//! must be valid for the host at which the node is dialed.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_log::members::Members;
+use kingbus_platform::os::TcpStream;
+use kingbus_platform::secret::Keys;
+use kingbus_platform::tls::{self, Authority, PeerCertificates, Stream, reason};
+use rustls::client::{Resumption, verify_server_name};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{ParsedCertificate, ResolvesServerCertUsingSni, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::handshake::HandshakeError;
+
+/// The TLS configuration for incoming and outgoing peer connections.
+pub struct Encryption {
+    acceptor: TlsAcceptor,
+    /// One per cluster secret, the current one first.
+    connectors: Vec<TlsConnector>,
+    names: Names,
+    /// Whether version 0.1 nodes, which have no TLS, may still be members.
+    allows_plaintext: AtomicBool,
+    /// Members' addresses, from the Raft log and this node's configuration.
+    hosts: Mutex<BTreeMap<NodeId, String>>,
+}
+
+/// The kind of name that peer certificates must have.
+enum Names {
+    /// The node ID and one of these CA tags.
+    Numbers(Vec<String>),
+    /// The host at which the node is dialed.
+    Hosts,
+}
+
+/// Returns the crypto provider: TLS 1.3 with the cipher that is cheapest on typical database
+/// hardware.
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(CryptoProvider {
+        cipher_suites: vec![aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256],
+        ..aws_lc_rs::default_provider()
+    })
+}
+
+impl Encryption {
+    /// Uses certificates that this node issues for itself from the cluster secret.
+    pub fn from_secret(keys: &Keys, node: NodeId) -> Encryption {
+        let authorities = Authority::for_each_secret(keys);
+        let mut roots = RootCertStore::empty();
+        let mut shown = ResolvesServerCertUsingSni::new();
+        let mut issued = Vec::new();
+        for authority in &authorities {
+            roots.add(authority.root()).expect("the cluster's own CA");
+            let name = name(node, &authority.mark());
+            let (certificate, key) = authority.issue(std::slice::from_ref(&name));
+            let chain = vec![certificate];
+            let certified = CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider());
+            let added = certified.and_then(|certified| shown.add(&name, certified));
+            added.expect("a certificate for this name, with its key");
+            issued.push((chain, key));
+        }
+        let roots = Arc::new(roots);
+        let connectors = issued.into_iter().map(|(chain, key)| {
+            let client = client(roots.clone()).with_client_auth_cert(chain, key);
+            connector(client.expect("a certificate with its key"))
+        });
+        let marks = authorities.iter().map(Authority::mark);
+        Encryption {
+            connectors: connectors.collect(),
+            acceptor: acceptor(server(roots).with_cert_resolver(Arc::new(shown))),
+            names: Names::Numbers(marks.collect()),
+            allows_plaintext: AtomicBool::new(false),
+            hosts: Mutex::default(),
+        }
+    }
+
+    /// Uses operator-provided certificates. The error holds the setting and the problem.
+    pub fn from_certificates(
+        given: &PeerCertificates,
+        keys: &Keys,
+    ) -> Result<Encryption, (&'static str, String)> {
+        let (roots, chain, key) = given.parse()?;
+        let shown = client(roots.clone()).with_client_auth_cert(chain.clone(), key.clone_key());
+        let connector = connector(shown.expect("a certificate with its key"));
+        let server = server(roots)
+            .with_single_cert(chain, key)
+            .expect("a certificate with its key");
+        Ok(Encryption {
+            connectors: keys.each().map(|_| connector.clone()).collect(),
+            acceptor: acceptor(server),
+            names: Names::Hosts,
+            allows_plaintext: AtomicBool::new(false),
+            hosts: Mutex::default(),
+        })
+    }
+
+    /// Sets the cluster version.
+    pub fn cluster_version(&self, version: Version) {
+        let plain = version == Version::FIRST;
+        self.allows_plaintext.store(plain, Ordering::Relaxed);
+    }
+
+    /// Whether a peer may be running version 0.1.
+    pub fn allows_plaintext(&self) -> bool {
+        self.allows_plaintext.load(Ordering::Relaxed)
+    }
+
+    /// Sets the members' addresses. Those in `own`, from this node's configuration, take
+    /// precedence.
+    pub fn set_members(&self, members: &Members, own: &BTreeMap<NodeId, String>) {
+        let in_log = members.iter().map(|one| (one.id, one.address.clone()));
+        let own = own.iter().map(|(id, address)| (*id, address.clone()));
+        *self.hosts.lock().unwrap_or_else(PoisonError::into_inner) = in_log.chain(own).collect();
+    }
+
+    /// Starts TLS to a peer, using the secret at index `secret`. Returns `None` if the peer may be
+    /// a version 0.1 node and those are still allowed.
+    pub async fn call(
+        &self,
+        stream: TcpStream,
+        secret: usize,
+        peer: NodeId,
+        address: &str,
+    ) -> Result<Option<Stream>, String> {
+        let name = self.name_of(secret, peer, address)?;
+        match self.connectors[secret].connect(name, stream).await {
+            Ok(stream) => Ok(Some(Stream::Encrypted(Box::new(stream.into())))),
+            // That version mistakes the TLS handshake for an unknown greeting and hangs up.
+            Err(error) if has_hung_up(&error) && self.allows_plaintext() => Ok(None),
+            Err(error) => Err(self.reason(&error)),
+        }
+    }
+
+    /// Accepts TLS on a connection that starts with a handshake.
+    pub async fn answer(&self, stream: TcpStream) -> Result<Stream, String> {
+        let accepted = self.acceptor.accept(stream).await;
+        let stream = accepted.map_err(|error| self.reason(&error))?;
+        Ok(Stream::Encrypted(Box::new(stream.into())))
+    }
+
+    /// Explains why the TLS handshake failed.
+    fn reason(&self, error: &io::Error) -> String {
+        let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
+        match (inner, &self.names) {
+            // `General` means that this node has no certificate for the name that the caller asked for.
+            (
+                Some(
+                    rustls::Error::InvalidCertificate(_)
+                    | rustls::Error::AlertReceived(_)
+                    | rustls::Error::General(_),
+                ),
+                Names::Numbers(_),
+            ) => HandshakeError::Secret.to_string(),
+            (
+                Some(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+                    presented,
+                    ..
+                })),
+                Names::Hosts,
+            ) => {
+                let names = tls::names(presented);
+                format!(
+                    "its certificate is valid for [{names}], but not for its host in cluster.nodes"
+                )
+            }
+            _ => reason(error),
+        }
+    }
+
+    /// Verifies that the caller's certificate matches the node ID it claims. The error says what
+    /// the certificate is for.
+    pub fn check(&self, stream: &Stream, says: NodeId, address: &str) -> Result<(), String> {
+        let Stream::Encrypted(stream) = stream else {
+            return Ok(());
+        };
+        let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let certificate = shown.first().ok_or("it presented no certificate")?;
+        let hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
+        let address = hosts.get(&says).map_or(address, String::as_str);
+        let mut wrong = None;
+        for secret in 0..self.connectors.len() {
+            let name = self.name_of(secret, says, address)?;
+            match is_for(certificate, &name) {
+                Ok(()) => return Ok(()),
+                Err(text) => wrong = wrong.or(Some(text)),
+            }
+        }
+        Err(wrong.expect("there is a secret"))
+    }
+
+    fn name_of(
+        &self,
+        secret: usize,
+        node: NodeId,
+        address: &str,
+    ) -> Result<ServerName<'static>, String> {
+        let name = match &self.names {
+            Names::Numbers(marks) => name(node, &marks[secret]),
+            Names::Hosts => host(address).to_owned(),
+        };
+        let wrong = |_| format!("`{name}` is not a valid name for a certificate");
+        ServerName::try_from(name.clone()).map_err(wrong)
+    }
+}
+
+fn has_hung_up(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    [BrokenPipe, ConnectionReset, UnexpectedEof].contains(&error.kind())
+}
+
+/// Returns the name in a node's self-issued certificate.
+fn name(node: NodeId, mark: &str) -> String {
+    format!("node-{node}.{mark}.kingbus")
+}
+
+/// Strips the port from an address.
+fn host(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
+/// Verifies that a certificate is valid for `name`. The error lists the names that it is valid for.
+fn is_for(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), String> {
+    let parsed = ParsedCertificate::try_from(certificate);
+    let verified = parsed.and_then(|parsed| verify_server_name(&parsed, name));
+    verified.map_err(|error| match error {
+        rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+            presented,
+            ..
+        }) => format!(
+            "its certificate is valid only for {}",
+            tls::names(&presented)
+        ),
+        other => other.to_string(),
+    })
+}
+
+fn client(
+    roots: Arc<RootCertStore>,
+) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
+    let client = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .expect("a version that the provider has");
+    client.with_root_certificates(roots)
+}
+
+fn connector(mut client: ClientConfig) -> TlsConnector {
+    client.resumption = Resumption::disabled();
+    TlsConnector::from(Arc::new(client))
+}
+
+fn server(
+    roots: Arc<RootCertStore>,
+) -> rustls::ConfigBuilder<ServerConfig, rustls::server::WantsServerCert> {
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
+    ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .expect("a version that the provider has")
+        .with_client_cert_verifier(verifier.expect("there is a CA"))
+}
+
+fn acceptor(mut server: ServerConfig) -> TlsAcceptor {
+    // The caller reads nothing after the handshake.
+    server.send_tls13_tickets = 0;
+    TlsAcceptor::from(Arc::new(server))
+}

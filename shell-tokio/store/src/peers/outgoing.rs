@@ -1,0 +1,297 @@
+//! Maintains the outgoing connection to one peer and sends this node's messages.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kingbus_base::types::NodeId;
+use kingbus_node::envelope::{Body, Frame};
+use kingbus_node::links::IDLE_MS_MAX;
+use kingbus_platform::os::{self, TcpStream};
+use kingbus_platform::secret::DerivedKeys;
+use kingbus_platform::tls::Stream;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, timeout};
+use tracing::{debug, info, warn};
+
+use super::frame::{FRAME_BYTES_MAX, Outgoing};
+use super::handshake::{self, Credentials};
+use super::meters::{Gauge, Meters};
+use super::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, State, WRITE_TIMEOUT};
+use crate::disk::{Reader, Stored};
+
+/// Minimum and maximum reconnect delay.
+const RETRY_MIN: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+
+/// Maximum number of frames per write.
+const FRAMES_MAX: usize = 32;
+
+/// No more frames are added to a write once it reaches this size.
+const WRITE_BYTES: usize = 1 << 20;
+
+/// Minimum interval between two samples of the kernel's statistics.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// An outgoing connection to a peer.
+pub(super) struct Link {
+    pub(super) peer: NodeId,
+    pub(super) address: String,
+    pub(super) own_address: String,
+    pub(super) own: Credentials,
+    pub(super) meters: Arc<Meters>,
+    /// Ends the backoff of the other connections to the peer. One that stayed down would look
+    /// stuck.
+    pub(super) reachable: Arc<Notify>,
+    pub(super) state: Arc<State>,
+}
+
+/// Describes why a connection ended. A killed node closes none of its connections cleanly.
+pub(super) fn why(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+impl Link {
+    /// Connects and sends, reconnecting until the frame queue is closed.
+    pub(super) async fn run(self, mut frames: mpsc::Receiver<Queued>) {
+        let mut pause = RETRY_MIN;
+        let mut told = None;
+        loop {
+            match self.connect().await {
+                Ok(stream) => {
+                    let how = match stream {
+                        Stream::Encrypted(_) => "over TLS",
+                        Stream::Plain(_) | Stream::Gone => "without TLS (kingbus 0.1)",
+                    };
+                    info!("connected to node {} at {} {how}", self.peer, self.address);
+                    (pause, told) = (RETRY_MIN, None);
+                    self.state.connected.store(true, Ordering::Relaxed);
+                    self.reachable.notify_waiters();
+                    let ended = self.send(stream, &mut frames).await;
+                    self.state.connected.store(false, Ordering::Relaxed);
+                    match ended {
+                        Ok(()) => return,
+                        Err(error) => {
+                            let why = why(&error);
+                            info!("lost the connection to node {}: {why}", self.peer);
+                        }
+                    }
+                }
+                Err(text) if told.as_ref() != Some(&text) => {
+                    warn!(
+                        "cannot reach node {} at {}: {text}",
+                        self.peer, self.address
+                    );
+                    told = Some(text);
+                }
+                Err(text) => debug!("node {} at {}: {text}", self.peer, self.address),
+            }
+            if !self.empty(&mut frames) {
+                return;
+            }
+            let _ = timeout(pause, self.reachable.notified()).await;
+            pause = (pause * 2).min(RETRY_MAX);
+        }
+    }
+
+    /// Tries each secret in turn, since the peer may not have the current one yet.
+    async fn connect(&self) -> Result<Stream, String> {
+        let mut refused = None;
+        for (secret, keys) in self.own.keys.each().enumerate() {
+            let called = timeout(HANDSHAKE_TIMEOUT, self.call(secret, keys)).await;
+            match called.unwrap_or_else(|_| Err("timed out".to_owned())) {
+                Ok(stream) => return Ok(stream),
+                Err(text) => refused = refused.or(Some(text)),
+            }
+        }
+        Err(refused.expect("there is a secret"))
+    }
+
+    async fn call(&self, secret: usize, keys: &DerivedKeys) -> Result<Stream, String> {
+        let (own, peer) = (&self.own, self.peer);
+        let encrypted = own
+            .encryption
+            .call(self.reach().await?, secret, peer, &self.address);
+        let mut stream = match encrypted.await? {
+            Some(stream) => stream,
+            None => Stream::Plain(self.reach().await?),
+        };
+        let known = handshake::call(&mut stream, own, keys, peer).await;
+        known.map_err(|error| error.to_string())?;
+        Ok(stream)
+    }
+
+    async fn reach(&self) -> Result<TcpStream, String> {
+        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await;
+        let stream = stream.map_err(|_| "timed out")?;
+        let stream = stream.map_err(|error| error.to_string())?;
+        super::prepare(&stream).map_err(|error| error.to_string())?;
+        Ok(stream)
+    }
+
+    /// Drops the frames queued for a lost connection. Returns false if the queue is closed.
+    fn empty(&self, frames: &mut mpsc::Receiver<Queued>) -> bool {
+        self.state.dropped.store(true, Ordering::Relaxed);
+        loop {
+            match frames.try_recv() {
+                Ok(_) => {}
+                Err(mpsc::error::TryRecvError::Empty) => return true,
+                Err(mpsc::error::TryRecvError::Disconnected) => return false,
+            }
+        }
+    }
+
+    /// Sends frames. Returns `Ok` when the queue is closed.
+    async fn send(&self, stream: Stream, frames: &mut mpsc::Receiver<Queued>) -> io::Result<()> {
+        let mut socket = Socket {
+            stream,
+            gauge: self.meters.open(self.peer),
+            sampled: Instant::now(),
+            write_timeout: WRITE_TIMEOUT,
+        };
+        let mut out = Outgoing::default();
+        let address = Bytes::copy_from_slice(self.own_address.as_bytes());
+        out.frame(address, Vec::new());
+        loop {
+            match timeout(KEEPALIVE_INTERVAL, frames.recv()).await {
+                Ok(None) => return Ok(()),
+                Err(_) => out.keepalive(),
+                Ok(Some(first)) => {
+                    let mut bytes = first.frame.len();
+                    first.add_to(&mut out).await;
+                    for _ in 1..FRAMES_MAX {
+                        if bytes >= WRITE_BYTES {
+                            break;
+                        }
+                        let Ok(next) = frames.try_recv() else { break };
+                        bytes += next.frame.len();
+                        next.add_to(&mut out).await;
+                    }
+                }
+            }
+            socket.write(&mut out).await?;
+        }
+    }
+}
+
+/// An established connection.
+struct Socket {
+    stream: Stream,
+    gauge: Gauge,
+    sampled: Instant,
+    write_timeout: Duration,
+}
+
+impl Socket {
+    /// Writes and flushes a batch.
+    async fn write(&mut self, out: &mut Outgoing) -> io::Result<()> {
+        let mut blocked = Duration::ZERO;
+        while blocked < self.write_timeout {
+            let is_written = out.is_empty();
+            let step = async {
+                if is_written {
+                    self.stream.flush().await
+                } else {
+                    out.write_some(&mut self.stream).await
+                }
+            };
+            match timeout(KEEPALIVE_INTERVAL, step).await {
+                Ok(Err(error)) => return Err(error),
+                Ok(Ok(())) if is_written => return Ok(()),
+                Ok(Ok(())) => blocked = Duration::ZERO,
+                Err(_) => blocked += KEEPALIVE_INTERVAL,
+            }
+            self.sample()?;
+        }
+        Err(io::ErrorKind::TimedOut.into())
+    }
+
+    /// Reports the kernel's statistics, and fails if they show that the connection is broken.
+    fn sample(&mut self) -> io::Result<()> {
+        if self.sampled.elapsed() < SAMPLE_INTERVAL {
+            return Ok(());
+        }
+        self.sampled = Instant::now();
+        let sample = match &self.stream {
+            Stream::Plain(stream) => os::tcp_sample(stream),
+            Stream::Encrypted(stream) => os::tcp_sample(stream.get_ref().0),
+            Stream::Gone => None,
+        };
+        let Some(sample) = sample else {
+            self.write_timeout = Duration::from_millis(IDLE_MS_MAX);
+            return Ok(());
+        };
+        if !self.gauge.record(sample) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        Ok(())
+    }
+}
+
+/// A frame in a queue. It counts against the limit of its connection until it is dropped.
+pub(super) struct Queued {
+    frame: Frame,
+    bytes: usize,
+    state: Arc<State>,
+    /// Where payloads are read from, and the flag to set if one is unreadable.
+    log: Option<(Reader, Arc<AtomicBool>)>,
+}
+
+impl Queued {
+    /// Returns `None` if the connection is down, or would have more than `bytes_max` queued.
+    pub(super) fn new(
+        bytes: usize,
+        frame: Frame,
+        state: &Arc<State>,
+        bytes_max: usize,
+    ) -> Option<Queued> {
+        let fits = state.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= bytes_max
+            && frame.len() <= FRAME_BYTES_MAX;
+        let queued = Queued {
+            frame,
+            bytes,
+            state: state.clone(),
+            log: None,
+        };
+        (fits && state.connected.load(Ordering::Relaxed)).then_some(queued)
+    }
+
+    pub(super) fn frame_bytes(&self) -> usize {
+        self.frame.len()
+    }
+
+    pub(super) fn with_log(mut self, reader: &Reader, dropped: &Arc<AtomicBool>) -> Queued {
+        self.log = Some((reader.clone(), dropped.clone()));
+        self
+    }
+
+    /// Loads the payloads and adds the frame to a batch, unless one of them is unreadable.
+    async fn add_to(mut self, out: &mut Outgoing) {
+        let mut payloads = Vec::with_capacity(1 + self.frame.bodies.len());
+        for body in std::mem::take(&mut self.frame.bodies) {
+            payloads.push(match body {
+                Body::Bytes(bytes, crc) => Stored { bytes, crc },
+                Body::Span(span) => {
+                    let (reader, dropped) = self.log.as_ref().expect("a span comes with its log");
+                    let Ok(stored) = reader.read(span).await else {
+                        return dropped.store(true, Ordering::Relaxed);
+                    };
+                    stored
+                }
+            });
+        }
+        out.frame(std::mem::take(&mut self.frame.head), payloads);
+    }
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        self.state.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}

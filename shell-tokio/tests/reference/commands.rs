@@ -1,0 +1,155 @@
+//! Generates the command reference from the clap definitions.
+
+use clap::{Arg, Command};
+use kingbus_cli::help;
+
+use super::table;
+
+const HEAD: &str = "\
+# Commands
+
+`kingbus --help` lists the commands, and `kingbus COMMAND --help` shows a command's options and examples. A
+noun without a verb, such as `kingbus members`, means `list` or `show`. `KINGBUS_LOG` sets the log level of
+`kingbus serve`: `error`, `warn`, `info` (the default) or `debug`.
+
+Every command takes `--json`, and then prints one JSON document to standard output. A command that changes
+something prints an object with a `message` and, where it has any, its results. Progress and errors go to
+standard error as text. `changes`, `events --follow` and `status --watch` print one document per line, and
+`serve` logs as JSON.
+
+A command that is refused because the cluster has no leader waits up to 10 s for an election, and then tries
+again. A command that times out is not repeated, because it may still take effect. That happens to one that is
+sent in the moment between a leader's failure and the start of the election.
+";
+
+const TO_OVERVIEW: &str = "
+See [commands.md](commands.md) for `--json`, the connection options and the exit codes.
+";
+
+/// A command that has only the connection options.
+const CONNECTS_ONLY: &str = "health";
+
+/// Each page's name and title, and its groups in `kingbus --help`.
+const TOPICS: [(&str, &str, &[&str]); 5] = [
+    (
+        "commands-node",
+        "Setup and monitoring commands",
+        &["Setup", "Monitoring"],
+    ),
+    (
+        "commands-source",
+        "Source and failover commands",
+        &["Source and failover"],
+    ),
+    ("commands-cluster", "Cluster commands", &["Cluster"]),
+    (
+        "commands-binlog",
+        "Binlog and undo commands",
+        &["Binlog", "Undo and history"],
+    ),
+    ("commands-cdc", "CDC commands", &["Change data capture"]),
+];
+
+/// Returns the overview page and the named topic pages.
+pub fn pages() -> (String, Vec<(&'static str, String)>) {
+    let mut all = help::command();
+    all.build();
+    let connects = all.find_subcommand(CONNECTS_ONLY).expect("it exists");
+    let shared: Vec<&Arg> = arguments(connects).collect();
+    // clap treats arguments with the same name as equal.
+    let is_shared = |argument: &&Arg| {
+        let mut same = shared.iter().filter(|known| *known == argument);
+        same.any(|known| known.get_help() == argument.get_help())
+    };
+    let head = ["option", "default", "meaning"];
+    let (mut pages, mut topics, mut offline) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, title, groups) in TOPICS {
+        let groups = help::GROUPS
+            .iter()
+            .filter(|(group, _)| groups.contains(group));
+        let names = groups.flat_map(|(_, names)| names.split(' '));
+        let commands: Vec<&Command> = names.filter_map(|name| all.find_subcommand(name)).collect();
+        let mut page = format!("# {title}\n{TO_OVERVIEW}");
+        for (path, command) in commands
+            .iter()
+            .flat_map(|command| leaves("kingbus", command))
+        {
+            let about = command.get_long_about().or(command.get_about());
+            let about = about
+                .unwrap_or_else(|| panic!("`{path}` needs a doc comment"))
+                .to_string();
+            page += &format!(
+                "\n## `{path}`\n\n{}.\n",
+                about.trim_end_matches('.').replace("\n\n", ". ")
+            );
+            let rows: Vec<_> = arguments(command)
+                .filter(|argument| !is_shared(argument))
+                .map(row)
+                .collect();
+            if !rows.is_empty() {
+                page += &table(head, rows);
+            }
+            if !arguments(command).any(|argument| is_shared(&argument)) {
+                offline.push(format!("`{path}`"));
+            }
+        }
+        pages.push((name, page));
+        let names: Vec<_> = commands
+            .iter()
+            .map(|command| format!("`{}`", command.get_name()))
+            .collect();
+        topics.push([format!("[{title}]({name}.md)"), names.join(", ")]);
+    }
+    let overview = format!(
+        "{HEAD}{}\n## Connection options\n\nAll commands connect to a running node and take these options, \
+         except {}:\n{}",
+        table(["page", "commands"], topics),
+        offline.join(", "),
+        table(head, shared.iter().map(|argument| row(argument)))
+    );
+    (overview, pages)
+}
+
+/// Returns a command's documented subcommands, or else the command itself, with their full names.
+fn leaves<'a>(parent: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
+    let path = format!("{parent} {}", command.get_name());
+    if !command.has_subcommands() {
+        return vec![(path, command)];
+    }
+    let shown = command.get_subcommands();
+    let shown = shown.filter(|inner| !inner.is_hide_set() && inner.get_name() != "help");
+    shown.flat_map(|inner| leaves(&path, inner)).collect()
+}
+
+fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
+    let all = command.get_arguments();
+    all.filter(|argument| {
+        !argument.is_hide_set()
+            && !["help", "version", "json"].contains(&argument.get_id().as_str())
+    })
+}
+
+fn row(argument: &Arg) -> [String; 3] {
+    let name = argument.to_string();
+    let help = argument.get_help().map(ToString::to_string);
+    let help = help.unwrap_or_else(|| panic!("{name} needs a doc comment"));
+    let values = argument.get_default_values().iter();
+    let values = values.map(|value| format!("`{}`", value.to_string_lossy()));
+    let variable = argument.get_env();
+    let variable = variable.map(|name| format!("`{}`", name.to_string_lossy()));
+    let needed = argument
+        .is_required_set()
+        .then(|| "**required**".to_owned());
+    let (help, said) = match help.split_once(" [default: ") {
+        Some((help, said)) => (help.to_owned(), Some(said.trim_end_matches(']').to_owned())),
+        None => (help, None),
+    };
+    let takes_value = argument.get_action().takes_values();
+    let default = needed.into_iter().chain(variable).chain(said);
+    let default = default.chain(values.filter(|_| takes_value));
+    [
+        format!("`{name}`"),
+        default.collect::<Vec<_>>().join(", or "),
+        help,
+    ]
+}
