@@ -26,7 +26,6 @@ pub mod probe;
 pub mod progress;
 pub mod recorded;
 pub mod replica;
-pub mod rng;
 pub mod run;
 pub mod schedule;
 #[cfg(feature = "shell")]
@@ -38,3 +37,5 @@ pub mod streams;
 pub mod summary;
 pub mod trace;
 pub mod world;
+
+pub use kingbus_fixtures::rng;

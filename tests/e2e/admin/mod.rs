@@ -1,0 +1,9 @@
+//! Tests the admin port: the API, monitoring and the web UI.
+
+mod admin_port;
+mod alerts;
+mod api;
+mod doctor;
+mod events;
+mod prometheus;
+mod web_ui;

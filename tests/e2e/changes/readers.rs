@@ -1,0 +1,111 @@
+//! Tests access control for change stream readers, and that stalled readers do not affect others.
+
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
+
+use kingbus_harness::topology::Topology;
+use kingbus_harness::{http, wait};
+
+use super::types::FLAGS;
+use super::{changes, rows};
+
+#[test]
+fn token_of_a_reader_shows_its_tables_and_nothing_else() {
+    let mut stage = Topology::new("rights", 1, FLAGS);
+    stage.source.run(&[
+        "CREATE DATABASE shop",
+        "USE shop",
+        "CREATE TABLE orders (v TEXT, secret TEXT)",
+        "CREATE TABLE secret (v TEXT)",
+        "CREATE USER secret",
+        "INSERT INTO orders VALUES ('open', 'x')",
+        "INSERT INTO secret VALUES ('x')",
+        "SET binlog_format = STATEMENT",
+        "USE mysql",
+        "UPDATE shop.orders, shop.secret SET orders.v = 'y'",
+        "DROP TABLE shop.secret, shop.orders",
+    ]);
+    let nothing = changes(
+        &stage,
+        0,
+        &["--after", "earliest", "--tables", "Shop.orders"],
+    );
+    assert!(
+        nothing.last().expect("a heartbeat")["text"]
+            .to_string()
+            .contains("no table has matched")
+    );
+
+    let node = &mut stage.cluster.nodes[0];
+    let admin = "[admin]\ntoken = 'all'\nreaders = [{ name = 'cache', token = 'own', tables = 'shop.o*', \
+                 exclude_columns = '*.*.secret' }]";
+    let text = fs::read_to_string(node.config()).expect("a configuration");
+    fs::write(node.config(), text.replace("[admin]", admin)).expect("written");
+    node.process().hang_up();
+    let ask = |request: &str, body: &str| {
+        http::request_with(node.admin(), request, &["Authorization: Bearer own"], body)
+            .expect("an answer")
+    };
+    wait::until("the token takes effect", || {
+        (ask("GET /status", "").code == 403).then_some(())
+    });
+    let lines = ask("GET /v1/changes?after=earliest&until=latest", "").body;
+    assert!(
+        lines.contains("open") && !lines.contains("secret"),
+        "{lines}"
+    );
+    assert!(lines.contains(r#""op":"statement""#), "{lines}");
+    assert_eq!(
+        lines.matches(r#""table":"orders","op":"ddl""#).count(),
+        2,
+        "{lines}"
+    );
+    assert_eq!(ask("GET /v1/changes?tables=shop.secret", "").code, 403);
+    assert_eq!(ask("PUT /v1/consumers/cache", r#"{"scn":1}"#).code, 200);
+    assert_eq!(ask("DELETE /v1/consumers/archive", "").code, 403);
+}
+
+#[test]
+fn stalled_readers_do_not_block_others() {
+    let mut stage = Topology::new("stalled", 1, FLAGS);
+    stage.replica.stop();
+    stage.source.run(&[
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (v LONGTEXT)",
+        "CREATE TABLE d.last (v INT)",
+    ]);
+    stage
+        .source
+        .run(&["INSERT INTO d.t VALUES (REPEAT('x', 500000))"; 160]);
+    // A few kilobytes of binlog, with 80 MB of rows.
+    stage.source.run(&[
+        "SET binlog_transaction_compression = ON",
+        "DELETE FROM d.t",
+        "INSERT INTO d.last VALUES (1)",
+    ]);
+    stage.cluster.wait_executed(&stage.source.executed());
+    let port = stage.cluster.nodes[0].admin();
+    let stalled = (0..48).map(|nth| 3 * nth).chain([163; 12]).map(|after| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
+        write!(
+            stream,
+            "GET /v1/changes?after={after} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
+        )
+        .expect("sent");
+        stream.peek(&mut [0]).expect("an answer");
+        stream
+    });
+    let _stalled: Vec<TcpStream> = stalled.collect();
+    assert_eq!(
+        rows(&changes(
+            &stage,
+            0,
+            &["--after", "earliest", "--tables", "d.last"]
+        ))
+        .len(),
+        1
+    );
+    let mib = stage.cluster.nodes[0].process().resident_bytes_peak() >> 20;
+    assert!(mib < 600, "{mib} MiB");
+}

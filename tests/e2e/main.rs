@@ -1,0 +1,20 @@
+//! End-to-end tests, linked into one executable.
+
+mod admin;
+mod archive;
+mod changes;
+mod cli;
+mod cluster;
+mod failover;
+mod harness;
+mod mariadb;
+mod procedures;
+mod repair;
+mod restore;
+mod serving;
+mod sinks;
+mod snapshot;
+mod source;
+mod storage;
+mod streams;
+mod undo;

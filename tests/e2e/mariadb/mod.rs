@@ -1,0 +1,52 @@
+//! Tests MariaDB as a source. Each test runs on both versions, and at most one of the two in the gate.
+
+mod candidates;
+mod changes;
+mod failover;
+mod refusals;
+mod restore;
+mod serving;
+
+use kingbus_harness::check::{assert_same_data, replica_status, wait_same_executed};
+use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::wait;
+
+macro_rules! tests {
+    ($($test:path => $older:ident, $newer:ident;)*) => {$(
+        #[test]
+        fn $older() {
+            $test(Version::Maria10_11);
+        }
+
+        #[test]
+        fn $newer() {
+            $test(Version::Maria11_8);
+        }
+    )*};
+}
+
+tests! {
+    serving::dumps_equal_the_source => dumps_10_11, slow_dumps_11_8;
+    serving::killed_leader_loses_nothing => slow_killed_leader_10_11, slow_killed_leader_11_8;
+    refusals::histories_never_merge => slow_histories_10_11, histories_11_8;
+    refusals::flavors_stay_apart => slow_flavors_10_11, slow_flavors_11_8;
+    failover::switchover_and_failover_lose_nothing => slow_failover_10_11, slow_failover_11_8;
+    candidates::settings_and_local_writes_are_found => slow_checks_10_11, checks_11_8;
+    candidates::trimmed_source_is_attached_and_outlives_its_node => slow_trimmed_10_11, slow_trimmed_11_8;
+    candidates::trimmed_source_that_skips_its_transactions_is_blocked => slow_skips_10_11, slow_skips_11_8;
+    restore::archive_restores_a_backup => slow_restore_10_11, slow_restore_11_8;
+    changes::snapshot_sink_and_undo_are_exact => slow_changes_10_11, slow_changes_11_8;
+}
+
+fn assert_replicates(source: &Server, replica: &Server) {
+    wait_same_executed(source, replica);
+    assert_same_data(source, replica);
+}
+
+fn wait_io_error(replica: &Server, part: &str) {
+    wait::until(part, || {
+        replica_status(replica, "Last_IO_Error")
+            .contains(part)
+            .then_some(())
+    });
+}

@@ -1,0 +1,127 @@
+//! Restores a MariaDB backup from the archive, and imports the dumped files.
+
+use std::fs;
+
+use kingbus_harness::check::{checksums, follow};
+use kingbus_harness::kingbus::Cluster;
+use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::scratch::Scratch;
+
+use super::assert_replicates;
+use crate::archive::in_directory;
+use crate::restore::{add_account, assert_fails, by_hand, restore};
+
+const INSERT: &str = "INSERT INTO shop.t (n) VALUES (RAND())";
+
+pub fn archive_restores_a_backup(version: Version) {
+    let scratch = Scratch::new("mariadb-restore");
+    let [source, server] =
+        ["source", "restored"].map(|name| Server::start_version(&scratch, name, version, &[]));
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    cluster.nodes[0].archive(&(in_directory(&scratch.directory("archive")) + "required = true\n"));
+    cluster.bootstrap();
+    cluster.follow(source.port(), "0-5-4");
+    cluster.nodes[0].wait_output(
+        &["status"],
+        "the start position 0-5-4 is not in the history",
+    );
+    cluster.follow(source.port(), "earliest");
+    source.run(&[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.t (id SERIAL, n DOUBLE)",
+        INSERT,
+    ]);
+    let backup = scratch.path().join("backup.sql");
+    source.back_up(&backup);
+    source.run(&[
+        INSERT,
+        "SET gtid_domain_id = 4, gtid_seq_no = 50",
+        "UPDATE shop.t SET n = 0",
+        "FLUSH BINARY LOGS",
+    ]);
+    source.run(&["UPDATE shop.t SET n = n + 1", INSERT]);
+    let expected = checksums(&source);
+    source.run(&["TRUNCATE shop.t", "FLUSH BINARY LOGS", INSERT]);
+    cluster.wait_executed(&source.executed());
+    cluster.purge("binlog.000003");
+    let node = &cluster.nodes[0];
+    node.succeeds(&[
+        "archive",
+        "verify",
+        "--config",
+        &node.config().to_string_lossy(),
+    ]);
+
+    let dump = fs::read_to_string(&backup).expect("a backup");
+    fs::write(&backup, format!("SET sql_log_bin = 0;\n{dump}")).expect("written");
+    server.run_file(&backup);
+
+    add_account(&server);
+    assert_fails(
+        restore(node, &server, &["--before", "2"]),
+        &["from after the target"],
+    );
+    let mistake = format!("0-{}-7", source.port());
+    let steps = node.succeeds(&["restore-point", &mistake]);
+    let guards = &steps[..steps.find("-- 2.").expect("a second step")];
+    let attempt = || restore(node, &server, &["--before", &mistake]);
+    for (name, harmful, harmless, cause) in [
+        (
+            "replicate_events_marked_for_skip",
+            "FILTER_ON_SLAVE",
+            "DEFAULT",
+            "marked_for_skip",
+        ),
+        ("slave_run_triggers_for_rbr", "ENFORCE", "NO", "triggers"),
+        ("slave_exec_mode", "IDEMPOTENT", "STRICT", "slave_exec_mode"),
+        ("slave_type_conversions", "ALL_LOSSY", "''", "truncate"),
+        ("gtid_ignore_duplicates", "ON", "OFF", "to OFF"),
+        ("sql_slave_skip_counter", "1", "0", "skip_counter"),
+        ("replicate_wild_ignore_table", "'shop.%'", "''", "filters"),
+        ("replicate_rewrite_db", "'shop->other'", "''", "filters"),
+    ] {
+        server.run(&[&format!("SET GLOBAL {name} = {harmful}")]);
+        assert_fails(by_hand::execute(&server, guards), &[cause]);
+        assert_fails(attempt(), &[cause]);
+        server.run(&[&format!("SET GLOBAL {name} = {harmless}")]);
+    }
+    for option in ["IGNORE_SERVER_IDS", "DO_DOMAIN_IDS", "IGNORE_DOMAIN_IDS"] {
+        server.run(&[&format!("CHANGE MASTER TO {option} = (4)")]);
+        assert_fails(attempt(), &["filters"]);
+    }
+    server.run(&["SET server_id = 9", "DROP TABLE IF EXISTS shop.none"]);
+    assert_fails(attempt(), &["errant", "0-9-"]);
+    server.run(&["RESET MASTER"]);
+    by_hand::execute(&server, guards).expect("passed");
+    assert!(
+        restore(node, &server, &["--before", &mistake])
+            .expect("restored")
+            .contains("with 1 worker")
+    );
+    assert_eq!(checksums(&server), expected);
+    let end = &steps[steps.find("-- 4.").expect("a last step")..];
+    by_hand::execute(&server, end).expect("at the target");
+    assert!(
+        server
+            .rows::<mysql::Row>("SHOW ALL SLAVES STATUS")
+            .is_empty()
+    );
+
+    let files = scratch.directory("files").display().to_string();
+    node.succeeds(&["dump", "--to", &files]);
+    drop(cluster);
+    let scratch = Scratch::new("mariadb-import");
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    let node = &cluster.nodes[0];
+    node.succeeds(&[
+        "import",
+        "--config",
+        &node.config().to_string_lossy(),
+        &files,
+    ]);
+    cluster.bootstrap();
+    cluster.follow(source.port(), "earliest");
+    source.run(&[INSERT]);
+    follow(&server, &cluster.ports());
+    assert_replicates(&source, &server);
+}

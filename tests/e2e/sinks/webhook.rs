@@ -1,0 +1,140 @@
+//! Tests webhook sinks with a receiver that records its requests.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+use std::{fs, thread};
+
+use hmac::{Hmac, Mac};
+use kingbus_harness::cdc::{self, Churn, Copy, Stage, lines};
+use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::Version;
+use kingbus_harness::wait::{self, seconds};
+use sha2::Sha256;
+
+use super::{wait_delivered, words};
+
+#[derive(Default)]
+struct Receiver {
+    /// The next responses, before it accepts requests.
+    refusals: VecDeque<&'static str>,
+    requests: Vec<(Instant, BTreeMap<String, String>, String)>,
+    accepted: String,
+}
+
+fn answer(mut stream: &TcpStream, receiver: &Mutex<Receiver>) -> io::Result<()> {
+    let mut input = BufReader::new(stream);
+    let head = input
+        .by_ref()
+        .lines()
+        .map_while(Result::ok)
+        .take_while(|line| !line.is_empty());
+    let head: BTreeMap<_, _> = head
+        .filter_map(|line| {
+            line.split_once(' ')
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        })
+        .collect();
+    let mut body = vec![
+        0;
+        head.get("content-length:")
+            .ok_or(io::ErrorKind::UnexpectedEof)?
+            .parse()
+            .expect("a length")
+    ];
+    input.read_exact(&mut body)?;
+    let (body, mut receiver) = (
+        String::from_utf8(body).expect("text"),
+        receiver.lock().expect("no panic"),
+    );
+    let status = receiver.refusals.pop_front().unwrap_or_else(|| {
+        receiver.accepted += &body;
+        "200 OK"
+    });
+    receiver.requests.push((Instant::now(), head, body));
+    write!(
+        stream,
+        "HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+    )
+}
+
+#[test]
+fn signed_batches_are_retried_and_outlive_a_frozen_node() {
+    let mut stage = Stage::start("webhook", 3, Versions::all(Version::V8_4), &[]);
+    cdc::create_tables(&stage.source, 200);
+    let refusals = [
+        "429 Busy\r\nRetry-After: 2",
+        "307 Moved\r\nLocation: /other",
+        "500 Oops",
+    ]
+    .into();
+    let (listener, receiver) = (
+        TcpListener::bind("127.0.0.1:0").expect("a port"),
+        Arc::new(Mutex::new(Receiver {
+            refusals,
+            ..Receiver::default()
+        })),
+    );
+    let (address, shared) = (listener.local_addr().expect("an address"), receiver.clone());
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let shared = shared.clone();
+            thread::spawn(move || answer(&stream, &shared));
+        }
+    });
+    let wait_requests = |more| {
+        let count = || receiver.lock().expect("no panic").requests.len();
+        let wanted = count() + more;
+        wait::until("requests arrive", || (count() >= wanted).then_some(()));
+    };
+    let churn = Churn::start(vec![stage.source.port()]);
+    let added = stage.node().succeeds(&words(&format!(
+        "sink add w --url http://{address}/hook?t0ken --tables k.* --snapshot"
+    )));
+    let secret = *words(&added).last().expect("a secret");
+    wait_requests(20);
+    let leader = stage.cluster.leader();
+    stage.cluster.nodes[leader].process().freeze();
+    wait_requests(20);
+    stage.cluster.nodes[leader].process().thaw();
+    stage.cluster.wait_serving();
+    drop(churn);
+    stage.catch_up();
+    let node = &stage.cluster.nodes[stage.cluster.leader()];
+    wait_delivered(node, "w");
+    node.succeeds(&words("sink pause w"));
+    let shown = node.wait_output(&words("sink show w"), "paused") + &node.succeeds(&["events"]);
+    stage.run(&["DELETE FROM k.bytes"]);
+    node.succeeds(&words("sink resume w"));
+    wait::until("the copy is right", || {
+        let copy = Copy::of(&lines(&receiver.lock().expect("no panic").accepted));
+        copy.differences(&stage.source).is_empty().then_some(())
+    });
+
+    let Receiver { requests, .. } = &*receiver.lock().expect("no panic");
+    assert!(requests[1].0 - requests[0].0 >= seconds(2) && requests[0].2 == requests[3].2);
+    for (_, head, body) in requests {
+        assert_eq!(head["POST"], "/hook?t0ken HTTP/1.1");
+        let (time, signature) = head["kingbus-signature:"][2..]
+            .split_once(",v1=")
+            .expect("two parts");
+        let expected = Hmac::<Sha256>::new_from_slice(secret.as_bytes())
+            .expect("a key")
+            .chain_update(format!("{time}.{body}"));
+        assert_eq!(signature, hex::encode(expected.finalize().into_bytes()));
+        assert!(body.lines().all(|line| line.starts_with(r#"{"id":""#)));
+    }
+    let mut stored = Vec::new();
+    for segment in fs::read_dir(node.data().join("log"))
+        .expect("a directory")
+        .flatten()
+    {
+        fs::File::open(segment.path())
+            .and_then(|file| file.take(1 << 20).read_to_end(&mut stored))
+            .ok();
+    }
+    let visible = shown + &node.log() + &String::from_utf8_lossy(&stored);
+    assert!(!stored.is_empty() && !visible.contains(secret) && !visible.contains("t0ken"));
+}

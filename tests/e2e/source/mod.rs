@@ -1,0 +1,8 @@
+//! Tests replication from the source.
+
+mod configured;
+mod content;
+mod faults;
+mod history;
+mod lease;
+mod start;

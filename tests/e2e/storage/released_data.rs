@@ -1,0 +1,262 @@
+//! Tests that the data written by each released version opens intact and is served unchanged.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use kingbus_harness::kingbus::{Cluster, Node, SECRET, SERVER_UUID};
+use kingbus_harness::scratch::Scratch;
+use kingbus_harness::{binlog, tree, wait};
+use mysql::{Conn, OptsBuilder};
+use serde_json::{Map, Value, json};
+
+/// The request whose responses are in the corpus.
+const CHANGES: &str = "/v1/changes?tables=g.t&after=earliest&until=latest";
+
+#[test]
+fn data_of_db0419e_opens_and_is_served_unchanged() {
+    for (directories, server_id) in [(&["alone"][..], 900), (&["n1", "n2", "n3"][..], 901)] {
+        let (release, scratch) = unpack("db0419e");
+        let mut cluster = Cluster::prepare(&scratch, directories.len(), false);
+        let uuid = format!("6b1f1d0e-0000-4000-8000-000000000{server_id}");
+        for (node, directory) in cluster.nodes.iter().zip(directories) {
+            adopt(node, &scratch.path().join(directory), &uuid, server_id);
+        }
+        start_twice(&mut cluster, &release, |node, directory| {
+            binlog::fetch(node.port(), "binlog.000002", directory);
+        });
+    }
+}
+
+#[test]
+fn data_and_archive_of_296c620_open_and_are_served_unchanged() {
+    let identity = ("e7168ce6-3680-82d5-b71f-67cba68bea62", 2_042_995_513);
+    open_archived(
+        "296c620",
+        identity,
+        "secret of the cluster in /tmp/kb.p9KlNR",
+        |_| {},
+    );
+}
+
+#[test]
+fn data_and_archive_of_03723650_open_and_are_served_unchanged() {
+    let identity = ("720f5158-c48b-812b-bc4a-33574a5fd899", 1_552_143_446);
+    open_archived(
+        "03723650",
+        identity,
+        "secret of the cluster in /tmp/kb.b7rn7Z",
+        |node| {
+            let failover = wait::until("the leader has reported the former source", || {
+                let failover = node.call("GET", "/v1/source/candidates", "").json();
+                failover["candidates"][1].is_object().then_some(failover)
+            });
+            assert_eq!(failover["candidates"][0]["port"], 14726, "{failover}");
+            assert_eq!(failover["after_ms"], 3_600_000, "{failover}");
+            assert_eq!(
+                failover["candidates"][1]["port"], 30547,
+                "the former source: {failover}"
+            );
+            let timeline = node.call("GET", "/v1/events?kind=failover", "").body;
+            assert!(timeline.contains("Operation 1 has ended"), "{timeline}");
+        },
+    );
+}
+
+#[test]
+fn archive_of_03723650_restores_the_open_file_and_the_schema_history() {
+    let (release, scratch) = unpack("03723650");
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    let node = &mut cluster.nodes[0];
+    node.archive(&archive_section(&scratch));
+    let (output, succeeded) = node.command(
+        &["import", "--archive", "--config", text(&node.config())],
+        None,
+    );
+    assert!(succeeded, "{output}");
+    start_twice(&mut cluster, &release, |node, directory| {
+        binlog::fetch(node.port(), "binlog.000001", directory);
+        let expected =
+            fs::read_to_string(release.join("changes.jsonl")).expect("a file of the corpus");
+        assert_eq!(rows(&node.call("GET", CHANGES, "").body), rows(&expected));
+    });
+}
+
+#[test]
+fn data_of_254a4b1d_opens_with_its_mariadb_stream_sink_and_row_index() {
+    let identity = ("21a5098c-707e-8c1c-874d-61225ca6d119", 1_214_857_827);
+    open_archived(
+        "254a4b1d",
+        identity,
+        "secret of the released cluster",
+        |node| {
+            node.wait_streams();
+            node.wait_stream_executed("maria", "0-7-1..3,2-7-1");
+            let changes = node.call(
+                "GET",
+                "/v1/streams/maria/changes?after=earliest&until=latest",
+                "",
+            );
+            let expected = [json!({"id": 1, "v": "one"}), json!({"id": 1, "v": "two"})];
+            assert_eq!(rows(&changes.body), expected);
+
+            let status = node.status().expect("a status");
+            assert_eq!(status["query_server"]["user"], "repl", "{status}");
+            assert_eq!(status["sinks"][0]["name"], "search", "{status}");
+            assert_eq!(status["sinks"][0]["state"], "paused", "{status}");
+            node.wait_output(&["consumers"], "pending");
+            node.wait_output(&["row-index", "--json"], r#""transactions": 3"#);
+        },
+    );
+}
+
+/// Opens a release's cluster of three nodes with its archive, and checks each node.
+fn open_archived(
+    commit: &str,
+    (uuid, server_id): (&str, u32),
+    secret: &str,
+    check: impl Fn(&Node),
+) {
+    let (release, scratch) = unpack(commit);
+    let mut cluster = Cluster::prepare(&scratch, 3, false);
+    for node in &mut cluster.nodes {
+        let data = scratch.path().join(format!("n{}/data", node.id));
+        adopt(node, &data, uuid, server_id);
+        replace_in_config(node, SECRET, secret);
+        node.configure("segment_mib = 8");
+        node.archive(&archive_section(&scratch));
+    }
+    start_twice(&mut cluster, &release, |node, directory| {
+        // The first two files are purged, so they come from the archive.
+        wait::until("the archive is listed", || {
+            binlog::try_fetch(node.port(), "binlog.000001", directory).ok()
+        });
+        assert_catalog(node);
+        assert_changes(node, &release);
+        check(node);
+    });
+}
+
+fn archive_section(scratch: &Scratch) -> String {
+    let root = scratch.path().display();
+    format!("url = \"{root}/archive\"\nkey_file = \"{root}/archive.key\"\n")
+}
+
+fn assert_catalog(node: &Node) {
+    let status = node.status().expect("a status");
+    assert_eq!(status["source"]["state"], "paused", "{status}");
+    assert_eq!(status["retention_agreed"], true, "{status}");
+    let consumers = status["consumers"].as_array().expect("a list");
+    let cache = consumers
+        .iter()
+        .find(|consumer| consumer["name"] == "cache");
+    // It has read the last transaction.
+    assert_eq!(
+        cache.expect("the stored consumer")["scn"],
+        status["scn"],
+        "{status}"
+    );
+    let account = OptsBuilder::new()
+        .ip_or_hostname(Some("127.0.0.1"))
+        .tcp_port(node.port())
+        .prefer_socket(false)
+        .user(Some("reporting"))
+        .pass(Some("reporting-pw"));
+    Conn::new(account).expect("the stored account logs in");
+}
+
+/// Checks the change stream, whose column names come from the stored schema history.
+fn assert_changes(node: &Node, release: &Path) {
+    for (format, file) in [
+        ("", "changes.jsonl"),
+        ("&format=debezium", "changes-debezium.jsonl"),
+        ("&format=maxwell", "changes-maxwell.jsonl"),
+    ] {
+        let response = node.call("GET", &format!("{CHANGES}{format}"), "");
+        let expected = fs::read_to_string(release.join(file)).expect("a file of the corpus");
+        assert_eq!(changes(&response.body), changes(&expected), "{file}");
+    }
+}
+
+/// Returns the lines of a change stream without its heartbeats, which depend on timing, and without
+/// the fields that were added after the release.
+fn changes(stream: &str) -> Vec<Map<String, Value>> {
+    let lines = stream.lines().filter(|line| !line.contains("heartbeat"));
+    let parse = |line| {
+        let mut fields: Map<String, Value> = serde_json::from_str(line).expect(line);
+        fields.retain(|name, value| {
+            !["line", "kind", "columns", "primary_key"].contains(&name.as_str())
+                && value != "columns"
+        });
+        fields
+    };
+    lines.map(parse).collect()
+}
+
+/// Returns the row after each change.
+fn rows(stream: &str) -> Vec<Value> {
+    let after = |mut change: Map<String, Value>| change.remove("after");
+    changes(stream).into_iter().filter_map(after).collect()
+}
+
+/// Returns the release's directory in the corpus, and a temporary directory with its data.
+fn unpack(commit: &str) -> (PathBuf, Scratch) {
+    let release = tree::root().join("corpus/released").join(commit);
+    let scratch = Scratch::new("released");
+    run(
+        "tar",
+        &["-xzf", text(&release.join("data.tar.gz"))],
+        scratch.path(),
+    );
+    (release, scratch)
+}
+
+/// Gives a node the data directory and identity of a released node.
+fn adopt(node: &Node, data: &Path, server_uuid: &str, server_id: u32) {
+    fs::rename(data, node.data()).expect("moved");
+    replace_in_config(node, SERVER_UUID, server_uuid);
+    replace_in_config(
+        node,
+        "server_id = 33070",
+        &format!("server_id = {server_id}"),
+    );
+}
+
+fn replace_in_config(node: &Node, from: &str, to: &str) {
+    let config = fs::read_to_string(node.config()).expect("a configuration");
+    fs::write(node.config(), config.replace(from, to)).expect("written");
+}
+
+/// Starts the cluster and checks the GTIDs of each node and the binlog files that `fetch` gets from
+/// it. The second start reads the data as the first one left it.
+fn start_twice(cluster: &mut Cluster, release: &Path, fetch: impl Fn(&Node, &Path)) {
+    let executed = fs::read_to_string(release.join("executed")).expect("a GTID set");
+    let sums = release.join("binlogs.sha256");
+    for start in ["first", "second"] {
+        cluster.start_all();
+        cluster.wait_serving();
+        cluster.wait_executed(executed.trim());
+        for node in &cluster.nodes {
+            let directory = node.config().with_file_name(start);
+            fetch(node, &directory);
+            run("sha256sum", &["-c", text(&sums)], &directory);
+            node.wait_ready();
+        }
+        cluster.nodes.iter_mut().for_each(Node::stop);
+    }
+}
+
+/// Runs a system command that must succeed.
+fn run(program: &str, arguments: &[&str], directory: &Path) {
+    let output = Command::new(program)
+        .args(arguments)
+        .current_dir(directory)
+        .output()
+        .unwrap_or_else(|e| panic!("cannot run {program}: {e}"));
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{program} {arguments:?}: {errors}");
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("a path in UTF-8")
+}

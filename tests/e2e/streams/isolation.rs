@@ -1,0 +1,209 @@
+//! Tests that nothing crosses from one stream to another, and that one stream's trouble stays its own.
+
+use std::fs;
+
+use kingbus_api::streams::Overview;
+use kingbus_harness::dump::Dump;
+use kingbus_harness::kingbus::Cluster;
+use kingbus_harness::scratch::Scratch;
+use kingbus_harness::wait::{self, seconds};
+use kingbus_harness::{browser, http, ports};
+use mysql::prelude::Queryable;
+use serde_json::json;
+
+use super::{configure, log_in, refused, run, seen_by, wait_copies};
+
+fn has_alert(all: &Overview, name: &str, stream: &str) -> bool {
+    all.alerts
+        .iter()
+        .any(|one| one.alert.name == name && one.streams == [stream])
+}
+
+#[test]
+fn no_byte_account_or_token_crosses_streams() {
+    let scratch = Scratch::new("streams-access");
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    let node = &mut cluster.nodes[0];
+    configure(
+        node,
+        "[admin]",
+        "token = 'admin'\nreaders = [{ name = 'r', token = 'r', tables = '*.*', stream = 'a' }]",
+    );
+    node.token = Some("admin".to_owned());
+    node.start();
+    let own_ports = [ports::free(), ports::free()];
+    let sources = [0, 1].map(|n| node.add_scripted(["a", "b"][n], json!({ "port": own_ports[n] })));
+    for source in &sources {
+        source.write(500);
+        source.commit();
+    }
+    node.wait_streams();
+    let [a, b] = sources.each_ref().map(|source| source.executed());
+
+    // Both logs have the same layout, so a cache that ignored the stream would mix them up.
+    let mut dumps = [0, 0, 0, 0, 1, 1, 1, 1]
+        .into_iter()
+        .zip(1..)
+        .map(|(n, id)| (n, Dump::start(own_ports[n], id, "")))
+        .collect::<Vec<_>>();
+    for (n, dump) in &mut dumps {
+        let uuid = &[&a, &b][*n][..36];
+        (1..=501).for_each(|gno| assert_eq!(dump.read_gtid().to_string(), format!("{uuid}:{gno}")));
+    }
+
+    let user = json!({ "name": "only_a", "password": "repl" }).to_string();
+    assert_eq!(
+        node.request("POST", "/v1/streams/a/users", &user)
+            .expect("a response")
+            .code,
+        200
+    );
+    assert_eq!(
+        [
+            seen_by(node.port(), "only_a@a"),
+            seen_by(node.port(), "repl@b")
+        ],
+        [&*a, &b]
+    );
+    for (port, user) in [
+        (node.port(), "only_a@b"),
+        (node.port(), "repl@nowhere"),
+        (own_ports[1], "repl@a"),
+        (own_ports[1], "only_a"),
+    ] {
+        assert!(
+            seen_by(port, user).contains(&format!("1045 (28000): Access denied for user '{user}'"))
+        );
+    }
+    assert!(seen_by(node.port(), "repl").contains("USER@STREAM"));
+    let [mut in_a, mut in_b] =
+        ["repl@a", "repl@b"].map(|user| log_in(node.port(), user).expect("a login"));
+    assert!(
+        in_a.query_drop(format!("KILL {}", in_b.connection_id()))
+            .is_err()
+    );
+    for (prefix, code) in [("/v1/streams/a", 200), ("/v1/streams/b", 403), ("/v1", 403)] {
+        let request = format!("GET {prefix}/changes?after=latest&until=latest");
+        assert_eq!(
+            http::request_with(node.admin(), &request, &["Authorization: Bearer r"], "")
+                .expect("a response")
+                .code,
+            code
+        );
+    }
+
+    let metrics = node
+        .request("GET", "/metrics", "")
+        .expect("a response")
+        .body;
+    assert!(
+        metrics.contains("kingbus_transactions_total{stream=\"b\"} 501\n")
+            && !metrics.contains("\nkingbus_serving 0"),
+        "{metrics}"
+    );
+    assert!(
+        metrics.contains("index_bytes{stream=\"b\"} ")
+            && !metrics.contains("index_bytes{stream=\"b\"} 0")
+    );
+    run(node, "health");
+    refused(node, "health --stream default", "not serving");
+
+    let taken = format!("--port {} --user any", sources[0].settings()["port"]);
+    refused(
+        node,
+        &format!("source set --stream b --host 127.0.0.1 {taken}"),
+        "source of stream 'a'",
+    );
+    refused(
+        node,
+        &format!("stream create c --host 127.0.0.1 {taken}"),
+        "source of stream 'a'",
+    );
+    refused(
+        node,
+        &format!("stream create c --host localhost {taken}"),
+        "--stream c",
+    );
+    node.wait_output(&["status", "--stream", "c"], "source of stream 'a'");
+    node.wait_output(&["users", "list"], "without --stream");
+    refused(node, "stream create a", "already exists");
+    refused(node, "stream create ../a", "not a valid stream name");
+    refused(node, "status --stream d", "no stream 'd'");
+    refused(node, "stream delete b", "will block");
+
+    configure(node, "[replicas]", "all_streams = false");
+    node.reload();
+    wait::until("the account is confined", || {
+        seen_by(node.port(), "repl@a")
+            .contains("1045")
+            .then_some(())
+    });
+    run(node, "stream delete b --yes");
+    run(node, "stream create b");
+    wait_copies(node, &["a.1.1", "b.4.1", "c.3.1"]);
+    node.wait_stream_executed("b", "");
+    assert!(in_b.ping().is_err() && in_a.ping().is_ok());
+}
+
+#[test]
+fn quota_and_corruption_stop_only_their_own_stream() {
+    let scratch = Scratch::new("streams-faults");
+    let mut cluster = Cluster::start(&scratch, 1);
+    let node = &mut cluster.nodes[0];
+    let (a, b) = (
+        node.add_scripted("a", json!({ "quota_bytes": 1_000_000 })),
+        node.add_scripted("b", json!({})),
+    );
+    a.write(300);
+    node.wait_overview("the quota is reached", |all| {
+        has_alert(all, "over-quota", "a")
+    });
+    a.write(1);
+    b.commit();
+    assert!(!a.is_acknowledged(seconds(1)));
+    run(node, "stream set a --quota unlimited");
+    a.commit();
+
+    node.stop();
+    run(
+        node,
+        &format!(
+            "verify --offline --stream a --config {}",
+            node.config().display()
+        ),
+    );
+    let (data, segment) = (node.data(), "log/0000000000000001.seg");
+    for victim in [data.clone(), data.join("streams/a.1.1")] {
+        fs::copy(
+            data.join("streams/b.2.1").join(segment),
+            victim.join(segment),
+        )
+        .expect("a segment");
+    }
+    node.start();
+    node.wait_overview("both failures are reported", |all| {
+        has_alert(all, "stream-failed", "a") && has_alert(all, "disk-damaged", "default")
+    });
+    b.commit();
+    assert!(seen_by(node.port(), "repl@a").contains("has failed on node 1"));
+
+    // The registry outlives the default stream's log.
+    node.stop();
+    ["log", "index"]
+        .iter()
+        .for_each(|name| fs::remove_dir_all(data.join(name)).expect("it exists"));
+    node.start();
+    run(node, "stream delete a --yes");
+    wait_copies(node, &["b.2.1"]);
+    b.commit();
+}
+
+#[test]
+fn web_ui_starts_with_the_overview() {
+    let scratch = Scratch::new("streams-ui");
+    let cluster = Cluster::start(&scratch, 1);
+    let node = &cluster.nodes[0];
+    run(node, "stream create a");
+    run(node, "stream create b");
+    browser::play("streams", node.admin(), &json!({}));
+}

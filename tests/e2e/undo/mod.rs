@@ -1,0 +1,206 @@
+//! Tests `kingbus undo` against real servers.
+
+mod history;
+mod random;
+
+use std::fs::{self, File};
+use std::process::Command;
+
+use kingbus_harness::binaries;
+use kingbus_harness::cdc::Stage;
+use kingbus_harness::check::checksums;
+use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::Version;
+use kingbus_harness::proxy::Proxy;
+
+/// Feeds the SQL to a `mysql` client with awkward settings that continues after errors. Returns its output.
+pub fn undo(stage: &Stage, arguments: &[&str]) -> String {
+    undo_as(stage, "root", arguments)
+}
+
+fn undo_as(stage: &Stage, user: &str, arguments: &[&str]) -> String {
+    let (printed, file) = (
+        stage.node().succeeds(&[&["undo"], arguments].concat()),
+        stage.scratch.path().join("undo.sql"),
+    );
+    fs::write(
+        &file,
+        printed.rsplit_once("\nUndo of").expect("a summary").0,
+    )
+    .expect("written");
+    let output = Command::new(binaries::mysql_tool_of(stage.source.version(), "mysql"))
+        .args(["--no-defaults", "--force", "--safe-updates", "--default-character-set=latin1"])
+        .arg(format!("--user={user}"))
+        .arg("--init-command=SET time_zone = '-09:30', sql_mode = 'ANSI,TRADITIONAL,PAD_CHAR_TO_FULL_LENGTH'")
+        .arg(format!("--socket={}", stage.source.socket().display()))
+        .stdin(File::open(file).expect("the script"))
+        .output().expect("mysql runs");
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+}
+
+#[test]
+fn later_changes_survive_and_obstacles_are_named() {
+    let stage = Stage::start("undo", 1, Versions::all(Version::V8_4), &[]);
+    let node = stage.node();
+    stage.run(&[
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, a CHAR(9), b INT, \
+         at DATETIME(6) DEFAULT NOW(6) ON UPDATE NOW(6))",
+        "INSERT INTO d.t (id, a, b) VALUES (1, 'one', 0), (2, 'two', 0), (3, 'three', 0)",
+    ]);
+    let rows = || {
+        stage
+            .source
+            .rows::<String>("SELECT CONCAT(a, b) FROM d.t ORDER BY id")
+            .join(" ")
+    };
+    let mistake = stage.run(&["UPDATE d.t SET a = 'x'"]);
+    stage.run(&[
+        "UPDATE d.t SET b = 7 WHERE id = 1",
+        "UPDATE d.t SET a = 'X' WHERE id = 2",
+    ]);
+    assert!(undo(&stage, &[&mistake]).contains("Conflict: d.t id=2"));
+    assert_eq!(rows(), "x7 X0 x0");
+    assert_eq!(
+        undo(&stage, &[&mistake, "--on-conflict=skip"]),
+        "skipped\nd.t id=2\n"
+    );
+    assert_eq!(rows(), "one7 X0 three0");
+    assert_eq!(undo(&stage, &[&mistake, "--on-conflict=overwrite"]), "");
+    assert_eq!(rows(), "one7 two0 three0");
+    let mistake = stage.run(&[
+        "DELETE FROM d.t",
+        "INSERT INTO d.t (id, a, b) VALUES (2, 'new', 0)",
+    ]);
+    assert!(undo(&stage, &[&mistake, "--operations=delete"]).contains("Duplicate entry '2'"));
+    assert_eq!(
+        undo(
+            &stage,
+            &[
+                &mistake,
+                "--operations=delete",
+                "--tables=d.t",
+                "--key=1",
+                "--key=2",
+                "--on-conflict=overwrite"
+            ]
+        ),
+        ""
+    );
+    assert_eq!(rows(), "one7 two0");
+
+    let refuses = |gtids: &str, part| node.refuses(&["undo", gtids], part);
+    refuses(
+        &stage.run(&["SET binlog_format = STATEMENT", "UPDATE d.t SET b = 1"]),
+        "Statement-format",
+    );
+    refuses(
+        &stage.run(&["SET binlog_row_image = MINIMAL", "UPDATE d.t SET b = 2"]),
+        "MINIMAL",
+    );
+    refuses(
+        &format!("{}:1-9999", stage.source.uuid()),
+        "not in the binlog",
+    );
+    node.refuses(&["undo", &mistake, "--tables=d.typo"], "Nothing to undo");
+    node.refuses(&["undo", &mistake, "--tables=d.t", "--key="], "invalid key");
+    node.refuses(
+        &["undo", &mistake, "--tables=d.t", "--key=01", "--key=99"],
+        "the key \"99\"",
+    );
+    node.refuses(&["history", "d.t", "one"], "takes a number");
+    assert!(
+        node.succeeds(&["history", "d.t", "1", "--as-of=latest"])
+            .contains("partial row image")
+    );
+    let update = stage.run(&["UPDATE d.t SET b = 3"]);
+    stage.run(&["CREATE TRIGGER d.audit AFTER UPDATE ON d.t FOR EACH ROW SET @fired = 1"]);
+    refuses(&update, "the trigger audit");
+    stage.run(&["REVOKE TRIGGER ON *.* FROM reader"]);
+    assert!(undo(&stage, &[&update]).contains("Triggers of d.t would fire"));
+    stage.run(&[
+        "CREATE USER editor",
+        "GRANT SELECT, UPDATE ON d.* TO editor",
+    ]);
+    assert!(undo_as(&stage, "editor", &[&update]).contains("needs the TRIGGER privilege"));
+    stage.run(&["GRANT TRIGGER ON d.* TO editor"]);
+    let output = undo_as(&stage, "editor", &[&update]);
+    assert!(
+        output.contains("would fire") && !output.contains("TRIGGER privilege"),
+        "{output}"
+    );
+    stage.run(&["ALTER TABLE d.t ADD c INT FIRST"]);
+    refuses(&update, "ADD c INT");
+    assert_eq!(
+        undo(&stage, &[&update, "--ignore=triggers,changed-tables"]),
+        ""
+    );
+    assert_eq!(rows(), "one2 two2");
+    stage.run(&[
+        "CREATE TABLE d.child (id INT PRIMARY KEY, \
+         FOREIGN KEY (id) REFERENCES d.t (id) ON DELETE CASCADE)",
+        "INSERT INTO d.child VALUES (1)",
+    ]);
+    let (before, delete) = (checksums(&stage.source), stage.run(&["DELETE FROM d.t"]));
+    match stage.source.version() {
+        Version::V9_7 => assert_eq!(
+            (undo(&stage, &[&delete]), checksums(&stage.source)),
+            (String::new(), before)
+        ),
+        _ => refuses(&delete, "child has ON DELETE CASCADE"),
+    }
+    refuses(&stage.run(&["TRUNCATE d.child"]), "kingbus restore");
+    newer_child_row_is_a_conflict(&stage);
+    apply_resumes_after_a_lost_commit_and_a_conflict(&stage);
+}
+
+fn newer_child_row_is_a_conflict(stage: &Stage) {
+    stage.run(&[
+        "CREATE TABLE d.tree (id DECIMAL(4,2) PRIMARY KEY, up DECIMAL(4,2), \
+         FOREIGN KEY (up) REFERENCES d.tree (id) ON DELETE CASCADE)",
+    ]);
+    let parent = stage.run(&["INSERT INTO d.tree VALUES (10, NULL)"]);
+    stage.run(&["INSERT INTO d.tree VALUES (0.5, 10)"]);
+    assert!(undo(stage, &[&parent]).contains("Conflict: d.tree id=10"));
+    let child = || {
+        stage
+            .node()
+            .succeeds(&["history", "d.tree", "0.5", "--as-of=latest"])
+    };
+    assert_eq!(
+        child().contains("unlogged cascade"),
+        stage.source.version() != Version::V9_7
+    );
+    assert_eq!(undo(stage, &["--since", &parent]), "");
+    stage.run(&["INSERT INTO d.tree VALUES (0.5, NULL)", "DROP TABLE d.tree"]);
+    assert!(child().contains("did not exist"));
+}
+
+fn apply_resumes_after_a_lost_commit_and_a_conflict(stage: &Stage) {
+    stage.run(&[
+        "CREATE TABLE d.keyless (n INT)",
+        "INSERT INTO d.keyless VALUES (1), (2), (3), (3), (3), (3)",
+    ]);
+    let before = checksums(&stage.source);
+    let first = stage.run(&["UPDATE d.keyless SET n = 9 WHERE n = 1"]);
+    stage.run(&["DELETE FROM d.keyless WHERE n < 9"]);
+    let (proxy, state) = (
+        Proxy::start(stage.source.port()),
+        stage.scratch.path().join("state"),
+    );
+    let line = format!(
+        "undo --since {first} --apply --host 127.0.0.1:{} --user root --ssl-mode disabled --batch-size 2 \
+         --state-file {} --yes",
+        proxy.port(),
+        state.display()
+    );
+    let (node, arguments): (_, Vec<_>) = (stage.node(), line.split(' ').collect());
+    node.refuses(&arguments[..arguments.len() - 1], "add --yes");
+    proxy.lose_reply_to("\x07\0\0\0\x03COMMIT");
+    node.refuses(&arguments, "may also have been committed");
+    stage.run(&["UPDATE d.keyless SET n = 8 WHERE n = 9"]);
+    node.refuses(&arguments, "Conflict: d.keyless n=9");
+    stage.run(&["UPDATE d.keyless SET n = 9 WHERE n = 8"]);
+    assert!(node.succeeds(&arguments).contains("Resuming after 4"));
+    assert!(checksums(&stage.source) == before && !state.exists());
+}

@@ -1,0 +1,162 @@
+//! Tests how the gate treats failures: `ci/sections`, `ci/nextest` and the harness's reports.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::Ordering;
+use std::{env, fs, thread};
+
+use kingbus_harness::kingbus::Cluster;
+use kingbus_harness::scratch::Scratch;
+use kingbus_harness::{report, tree, wait};
+
+/// Stands in for cargo-nextest. It runs `$SELF_TEST` once for each name in `$NAMES`, or for the name
+/// in a filter `test(=NAME)`, and prints the results in nextest's format.
+const NEXTEST: &str = r#"
+nextest_tool() { :; }
+cargo() {
+  local name names=$NAMES failures=() passed=0
+  [[ ! $* =~ test\(=([a-z_]+)\) ]] || names=${BASH_REMATCH[1]}
+  for name in $names; do
+    if NEXTEST_TEST_NAME=$name "$SELF" --exact "$SELF_TEST"; then ((++passed)); else failures+=("$name"); fi
+  done
+  local total=$((passed + ${#failures[@]}))
+  echo "     Summary [   1.000s] $total tests run: $passed passed, ${#failures[@]} failed"
+  for name in "${failures[@]}"; do echo "        FAIL [   1.000s] (1/9) kingbus-e2e::e2e $name"; done
+}
+"#;
+
+/// Runs a script that calls `section`. Returns its log and whether it succeeded.
+fn run(scratch: &Scratch, script: &str, variables: &[(&str, &str)]) -> (String, bool) {
+    let logs = scratch.directory("logs");
+    let script = format!(
+        "set -euo pipefail; . ci/sections; . ci/nextest; {NEXTEST}\n\
+         sections() {{ {script}; }}; run_logged \"$1\" 'All passed' sections"
+    );
+    let output = Command::new("bash")
+        .args(["-c", &script, "test"])
+        .arg(&logs)
+        .current_dir(tree::root())
+        .env("KINGBUS_COMMIT", "0123456789ab+")
+        .env("SELF", env::current_exe().expect("this executable"))
+        .env_remove("KEEP")
+        .envs(variables.iter().copied())
+        .output()
+        .expect("bash runs");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let path = text.lines().find_map(|line| line.strip_prefix("Log: "));
+    let path = path.expect(&text);
+    assert!(path.starts_with(&format!("{}/0123456789ab+-", logs.display())));
+    assert_eq!(fs::read_to_string(path).expect("the log"), text);
+    (text, output.status.success())
+}
+
+#[test]
+fn failed_section_hides_only_those_that_need_it() {
+    let (log, succeeded) = run(
+        &Scratch::new("gate-sections"),
+        "section_a() { false; echo continued; }; section_b() { :; }; section_c() { :; }
+         section a; section b; section_after a c",
+        &[],
+    );
+    assert!(!succeeded && log.ends_with("\nFAILED\n"), "{log}");
+    assert!(log.contains("\n  section a\n      ci/test a\n"), "{log}");
+    assert!(log.contains("=== b") && !log.contains("continued"), "{log}");
+    assert!(log.contains("not run, because a failed"), "{log}");
+}
+
+#[test]
+fn only_recent_logs_are_kept() {
+    let scratch = Scratch::new("gate-logs");
+    let logs = scratch.directory("logs");
+    for number in 0..40 {
+        fs::write(logs.join(format!("old-{number}.log")), "").expect("written");
+    }
+    let (log, succeeded) = run(&scratch, "section_a() { :; }; section a", &[]);
+    assert!(succeeded && log.ends_with("\nAll passed\n"), "{log}");
+    assert_eq!(logs.read_dir().expect("a directory").count(), 30);
+}
+
+#[test]
+fn only_timeouts_are_retried_and_only_once() {
+    if let Some(attempts) = env::var_os("GATE_ATTEMPTS") {
+        let name = env::var("NEXTEST_TEST_NAME").expect("the script sets it");
+        return play(&name, Path::new(&attempts));
+    }
+    let scratch = Scratch::new("gate-retries");
+    let attempts = scratch.directory("attempts");
+    let variables = [
+        (
+            "NAMES",
+            "passes skips flaky hangs corrupts corrupts_and_hangs corrupts_and_passes \
+             crashes_and_hangs aborts_and_hangs",
+        ),
+        ("SELF_TEST", "gate::only_timeouts_are_retried_and_only_once"),
+        ("GATE_ATTEMPTS", attempts.to_str().expect("UTF-8")),
+    ];
+    let script = "section_e2e() { run_end_to_end 'all()' ROUNDS=3; }; section e2e";
+    let (log, succeeded) = run(&scratch, script, &variables);
+    assert!(!succeeded, "{log}");
+    for (name, count) in [
+        ("flaky", 2),
+        ("hangs", 2),
+        ("corrupts", 1),
+        ("corrupts_and_hangs", 1),
+        ("corrupts_and_passes", 1),
+        ("crashes_and_hangs", 1),
+        ("aborts_and_hangs", 1),
+    ] {
+        let marks = fs::read(attempts.join(name)).expect("it has run");
+        assert_eq!(marks.len(), count, "{name}: {log}");
+        let repeat = format!("\n  {name}\n      ROUNDS=3 ci/test e2e {name}\n");
+        assert_eq!(log.contains(&repeat), name != "flaky", "{log}");
+    }
+    for part in [
+        "Skipped:\n  skips: not here\n",
+        "Flaky:\n  flaky (ROUNDS=3): waited 0ns for this: nothing\n",
+        "tests: 2 passed, 6 failed, 1 skipped\n",
+    ] {
+        assert!(log.contains(part), "no `{part}` in {log}");
+    }
+    let kept = log
+        .lines()
+        .find_map(|line| line.strip_prefix("Logs of the nodes and servers: "));
+    let kept = Path::new(kept.expect(&log)).join("corrupts").read_dir();
+    let kept = kept
+        .expect("its logs are kept")
+        .flatten()
+        .next()
+        .expect("one directory");
+    assert!(kept.path().join("node1/log").exists());
+    assert!(!env::temp_dir().join(kept.file_name()).exists());
+}
+
+/// Behaves like the end-to-end test of this name, and counts the attempt.
+fn play(name: &str, attempts: &Path) {
+    let earlier = fs::read_to_string(attempts.join(name)).unwrap_or_default();
+    fs::write(attempts.join(name), format!("{earlier}.")).expect("written");
+    wait::TIMEOUT_S.store(0, Ordering::Relaxed);
+    let scratch = Scratch::new(name);
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    let log = |text| fs::write(scratch.path().join("node1/log"), text).expect("written");
+    log("started\n");
+    let panic_in_a_thread = || drop(thread::spawn(|| panic!("different data")).join());
+    match name {
+        "passes" => return,
+        "skips" => return report::skipped("not here"),
+        "flaky" if !earlier.is_empty() => return,
+        "corrupts" => panic!("different data"),
+        "corrupts_and_hangs" => panic_in_a_thread(),
+        "corrupts_and_passes" => return panic_in_a_thread(),
+        "aborts_and_hangs" => {
+            let node = &mut cluster.nodes[0];
+            node.wrap(&["sh", "-c", "ulimit -c 0; kill -ABRT $$"]);
+            node.start();
+            while node.is_running() {
+                thread::yield_now();
+            }
+        }
+        "crashes_and_hangs" => log("thread 'node' panicked at lib.rs\n"),
+        _ => {}
+    }
+    wait::until("nothing", || None)
+}

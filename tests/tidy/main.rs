@@ -1,0 +1,6 @@
+//! Checks of the repository: code conventions, documentation and the gate itself.
+
+mod conventions;
+mod doc_examples;
+mod gate;
+mod links;
