@@ -1,0 +1,3 @@
+//! Exists because a package needs a target. Its manifest says what the package is for.
+
+fn main() {}
