@@ -6,7 +6,7 @@ mod monitoring;
 pub mod routes;
 pub mod server;
 mod ui;
-pub mod v1;
+mod v1;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Json, middleware};
+use kingbus_admin_api::Done;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::status::Status;
 use kingbus_binlog::gtid::Uuid;
@@ -31,7 +32,6 @@ use kingbus_server::StoredAccounts;
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::host::{HostHandle, SharedMap};
 use kingbus_store::node::serving::OPENING;
-use serde::Serialize;
 use tokio::sync::{SetOnce, watch};
 use tokio::time::timeout;
 
@@ -103,16 +103,6 @@ pub struct ReplicaIdentity {
     pub replicas: String,
     /// The replication account.
     pub user: String,
-}
-
-/// Confirms a change.
-#[derive(Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(inline))]
-pub(crate) struct Done {
-    /// Always true.
-    #[cfg_attr(feature = "schema", schemars(extend("const" = true)))]
-    done: bool,
 }
 
 impl Port {

@@ -2,7 +2,7 @@
 
 use kingbus_admin::routes::{self, Route};
 use kingbus_admin::server::auth::is_open;
-use kingbus_admin::server::errors::ErrorBody;
+use kingbus_admin_api::ErrorBody;
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};

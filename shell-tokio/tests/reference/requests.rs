@@ -2,7 +2,7 @@
 
 use kingbus_admin::routes::{self, Route};
 use kingbus_admin::server::{auth, tokens};
-use kingbus_admin::v1::cluster::status::NodeStatus;
+use kingbus_admin_api::cluster::NodeStatus;
 
 use super::schema::Type;
 use super::table;

@@ -10,6 +10,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
 use axum::{Json, Router};
+use kingbus_admin_api::source::{leaders_source, source_after};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::states::SourceState;
 use kingbus_api::status::{MemberStatus, Status};
@@ -29,7 +30,6 @@ use crate::Port;
 use crate::server::connections::Connections;
 use crate::server::errors::implied_code;
 use crate::server::{cross_site, dispatch};
-use crate::v1::source::{leaders_source, source_after};
 
 /// Shown where kingbus 0.8 showed a password.
 const MASKED: &str = "******";

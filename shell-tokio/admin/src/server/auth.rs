@@ -8,11 +8,12 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use axum::{Extension, Json};
+use kingbus_admin_api::cluster::Permissions;
+use kingbus_admin_api::headers::USER_HEADER;
 use kingbus_platform::config::{ChangeReader, Config};
 use kingbus_platform::secret::Secret;
 use kingbus_platform::tls::{self, Authority};
 use kingbus_store::node::audit;
-use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
@@ -30,9 +31,6 @@ const WARNING_PAUSE: Duration = Duration::from_secs(3600);
 pub fn is_open(path: &str) -> bool {
     ["/livez", "/readyz", "/healthz", "/writer"].contains(&path) || path.starts_with("/writer/")
 }
-
-/// The header in which a client names its user for the timeline. The name is not verified.
-pub const USER_HEADER: &str = "kingbus-user";
 
 /// The `Upgrade` header of a 426 response (RFC 9110, 15.5.22).
 const UPGRADE_HEADER: HeaderValue = HeaderValue::from_static("TLS/1.2, HTTP/1.1");
@@ -236,14 +234,6 @@ fn actor(request: &Request, credential: &str, arrival: ConnectionInfo) -> String
     let name = name.unwrap_or_default().replace(['(', ')'], "");
     let name = Some(name.trim()).filter(|name| !name.is_empty());
     format!("{:.64} ({credential}, {from})", name.unwrap_or("anonymous"))
-}
-
-/// What the request's token permits.
-#[derive(Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub(crate) struct Permissions {
-    /// Whether it is the monitoring token, which can change nothing and read no data.
-    read_only: bool,
 }
 
 pub(crate) async fn permissions(read_only: Option<Extension<ReadOnly>>) -> Json<Permissions> {

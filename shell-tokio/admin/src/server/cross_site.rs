@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use axum::http::{HeaderMap, HeaderName, header};
+use kingbus_admin_api::headers::{host_name, is_loopback};
 use kingbus_platform::os;
 
 const HOSTS: &str = "/etc/hosts";
@@ -30,7 +31,7 @@ pub(crate) fn refusal(
         return Some("cross-site requests are not allowed (Origin header)");
     }
     // DNS rebinding: to the browser, the attacker's site and this port are the same origin.
-    match open && host.is_some_and(|host| !is_loopback(host) && !is_own(name(host))) {
+    match open && host.is_some_and(|host| !is_loopback(host) && !is_own(host_name(host))) {
         true => Some(
             "the Host header is not a loopback name. Use 127.0.0.1 or localhost, map the name to a \
              loopback address in /etc/hosts, or set admin.token",
@@ -55,22 +56,6 @@ fn is_alias(name: &str, hosts: &str) -> bool {
         address.is_some_and(|address| address.is_loopback())
             && words.any(|word| word.eq_ignore_ascii_case(name))
     })
-}
-
-/// Strips the port from a host.
-pub fn name(host: &str) -> &str {
-    let has_port = host
-        .rsplit_once(':')
-        .filter(|(_, port)| !port.contains(']'));
-    let name = has_port.map_or(host, |(name, _)| name);
-    name.trim_start_matches('[').trim_end_matches(']')
-}
-
-/// Whether a host, with or without a port, is `localhost` or a loopback address.
-pub fn is_loopback(host: &str) -> bool {
-    let name = name(host);
-    let address = name.parse::<IpAddr>();
-    name.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]

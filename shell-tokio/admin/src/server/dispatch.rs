@@ -8,6 +8,8 @@ use axum::http::request::Parts;
 use axum::http::{self, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
+use kingbus_admin_api::headers::UNUSED_DEFAULT;
+use kingbus_admin_api::streams::{AS_IS, in_stream};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::DEFAULT;
 use kingbus_host::Absence;
@@ -28,9 +30,6 @@ const UNVERSIONED: [&str; 7] = [
     "containerStats",
 ];
 
-/// Marks any other unversioned route. The command line needs those, because they wait for the result.
-const AS_IS: &str = "unversioned";
-
 /// The routes that manage streams, and so belong to none.
 const OF_CLUSTER: [&str; 4] = ["move", "rebuild", "streams", "nodes"];
 
@@ -45,20 +44,10 @@ const ABOUT_NODES: [&str; 8] = [
     "/livez",
     "/readyz",
 ];
-/// The response header that marks any other request as having forgotten its stream.
-pub const UNUSED_DEFAULT: &str = "kingbus-default-stream-unused";
 
 /// The stream that a request names in its path.
 #[derive(Clone)]
 pub(crate) struct Named(pub(crate) String);
-
-/// Returns the path of a route in a stream.
-pub fn in_stream(name: &str, path: &str) -> String {
-    match path.strip_prefix("/v1") {
-        Some(rest) => format!("/v1/streams/{name}{rest}"),
-        None => format!("/v1/streams/{name}/{AS_IS}{path}"),
-    }
-}
 
 fn split(path: &str) -> Option<(&str, String)> {
     let (name, rest) = path.strip_prefix("/v1/streams/")?.split_once('/')?;

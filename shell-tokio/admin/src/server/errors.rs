@@ -4,19 +4,8 @@ use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use kingbus_admin_api::ErrorBody;
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use serde::Serialize;
-
-/// The body of an error response.
-#[derive(Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "Error"))]
-pub struct ErrorBody {
-    /// Identifies the error for programs. Codes are stable across versions.
-    code: ErrorCode,
-    /// The reason and the recommended action. The wording may change in any version.
-    error: String,
-}
 
 /// A failed request. Text becomes status 400, and a refusal gets the status of its code.
 pub(crate) struct Failure(StatusCode, Refusal);

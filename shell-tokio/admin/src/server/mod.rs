@@ -2,9 +2,9 @@
 
 pub mod auth;
 pub mod connections;
-pub mod cross_site;
-pub mod dispatch;
-pub mod errors;
+pub(crate) mod cross_site;
+pub(crate) mod dispatch;
+pub(crate) mod errors;
 pub mod limits;
 mod lobby;
 pub mod signature;

@@ -1,6 +1,6 @@
 //! Serves the endpoints under `/v1`.
 
-pub mod binlog;
-pub mod cdc;
-pub mod cluster;
-pub mod source;
+pub(crate) mod binlog;
+pub(crate) mod cdc;
+pub(crate) mod cluster;
+pub(crate) mod source;

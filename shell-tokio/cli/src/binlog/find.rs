@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use clap::Args;
-use kingbus_admin::v1::binlog::binlogs::Place;
+use kingbus_admin_api::binlog::Place;
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::Refusal;
 use kingbus_archive::{Match, TextSearch};

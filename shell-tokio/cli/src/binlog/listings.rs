@@ -1,7 +1,7 @@
 //! Implements `kingbus binlogs`, and waits for long-running operations.
 
 use clap::Subcommand;
-use kingbus_admin::v1::binlog::binlogs::Binlog;
+use kingbus_admin_api::binlog::Binlog;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::OperationState;
 

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Args;
-use kingbus_admin::v1::binlog::binlogs::Binlog;
+use kingbus_admin_api::binlog::Binlog;
 use kingbus_api::input::position::Position;
 use kingbus_api::purge_preview::{self, StoredFile};
 use kingbus_api::refusal::ErrorCode;

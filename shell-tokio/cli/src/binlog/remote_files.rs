@@ -4,8 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use kingbus_admin::v1::binlog::binlogs::Binlog;
-use kingbus_admin::v1::binlog::files::ArchivedFile;
+use kingbus_admin_api::binlog::{ArchivedFile, Binlog};
 use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::number;

@@ -1,7 +1,7 @@
 //! Implements `kingbus replicas`, which lists the connected clients and the disconnected replicas.
 
 use clap::Subcommand;
-use kingbus_admin::v1::binlog::replicas::{Replica, all_replicas};
+use kingbus_admin_api::binlog::{Replica, all_replicas};
 use kingbus_api::status::{DisconnectedReplica, Status};
 use kingbus_base::types::Coordinate;
 use kingbus_platform::config::units::span;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use kingbus_admin::v1::binlog::files::ArchiveStatus;
+use kingbus_admin_api::binlog::ArchiveStatus;
 use kingbus_api::input::size;
 use kingbus_archive::FileScanner;
 use kingbus_archive_storage::Bucket;

@@ -1,7 +1,7 @@
 //! Implements `kingbus history` and `kingbus row-index`.
 
 use clap::{Args, Subcommand};
-use kingbus_admin::v1::cdc::inspection::RowIndexStatus;
+use kingbus_admin_api::inspection::RowIndexStatus;
 use kingbus_api::inspection::{RowChange, RowHistory, RowState, Values};
 use kingbus_base::text::printable;
 use kingbus_platform::config::units::bytes;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
-use kingbus_admin::v1::cdc::sinks::SinkDetails;
+use kingbus_admin_api::cdc::SinkDetails;
 use kingbus_api::cdc::SinkStatus;
 use kingbus_base::text::printable;
 use kingbus_platform::config::units::span;

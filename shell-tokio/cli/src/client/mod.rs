@@ -10,9 +10,8 @@ use std::sync::Once;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_admin::server::auth::USER_HEADER;
-use kingbus_admin::server::{cross_site, dispatch};
-use kingbus_admin::v1::cdc::changes::EVENT_STREAM;
+use kingbus_admin_api::headers::{EVENT_STREAM, UNUSED_DEFAULT, USER_HEADER, host_name};
+use kingbus_admin_api::streams::in_stream;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_platform::os::http_error;
 use kingbus_platform::secret::Secret;
@@ -120,7 +119,7 @@ impl Client {
         let all = authorities.as_ref();
         let is_cluster = all.is_some_and(|all| all.iter().all(Authority::is));
         // The node's address is not necessarily a valid certificate name.
-        let is_name = ServerName::try_from(cross_site::name(&address)).is_ok();
+        let is_name = ServerName::try_from(host_name(&address)).is_ok();
         let builder = reqwest::Client::builder()
             // Requests may contain passwords, so they go directly to the node.
             .no_proxy()
@@ -298,7 +297,7 @@ impl Client {
         let path = self
             .stream
             .as_ref()
-            .map_or(path.to_owned(), |name| dispatch::in_stream(name, path));
+            .map_or(path.to_owned(), |name| in_stream(name, path));
         let plain = format!("http://{}{path}", self.address);
         let encrypted = format!("https://{}{path}", self.tls_name);
         let answer = match self.encryption {
@@ -317,7 +316,7 @@ impl Client {
         };
         if answer
             .as_ref()
-            .is_ok_and(|answer| answer.headers().contains_key(dispatch::UNUSED_DEFAULT))
+            .is_ok_and(|answer| answer.headers().contains_key(UNUSED_DEFAULT))
         {
             static WARNED: Once = Once::new();
             let text = "warning: without --stream, this applies to the stream 'default', \

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use kingbus_admin::server::cross_site;
+use kingbus_admin_api::headers::is_loopback;
 use kingbus_platform::config::{ADMIN_DEFAULT, Config, user_input};
 
 use super::{Client, Encryption, local_node, note};
@@ -139,7 +139,7 @@ impl ClusterArgs {
             None if ca.is_some() || own.as_ref().is_some_and(|own| own.requires_tls) => {
                 Encryption::Always
             }
-            None if cross_site::is_loopback(&at) => Encryption::Never,
+            None if is_loopback(&at) => Encryption::Never,
             None => Encryption::IfPossible,
         };
         let given = secret(

@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use kingbus_admin::v1::cluster::members::Change;
+use kingbus_admin_api::cluster::Change;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::MemberRole;
 use kingbus_api::status::{MemberStatus, Status};

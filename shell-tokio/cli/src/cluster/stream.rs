@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use kingbus_admin::server::dispatch::in_stream;
+use kingbus_admin_api::streams::in_stream;
 use kingbus_api::alert::Severity;
 use kingbus_api::input::{is_unlimited, size};
 use kingbus_api::states::SourceState;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use kingbus_admin::v1::cluster::users::{NewPassword, NewUser, User};
+use kingbus_admin_api::cluster::{NewPassword, NewUser, User};
 use kingbus_base::text::printable;
 use kingbus_platform::os;
 use kingbus_platform::secret::hex;

@@ -9,7 +9,7 @@ pub(crate) mod tls_args;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use kingbus_admin::v1::source::{SourceSettings, leaders_source};
+use kingbus_admin_api::source::{SourceSettings, leaders_source};
 use kingbus_api::states::Commits;
 use kingbus_platform::config::parse_start;
 use serde_json::{Value, json};

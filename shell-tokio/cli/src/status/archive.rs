@@ -1,6 +1,6 @@
 //! Formats the archive's line in `kingbus status`.
 
-use kingbus_admin::v1::binlog::files::ArchiveStatus;
+use kingbus_admin_api::binlog::ArchiveStatus;
 
 use crate::client::Client;
 

@@ -8,8 +8,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kingbus_admin::v1::cluster::status::NodeStatus;
-use kingbus_admin::v1::source::{leaders_source, source_after};
+use kingbus_admin_api::cluster::NodeStatus;
+use kingbus_admin_api::source::{leaders_source, source_after};
 use kingbus_api::alert::Severity;
 use kingbus_api::doctor::Diagnosis;
 use kingbus_api::standby;

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use kingbus_admin::v1::cluster::status::NodeStatus;
-use kingbus_admin::v1::source::leaders_source;
+use kingbus_admin_api::cluster::NodeStatus;
+use kingbus_admin_api::source::leaders_source;
 use kingbus_api::alert::{AlertStatus, Severity};
 use kingbus_api::failover::CheckCode;
 use kingbus_api::report::Report;

@@ -7,15 +7,13 @@ use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
+use kingbus_admin_api::binlog::{Binlog, Place, Wanted};
 use kingbus_api::input::position::Position;
-use kingbus_api::search::FoundTransaction;
 use kingbus_archive_storage::Archive;
-use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_binlog::scn::Scn;
 use kingbus_node::io::ListedFile;
 use kingbus_platform::os::timestamp;
 use kingbus_store::node::handle::NodeHandle;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -54,87 +52,12 @@ impl LastCommits {
     }
 }
 
-/// A stored binlog file.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Binlog {
-    /// File name.
-    pub name: String,
-    /// Bytes stored so far.
-    pub bytes: u64,
-    /// Commit time of the file's last transaction, in UTC. None: unknown.
-    pub last_commit: Option<String>,
-    /// GTIDs in this file.
-    pub gtids: GtidSet,
-}
-
-impl From<ListedFile> for Binlog {
-    fn from(listed: ListedFile) -> Binlog {
-        Binlog {
-            name: listed.file.name,
-            bytes: listed.bytes,
-            last_commit: listed.last_commit_us.map(timestamp::text),
-            gtids: listed.gtids,
-        }
-    }
-}
-
-/// Query parameters of `GET /v1/transaction`. Exactly one is required.
-#[derive(Default, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct Wanted {
-    /// The transaction with this GTID.
-    gtid: Option<String>,
-    /// The first transaction committed at or after this time.
-    time: Option<String>,
-    /// The transaction with this sequence change number.
-    scn: Option<u64>,
-    /// The transaction at this position: a GTID, an SCN, a time, `FILE:OFFSET`, `earliest` or `latest`.
-    at: Option<String>,
-}
-
-/// The location of a transaction.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Place {
-    /// Sequence change number, as used by `GET /v1/changes`.
-    #[serde(default)]
-    pub scn: Scn,
-    /// The transaction's GTID.
-    pub gtid: Gtid,
-    /// Binlog file name.
-    pub file: String,
-    /// Start position in that file.
-    pub position: u64,
-    /// Size in bytes.
-    pub bytes: u64,
-    /// Commit time on the source, in UTC.
-    pub committed: String,
-    /// Whether the search was by time and nothing older than that time is stored.
-    pub is_first: bool,
-    /// ID of the server on which it originated.
-    #[serde(default)]
-    pub server_id: u32,
-    /// If the search was by time and commit times are out of order: the last transaction after this
-    /// one that has an earlier time.
-    #[serde(default)]
-    pub last_earlier: Option<Gtid>,
-}
-
-impl From<FoundTransaction> for Place {
-    fn from(found: FoundTransaction) -> Place {
-        Place {
-            scn: found.scn,
-            gtid: found.gtid,
-            file: found.file,
-            position: found.position,
-            bytes: found.bytes,
-            committed: timestamp::text(found.committed_us),
-            is_first: found.is_first,
-            server_id: found.server_id,
-            last_earlier: None,
-        }
+fn binlog(listed: ListedFile) -> Binlog {
+    Binlog {
+        name: listed.file.name,
+        bytes: listed.bytes,
+        last_commit: listed.last_commit_us.map(timestamp::text),
+        gtids: listed.gtids,
     }
 }
 
@@ -153,7 +76,7 @@ pub(crate) async fn binlogs(port: Port) -> Result<Json<Vec<Binlog>>, Response> {
     port.last_commits
         .fill_in(&mut all, port.dumps.archive(), &node)
         .await;
-    Ok(Json(all.into_iter().map(Binlog::from).collect()))
+    Ok(Json(all.into_iter().map(binlog).collect()))
 }
 
 pub(crate) async fn transaction(
@@ -162,7 +85,7 @@ pub(crate) async fn transaction(
     wanted: Result<Query<Wanted>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Json<Place>, Response> {
     let Query(wanted) = wanted.map_err(|rejection| bad_request(rejection.body_text()))?;
-    let position = wanted.position().map_err(bad_request)?;
+    let position = position(&wanted).map_err(bad_request)?;
     let requests = port.node().await.map_err(node_refusal)?;
     // Archived files have no index and are scanned from the start.
     stay.remove_deadline();
@@ -171,20 +94,18 @@ pub(crate) async fn transaction(
     Ok(Json(found.into()))
 }
 
-impl Wanted {
-    fn position(&self) -> Result<Position, String> {
-        let parse = |text| Position::parse(text, &timestamp::clock());
-        match (&self.gtid, &self.time, self.scn, &self.at) {
-            (Some(text), None, None, None) => match parse(text) {
-                Ok(gtid @ Position::Gtid(_)) => Ok(gtid),
-                Ok(_) | Err(_) => Err(format!(
-                    "`{text:.80}` is not a GTID, such as 3e11fa47-71ca-11e1-9e33-c80aa9429562:23"
-                )),
-            },
-            (None, Some(time), None, None) => timestamp::parse(time).map(Position::Time),
-            (None, None, Some(scn), None) => Ok(Position::Scn(Scn(scn))),
-            (None, None, None, Some(text)) => Ok(parse(text)?),
-            _ => Err("give exactly one of at=..., gtid=..., time=... and scn=...".to_owned()),
-        }
+fn position(wanted: &Wanted) -> Result<Position, String> {
+    let parse = |text| Position::parse(text, &timestamp::clock());
+    match (&wanted.gtid, &wanted.time, wanted.scn, &wanted.at) {
+        (Some(text), None, None, None) => match parse(text) {
+            Ok(gtid @ Position::Gtid(_)) => Ok(gtid),
+            Ok(_) | Err(_) => Err(format!(
+                "`{text:.80}` is not a GTID, such as 3e11fa47-71ca-11e1-9e33-c80aa9429562:23"
+            )),
+        },
+        (None, Some(time), None, None) => timestamp::parse(time).map(Position::Time),
+        (None, None, Some(scn), None) => Ok(Position::Scn(Scn(scn))),
+        (None, None, None, Some(text)) => Ok(parse(text)?),
+        _ => Err("give exactly one of at=..., gtid=..., time=... and scn=...".to_owned()),
     }
 }

@@ -7,15 +7,14 @@ use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use axum::{Extension, Json};
+use kingbus_admin_api::binlog::{ArchiveStatus, ArchivedFile, RecoverableRange};
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_archive::{LogState, Recoverable, RetainedStart};
 use kingbus_archive_storage::Download;
-use kingbus_binlog::gtid::GtidSet;
 use kingbus_mysql_port::local_dump::{Ended, LocalFile};
 use kingbus_platform::metrics::gauge::CountGuard;
 use kingbus_platform::os::timestamp;
-use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tracing::warn;
 
@@ -32,89 +31,15 @@ static SENT: AtomicUsize = AtomicUsize::new(0);
 /// Maximum number of buffers in flight to one client.
 const BUFFERS_MAX: usize = 2;
 
-/// The state of the archive as last seen by this node.
-#[derive(Default, Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct ArchiveStatus {
-    /// The archive's URL. None: no archive is configured on this node.
-    pub url: Option<String>,
-    /// Number of archived closed files. None: the archive has not been listed yet.
-    pub files: Option<usize>,
-    /// Their total uncompressed size.
-    pub bytes: u64,
-    /// The oldest archived file.
-    pub first_file: Option<String>,
-    /// The newest archived file.
-    pub last_file: Option<String>,
-    /// Number of closed files not yet archived. The `not-archived` alert gives the reason.
-    pub waiting: usize,
-    /// The oldest file waiting to be archived.
-    pub first_waiting: Option<String>,
-    /// Time of that file's last commit, in UTC.
-    pub waiting_since: Option<String>,
-    /// Gaps, lost or corrupt objects, unreadable manifests and mixed histories.
-    pub flaws: Vec<String>,
-    /// What can be restored from the archive alone. None: nothing yet.
-    #[serde(default)]
-    pub recoverable: Option<RecoverableRange>,
-    /// Number of transactions not yet archived. None: the archive has not been listed yet.
-    #[serde(default)]
-    pub lag_transactions: Option<u64>,
-    /// How long the oldest of them has been waiting.
-    #[serde(default)]
-    pub lag_seconds: u64,
-}
-
-/// The newest run of archived binlog without a gap or known corruption, including the archived part of
-/// the open file.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RecoverableRange {
-    /// Its first file.
-    pub first_file: String,
-    /// Its last file.
-    pub last_file: String,
-    /// Time of its first commit, in UTC.
-    pub first_commit: Option<String>,
-    /// Time of its last commit, in UTC.
-    pub last_commit: Option<String>,
-    /// GTIDs before it, which a backup must contain.
-    pub before: GtidSet,
-    /// GTIDs in it.
-    pub gtids: GtidSet,
-}
-
-impl From<Recoverable> for RecoverableRange {
-    fn from(range: Recoverable) -> RecoverableRange {
-        RecoverableRange {
-            first_file: range.first_file,
-            last_file: range.last_file,
-            first_commit: range.commits_us.map(|(first, _)| timestamp::text(first)),
-            last_commit: range.commits_us.map(|(_, last)| timestamp::text(last)),
-            before: range.before,
-            gtids: range.gtids,
-        }
+fn recoverable_range(range: Recoverable) -> RecoverableRange {
+    RecoverableRange {
+        first_file: range.first_file,
+        last_file: range.last_file,
+        first_commit: range.commits_us.map(|(first, _)| timestamp::text(first)),
+        last_commit: range.commits_us.map(|(_, last)| timestamp::text(last)),
+        before: range.before,
+        gtids: range.gtids,
     }
-}
-
-/// A binlog file in the archive.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct ArchivedFile {
-    /// File name.
-    pub name: String,
-    /// Size in bytes.
-    pub bytes: u64,
-    /// SHA-256 of the file.
-    pub sha256: String,
-    /// Commit time of the file's last transaction, in UTC.
-    pub last_commit: Option<String>,
-    /// GTIDs executed before this file.
-    pub before: GtidSet,
-    /// GTIDs in this file.
-    pub gtids: GtidSet,
-    /// GTIDs after this file that are missing from both the archive and the nodes.
-    pub gap: GtidSet,
 }
 
 fn unavailable(text: impl Into<String>) -> Response {
@@ -148,7 +73,7 @@ pub(crate) async fn archive(port: Port) -> Result<Json<ArchiveStatus>, Response>
         answer.first_file = files.first().map(|file| file.name.clone());
         answer.last_file = files.last().map(|file| file.name.clone());
         answer.flaws = seen.contents.problems(oldest);
-        answer.recoverable = seen.contents.recoverable().cloned().map(Into::into);
+        answer.recoverable = seen.contents.recoverable().cloned().map(recoverable_range);
         answer.lag_transactions = Some(log.unarchived(&seen.contents).count());
         answer.lag_seconds = port.dumps.archive().gauges().lag_s;
     }

@@ -1,8 +1,8 @@
 //! Serves the stored binlog, its readers and its retention.
 
-pub mod binlogs;
-pub mod files;
-pub mod replicas;
-pub mod restore_point;
-pub mod retention;
+pub(crate) mod binlogs;
+pub(crate) mod files;
+pub(crate) mod replicas;
+pub(crate) mod restore_point;
+pub(crate) mod retention;
 pub(crate) mod time_search;

@@ -3,41 +3,11 @@
 use axum::Json;
 use axum::extract::Path;
 use axum::response::Response;
-use kingbus_api::report::ReplicaReport;
-use kingbus_api::status::Status;
-use serde::{Deserialize, Serialize};
+use kingbus_admin_api::Done;
+use kingbus_admin_api::binlog::{Replica, all_replicas};
 use tracing::info;
 
-use crate::{Done, Port, bad_request};
-
-/// A client that reads binlog from one of the nodes.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Replica {
-    /// ID of the node that serves the client.
-    pub node: u64,
-    /// That node's report on the client.
-    #[serde(flatten)]
-    pub report: ReplicaReport,
-}
-
-/// Lists the clients of all nodes.
-pub fn all_replicas(status: &Status) -> Vec<Replica> {
-    let nodes = status.nodes.iter().filter_map(|node| {
-        let report = node
-            .report
-            .as_ref()
-            .filter(|_| !status.is_unreachable(node.node))?;
-        Some((node.node, &report.replicas))
-    });
-    let each = nodes.flat_map(|(node, replicas)| {
-        replicas
-            .iter()
-            .cloned()
-            .map(move |report| Replica { node, report })
-    });
-    each.collect()
-}
+use crate::{Port, bad_request};
 
 pub(crate) async fn replicas(port: Port) -> Result<Json<Vec<Replica>>, Response> {
     Ok(Json(all_replicas(&*port.status().await?)))

@@ -5,6 +5,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
+use kingbus_admin_api::binlog::{Place, RestorePoint, WantedPoint};
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::{FoundTransaction, SearchKey};
@@ -12,39 +13,10 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_platform::os::timestamp;
 use kingbus_store::node::handle::NodeHandle;
-use serde::{Deserialize, Serialize};
 
-use super::binlogs::Place;
 use super::time_search::{self, Boundary};
 use crate::server::connections::ConnectionSlot;
 use crate::{Port, bad_request, node_refusal, refused};
-
-/// Query parameters of `GET /v1/restore-point`. Exactly one is required.
-#[derive(Default, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct WantedPoint {
-    /// The first transaction to leave out: a GTID, an SCN, a time or `FILE:OFFSET`.
-    before: Option<String>,
-    /// The last transaction to apply: a GTID, an SCN or `latest`.
-    through: Option<String>,
-}
-
-/// A point between two transactions.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RestorePoint {
-    /// The `gtid_executed` of a server at this point.
-    pub executed: GtidSet,
-    /// The last transaction before it. Null if that is no longer available.
-    pub last: Option<Place>,
-    /// The first transaction after it. Null for `through`, and at the end of the binlog.
-    pub next: Option<Place>,
-    /// This node's MySQL port.
-    pub port: u16,
-    /// The name of its replication account.
-    pub user: String,
-}
 
 pub(crate) async fn restore_point(
     port: Port,

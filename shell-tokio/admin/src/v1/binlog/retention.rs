@@ -2,42 +2,14 @@
 
 use axum::Json;
 use axum::response::Response;
-use kingbus_api::retention::{GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits, LimitsChange};
-use serde::{Deserialize, Serialize};
+use kingbus_admin_api::Done;
+use kingbus_admin_api::binlog::{NewPurge, NewRetention};
+use kingbus_api::retention::{Limits, LimitsChange};
 use tracing::info;
 
 use crate::server::signature::JsonBody;
 use crate::v1::cluster::operations::Started;
-use crate::{Done, Port, bad_request};
-
-/// Body of `PUT /v1/retention`.
-#[derive(Debug, Default, Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default, deny_unknown_fields)]
-pub struct NewRetention {
-    /// Minimum bytes of log to retain; older files are purged. None: no size limit.
-    pub bytes: Option<u64>,
-    /// Seconds to retain a file after it is closed. None: forever.
-    pub seconds: Option<u64>,
-    /// Bytes to keep free on each node's disk, by purging the oldest files.
-    pub free_bytes: Option<u64>,
-    /// Extra bytes retained for a lagging replica or node. None: 16 GiB.
-    pub held_bytes: Option<u64>,
-    /// Extra seconds that a file is retained for a lagging replica or node. None: one day.
-    pub held_seconds: Option<u64>,
-}
-
-impl From<NewRetention> for Limits {
-    fn from(new: NewRetention) -> Limits {
-        Limits {
-            bytes: new.bytes,
-            seconds: new.seconds,
-            free_bytes: new.free_bytes,
-            held_bytes: new.held_bytes.unwrap_or(GRACE_BYTES_DEFAULT),
-            held_seconds: new.held_seconds.unwrap_or(GRACE_SECONDS_DEFAULT),
-        }
-    }
-}
+use crate::{Port, bad_request};
 
 pub(crate) async fn get(port: Port) -> Result<Json<Limits>, Response> {
     Ok(Json(port.status().await?.retention))
@@ -76,15 +48,6 @@ pub(crate) async fn delete(port: Port) -> Result<Json<Done>, Response> {
     info!("request to reset the retention to the configured limits");
     port.done(|requests| async move { requests.set_limits(None).await })
         .await
-}
-
-/// Body of `POST /purge`.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewPurge {
-    /// Purge everything before this binlog file.
-    pub to: String,
 }
 
 pub(crate) async fn purge(port: Port, body: JsonBody<NewPurge>) -> Result<Json<Done>, Response> {

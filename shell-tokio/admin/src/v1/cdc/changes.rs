@@ -7,6 +7,8 @@ use axum::body::Body;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use kingbus_admin_api::cdc::WantedChanges;
+use kingbus_admin_api::headers::{EVENT_STREAM, LAST_EVENT_ID, START_HEADER};
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
@@ -17,7 +19,6 @@ use kingbus_cdc_runtime::changes::{Output, Reader};
 use kingbus_log::state::catalog::Catalog;
 use kingbus_rows::Format;
 use kingbus_schema::{Selection, SourceTraits};
-use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::change_range;
@@ -30,59 +31,6 @@ use crate::server::streaming::StreamingBody;
 /// How long to wait for this node to catch up when a reader arrives from a node that was further
 /// ahead.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-
-pub const EVENT_STREAM: &str = "text/event-stream";
-
-/// The response header with the position after which the stream starts. A consumer that loses the
-/// connection before its first line cannot ask for `latest` again.
-pub const START_HEADER: &str = "kingbus-after";
-
-/// Query parameters of `GET /v1/changes`.
-#[derive(Debug, Default, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct WantedChanges {
-    /// Start after this position: the `scn` or `position` of a line, `SCN/LINE`, a GTID, a GTID set, a
-    /// time, `FILE:OFFSET`, `earliest` or `latest`.
-    /// Default: `latest`
-    after: Option<String>,
-    /// Start at the stored position of this consumer, instead of `after`.
-    consumer: Option<String>,
-    /// Stop after this `scn` or GTID, before this time or `FILE:OFFSET`, or with `latest` at the
-    /// current end of the binlog.
-    /// Default: never
-    until: Option<String>,
-    /// Table patterns, such as `shop.*,!shop.log`.
-    /// Default: all
-    tables: Option<String>,
-    /// Columns to leave out, such as `shop.users.email,*.*.password`.
-    exclude_columns: Option<String>,
-    /// `skip`: report each undecodable change in an `unreadable` line and continue.
-    /// Default: end the stream
-    errors: Option<String>,
-    /// Line format: `kingbus`, `debezium` or `maxwell`.
-    /// Default: `kingbus`
-    format: Option<String>,
-    /// `rows`: omit heartbeats, DDL and other statements.
-    /// Default: `all`
-    lines: Option<String>,
-    /// Add the primary key to the Debezium or Maxwell format.
-    #[serde(default)]
-    keys: bool,
-    /// Add the Kafka Connect schema to the Debezium format.
-    #[serde(default)]
-    schema: bool,
-    /// When the rows of an XA transaction are sent: `prepared` or `committed`.
-    /// Default: `committed` with `lines=rows` or a snapshot, otherwise that of the `position`,
-    /// or `prepared`
-    xa: Option<String>,
-    /// Also send the existing rows, unless the position shows that they have been sent.
-    #[serde(default)]
-    snapshot: bool,
-    /// Maximum rows per second of a snapshot.
-    /// Default: no limit
-    snapshot_rate: Option<u64>,
-}
 
 pub(crate) async fn changes(
     port: Port,
@@ -97,7 +45,7 @@ pub(crate) async fn changes(
             .get(name)
             .and_then(|value| str::from_utf8(value.as_bytes()).ok())
     };
-    if let Some(id) = said("last-event-id") {
+    if let Some(id) = said(LAST_EVENT_ID) {
         asked.after = Some(id.to_owned());
     } else if asked.after.is_some() && asked.consumer.is_some() {
         return Err("give either after=... or consumer=...".into());
@@ -109,7 +57,7 @@ pub(crate) async fn changes(
             .unwrap_or_default(),
         is_event_stream,
         share: caller.share.clone(),
-        ..asked.options()?
+        ..options(&asked)?
     };
     let (lines, start) = begin(&port, &asked, wanted, caller).await?;
     let kind = if is_event_stream {
@@ -146,7 +94,7 @@ async fn begin(
         .and_then(|source| SourceTraits::of(&source.variables).folds_case);
     check_privileges(&wanted.filter, &wanted.privileges, folds_case)?;
     let (streams, began) = (port.streams_for(&caller).await?, Instant::now());
-    let (after, mut position) = asked.position(&catalog)?;
+    let (after, mut position) = position(asked, &catalog)?;
     let (executed, scn) = loop {
         match change_range::start(&port.dumps, &node, &after).await {
             Err((StatusCode::CONFLICT, _)) if began.elapsed() < CATCH_UP_TIMEOUT => {
@@ -228,71 +176,72 @@ pub(crate) fn check_privileges(
         })
 }
 
-impl WantedChanges {
-    /// Returns the last transaction that the consumer has completely, and what it has beyond that.
-    fn position(&self, catalog: &Catalog) -> Result<(Position, StreamPosition), Failure> {
-        let exact = match (&self.after, &self.consumer) {
-            (Some(after), _) => StreamPosition::parse(after)?,
-            (None, Some(name)) if catalog.consumers.get(name).is_none() && !self.snapshot => {
-                let text = format!(
-                    "consumer {name} has no stored position. Say where it starts with `kingbus changes \
+/// Returns the last transaction that the consumer has completely, and what it has beyond that.
+fn position(
+    asked: &WantedChanges,
+    catalog: &Catalog,
+) -> Result<(Position, StreamPosition), Failure> {
+    let exact = match (&asked.after, &asked.consumer) {
+        (Some(after), _) => StreamPosition::parse(after)?,
+        (None, Some(name)) if catalog.consumers.get(name).is_none() && !asked.snapshot => {
+            let text = format!(
+                "consumer {name} has no stored position. Say where it starts with `kingbus changes \
                      --after` or --snapshot, or with PUT /v1/consumers/{name}"
-                );
-                return Err((
-                    StatusCode::BAD_REQUEST,
-                    Refusal::new(ErrorCode::NotFound, text),
-                )
-                    .into());
-            }
-            (None, name) => name.as_ref().and_then(|name| catalog.position(name)),
-        };
-        Ok(match exact {
-            Some(position) => (Position::Scn(position.scn), position),
-            None => (
-                change_range::parse("after", self.after.as_deref().unwrap_or("latest").trim())?,
-                StreamPosition::default(),
-            ),
-        })
-    }
+            );
+            return Err((
+                StatusCode::BAD_REQUEST,
+                Refusal::new(ErrorCode::NotFound, text),
+            )
+                .into());
+        }
+        (None, name) => name.as_ref().and_then(|name| catalog.position(name)),
+    };
+    Ok(match exact {
+        Some(position) => (Position::Scn(position.scn), position),
+        None => (
+            change_range::parse("after", asked.after.as_deref().unwrap_or("latest").trim())?,
+            StreamPosition::default(),
+        ),
+    })
+}
 
-    fn options(&self) -> Result<StreamOptions, String> {
-        let tables = self
-            .tables
-            .as_deref()
-            .unwrap_or_default()
-            .parse::<Selection>();
-        let tables = tables.map_err(|error| format!("tables: {error}"))?;
-        let filter = tables.without_columns(self.exclude_columns.as_deref().unwrap_or_default());
-        let format = self.format.as_deref().unwrap_or("kingbus").parse();
-        let format = format.map_err(|error| format!("format: {error}"))?;
-        let rows_only = choice("lines", &self.lines, ["all", "rows"])?.unwrap_or(false);
-        let xa_at_commit = choice("xa", &self.xa, ["prepared", "committed"])?
-            .unwrap_or(rows_only || self.snapshot);
-        if self.snapshot && !xa_at_commit {
-            return Err(
-                "a snapshot needs xa=committed, because it lacks the rows of prepared transactions"
-                    .to_owned(),
-            );
-        }
-        if rows_only && !xa_at_commit {
-            return Err(
-                "xa=prepared needs lines=all, because rows alone do not show a rollback".to_owned(),
-            );
-        }
-        if self.schema && format != Format::Debezium {
-            return Err("schema: only the debezium format has a schema".to_owned());
-        }
-        Ok(StreamOptions {
-            filter: filter.map_err(|error| format!("exclude_columns: {error}"))?,
-            format,
-            with_keys: self.keys,
-            with_schema: self.schema,
-            rows_only,
-            xa_at_commit,
-            tolerant: choice("errors", &self.errors, ["stop", "skip"])?.unwrap_or(false),
-            ..StreamOptions::default()
-        })
+fn options(asked: &WantedChanges) -> Result<StreamOptions, String> {
+    let tables = asked
+        .tables
+        .as_deref()
+        .unwrap_or_default()
+        .parse::<Selection>();
+    let tables = tables.map_err(|error| format!("tables: {error}"))?;
+    let filter = tables.without_columns(asked.exclude_columns.as_deref().unwrap_or_default());
+    let format = asked.format.as_deref().unwrap_or("kingbus").parse();
+    let format = format.map_err(|error| format!("format: {error}"))?;
+    let rows_only = choice("lines", &asked.lines, ["all", "rows"])?.unwrap_or(false);
+    let xa_at_commit =
+        choice("xa", &asked.xa, ["prepared", "committed"])?.unwrap_or(rows_only || asked.snapshot);
+    if asked.snapshot && !xa_at_commit {
+        return Err(
+            "a snapshot needs xa=committed, because it lacks the rows of prepared transactions"
+                .to_owned(),
+        );
     }
+    if rows_only && !xa_at_commit {
+        return Err(
+            "xa=prepared needs lines=all, because rows alone do not show a rollback".to_owned(),
+        );
+    }
+    if asked.schema && format != Format::Debezium {
+        return Err("schema: only the debezium format has a schema".to_owned());
+    }
+    Ok(StreamOptions {
+        filter: filter.map_err(|error| format!("exclude_columns: {error}"))?,
+        format,
+        with_keys: asked.keys,
+        with_schema: asked.schema,
+        rows_only,
+        xa_at_commit,
+        tolerant: choice("errors", &asked.errors, ["stop", "skip"])?.unwrap_or(false),
+        ..StreamOptions::default()
+    })
 }
 
 /// Parses a parameter that has one word for false and one for true.

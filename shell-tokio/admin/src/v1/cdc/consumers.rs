@@ -4,6 +4,8 @@
 use axum::extract::Path;
 use axum::response::Response;
 use axum::{Extension, Json};
+use kingbus_admin_api::Done;
+use kingbus_admin_api::cdc::{NewPlace, NewSnapshot};
 use kingbus_api::status::ConsumerStatus;
 use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_binlog::scn::Scn;
@@ -13,42 +15,17 @@ use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange};
 use kingbus_schema::Selection;
 use kingbus_sink::Config;
-use serde::Deserialize;
 
 use super::inspection;
 use crate::server::errors::Failure;
 use crate::server::signature::JsonBody;
-use crate::{Done, Port, bad_request, node_refusal};
+use crate::{Port, bad_request, node_refusal};
 
 /// Maximum length of a position, and of the patterns and keys that become a part of one.
 const POSITION_BYTES_MAX: usize = 32 << 10;
 const JOB_BYTES_MAX: usize = 1 << 10;
 
 const BELONGS_TO_SINK: &str = "This consumer belongs to a sink. Use the admin token.";
-
-/// Body of `PUT /v1/consumers/{name}`.
-#[derive(Debug, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewPlace {
-    /// The `scn` of the last transaction that the consumer has processed.
-    scn: Option<u64>,
-    /// Instead of `scn`: the line's `position`, if it has one.
-    position: Option<String>,
-}
-
-/// Body of `POST /v1/consumers/{name}/snapshot`.
-#[derive(Debug, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewSnapshot {
-    /// Table patterns. The consumer's streams include these tables from now on.
-    tables: String,
-    /// The first key to read, or its first columns.
-    from: Option<String>,
-    /// The last key to read, or its first columns.
-    to: Option<String>,
-}
 
 pub(crate) async fn list(port: Port) -> Result<Json<Vec<ConsumerStatus>>, Response> {
     Ok(Json(port.status().await?.consumers))

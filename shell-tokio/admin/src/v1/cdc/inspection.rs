@@ -5,6 +5,8 @@ use std::ops::RangeInclusive;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::{Extension, Json};
+use kingbus_admin_api::Done;
+use kingbus_admin_api::inspection::{HistoryQuery, IndexedTables, RowIndexStatus, TopQuery};
 use kingbus_api::input::position::Position;
 use kingbus_api::inspection::{RowHistory, Top};
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -14,85 +16,18 @@ use kingbus_cdc_runtime::changes::{Reader, Streams, read_lines};
 use kingbus_log::state::cdc::CdcChange;
 use kingbus_schema::Selection;
 use kingbus_undo::scan::{self, Lineage, Scan};
-use serde::{Deserialize, Serialize};
 
 use super::change_range;
+use crate::Port;
 use crate::server::errors::Failure;
 use crate::server::limits::Caller;
 use crate::server::signature::JsonBody;
 use crate::v1::binlog::time_search;
-use crate::{Done, Port};
 
 const TOP_MAX: usize = 1_000;
 
 /// What the changes of one row take at most, unless single rows are huge.
 const HISTORY_BYTES: usize = 16 << 20;
-
-/// Query parameters of `GET /v1/top`.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct TopQuery {
-    /// The first transaction, as a time or another position.
-    /// Default: `1 hour ago`
-    since: Option<String>,
-    /// The end of the range.
-    /// Default: `latest`
-    until: Option<String>,
-    /// Table patterns.
-    /// Default: all
-    tables: Option<String>,
-    /// The length of each list.
-    /// Default: 10
-    limit: Option<usize>,
-}
-
-/// Query parameters of `GET /v1/row-history`.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct HistoryQuery {
-    /// `DATABASE.TABLE`.
-    table: String,
-    /// The primary key: `7`, `7,abc`, `id=7,code=abc`, or JSON.
-    key: String,
-    /// The first transaction, as a time or another position. `earliest` includes the archive.
-    /// Default: the oldest one on the node
-    since: Option<String>,
-    /// The end of the range.
-    /// Default: `latest`
-    until: Option<String>,
-    /// Also return the row as it was at this time, or after this SCN or GTID.
-    as_of: Option<String>,
-    /// Scan the binlog even if the row index has the table.
-    #[serde(default)]
-    scan: bool,
-}
-
-/// The row index of one node.
-#[derive(Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RowIndexStatus {
-    /// The table patterns. Null if there is no index.
-    pub tables: Option<String>,
-    /// The number of stored transactions that it covers.
-    pub transactions: u64,
-    /// The number that it does not cover yet.
-    pub lag_transactions: u64,
-    /// Its size on disk.
-    pub bytes: u64,
-    /// Why it is not being built.
-    pub error: Option<String>,
-}
-
-/// Body of `PUT /v1/row-index`.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct IndexedTables {
-    /// Table patterns, such as `shop.*,!shop.log`.
-    tables: String,
-}
 
 pub(crate) async fn top(
     port: Port,

@@ -1,10 +1,10 @@
 //! Serves row changes, and the features that are built on them.
 
 mod change_range;
-pub mod changes;
-pub mod consumers;
-pub mod inspection;
+pub(crate) mod changes;
+pub(crate) mod consumers;
+pub(crate) mod inspection;
 pub(crate) mod query_server;
-pub mod schema;
-pub mod sinks;
+pub(crate) mod schema;
+pub(crate) mod sinks;
 pub(crate) mod undo;

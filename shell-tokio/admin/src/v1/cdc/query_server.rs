@@ -2,6 +2,8 @@
 
 use axum::Json;
 use axum::response::Response;
+use kingbus_admin_api::Done;
+use kingbus_admin_api::cdc::{NewQueryServer, QueryServerSet};
 use kingbus_api::cdc::QueryServerStatus;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, QueryServer};
@@ -9,52 +11,10 @@ use kingbus_mysql_port::query::QuerySession;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::secret::{Keys, Secret};
 use kingbus_sql_client::logins::Logins;
-use serde::{Deserialize, Serialize};
 
+use crate::Port;
 use crate::server::errors::Failure;
 use crate::server::signature::JsonBody;
-use crate::{Done, Port};
-
-/// Body of `PUT /v1/query-server`. Omitted TLS settings are kept, as for a source.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewQueryServer {
-    /// Use the current source and its TLS settings, instead of `host`.
-    #[serde(default)]
-    source: bool,
-    /// Host name or IP address.
-    host: Option<String>,
-    /// TCP port; defaults to 3306.
-    port: Option<u16>,
-    /// An account that can read the tables.
-    user: String,
-    /// The account's password.
-    password: String,
-    /// `disabled`, `preferred`, `required`, `verify_ca` or `verify_identity`.
-    ssl_mode: Option<String>,
-    /// CA certificates for verifying the server, in PEM format.
-    ssl_ca: Option<String>,
-    /// Client certificate.
-    ssl_cert: Option<String>,
-    /// The certificate's private key.
-    ssl_key: Option<String>,
-    /// The server's RSA public key, which encrypts the password without TLS.
-    public_key: Option<String>,
-    /// Whether to accept any RSA public key that the server sends.
-    get_public_key: Option<bool>,
-}
-
-/// Confirms a new query server.
-#[derive(Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub(crate) struct QueryServerSet {
-    #[serde(flatten)]
-    done: Done,
-    /// Present if its account can read passwords.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<String>,
-}
 
 pub(crate) async fn get(port: Port) -> Result<Json<Option<QueryServerStatus>>, Response> {
     Ok(Json(port.status().await?.query_server))
@@ -65,7 +25,7 @@ pub(crate) async fn put(
     body: JsonBody<NewQueryServer>,
 ) -> Result<Json<QueryServerSet>, Failure> {
     let mut catalog = port.node().await?.catalog().await?;
-    catalog.cdc.query_server = Some(body.parse_redacted()?.define(&catalog, &port.keys)?);
+    catalog.cdc.query_server = Some(define(body.parse_redacted()?, &catalog, &port.keys)?);
     let server = catalog
         .query_server()
         .ok_or("No source is configured. Run `kingbus source set` first.")?;
@@ -80,52 +40,50 @@ pub(crate) async fn delete(port: Port) -> Result<Json<Done>, Failure> {
     port.change_cdc(CdcChange::SetQueryServer(None)).await
 }
 
-impl NewQueryServer {
-    fn define(self, catalog: &Catalog, keys: &Keys) -> Result<QueryServer, String> {
-        let NewQueryServer {
-            source,
-            host,
-            port,
+fn define(new: NewQueryServer, catalog: &Catalog, keys: &Keys) -> Result<QueryServer, String> {
+    let NewQueryServer {
+        source,
+        host,
+        port,
+        user,
+        password,
+        ssl_mode,
+        ssl_ca,
+        ssl_cert,
+        ssl_key,
+        public_key,
+        get_public_key,
+    } = new;
+    let has_own = [&host, &ssl_mode, &ssl_ca, &ssl_cert, &ssl_key, &public_key]
+        .iter()
+        .any(|one| one.is_some());
+    if source && !has_own && port.is_none() && get_public_key.is_none() {
+        return Ok(QueryServer::Source {
             user,
-            password,
-            ssl_mode,
-            ssl_ca,
-            ssl_cert,
-            ssl_key,
-            public_key,
-            get_public_key,
-        } = self;
-        let has_own = [&host, &ssl_mode, &ssl_ca, &ssl_cert, &ssl_key, &public_key]
-            .iter()
-            .any(|one| one.is_some());
-        if source && !has_own && port.is_none() && get_public_key.is_none() {
-            return Ok(QueryServer::Source {
-                user,
-                password: keys.seal(&Secret::new(password)),
-            });
-        } else if source || host.is_none() {
-            return Err("give either a host with its port and TLS settings, or source".to_owned());
-        }
-        let (user, password) = (Some(user), Some(password));
-        let new = NewSource {
-            host,
-            port,
-            user,
-            password,
-            ssl_mode,
-            ssl_ca,
-            ssl_cert,
-            ssl_key,
-            public_key,
-            get_public_key,
-            ..NewSource::default()
-        };
-        let new = NewSource {
-            port: Some(new.server(None)?.1),
-            ..new
-        };
-        Ok(QueryServer::Fixed(Box::new(
-            new.apply(catalog.query_server().as_ref(), keys)?,
-        )))
+            password: keys.seal(&Secret::new(password)),
+        });
+    } else if source || host.is_none() {
+        return Err("give either a host with its port and TLS settings, or source".to_owned());
     }
+    let (user, password) = (Some(user), Some(password));
+    let new = NewSource {
+        host,
+        port,
+        user,
+        password,
+        ssl_mode,
+        ssl_ca,
+        ssl_cert,
+        ssl_key,
+        public_key,
+        get_public_key,
+        ..NewSource::default()
+    };
+    let new = NewSource {
+        port: Some(new.server(None)?.1),
+        ..new
+    };
+    Ok(QueryServer::Fixed(Box::new(
+        new.apply(catalog.query_server().as_ref(), keys)?,
+    )))
 }

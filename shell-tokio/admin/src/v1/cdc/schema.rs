@@ -5,23 +5,15 @@ use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
+use kingbus_admin_api::Done;
+use kingbus_admin_api::cdc::WantedTables;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::schema::KnownTable;
 use kingbus_schema::Selection;
-use serde::Deserialize;
 use tracing::info;
 
 use crate::v1::cluster::operations::Started;
-use crate::{Done, Port, error};
-
-/// Query parameters of `GET /v1/schema`.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct WantedTables {
-    /// Table patterns, such as `shop.*,!shop.log`.
-    /// Default: all
-    tables: Option<String>,
-}
+use crate::{Port, error};
 
 impl Port {
     /// Lists the selected tables of the current schema history.

@@ -3,6 +3,8 @@
 use axum::Json;
 use axum::extract::Path;
 use axum::response::Response;
+use kingbus_admin_api::Done;
+use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset};
 use kingbus_api::cdc::SinkStatus;
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -16,56 +18,11 @@ use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange};
 use kingbus_platform::os;
 use kingbus_platform::secret::hex;
 use kingbus_sink::{Config, check_name, merge};
-use serde::{Deserialize, Serialize};
 
 use super::change_range;
+use crate::Port;
 use crate::server::errors::Failure;
 use crate::server::signature::JsonBody;
-use crate::{Done, Port};
-
-/// Body of `POST /v1/sinks`.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewSink {
-    /// The name of the sink and of its consumer.
-    name: String,
-    /// The position after which it starts; defaults to `latest`.
-    after: Option<String>,
-    /// Whether it also delivers the existing rows.
-    #[serde(default)]
-    snapshot: bool,
-    /// The destination and the format.
-    settings: SinkSettings,
-}
-
-/// Body of `POST /v1/sinks/{name}/reset`.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct SinkReset {
-    /// The position after which it continues; defaults to its stored one.
-    after: Option<String>,
-    /// Whether it delivers the existing rows again.
-    #[serde(default)]
-    snapshot: bool,
-}
-
-/// A sink with its settings.
-#[derive(Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct SinkDetails {
-    /// What it is doing.
-    pub status: SinkStatus,
-    /// Its stored position.
-    pub position: String,
-    /// Progress of its snapshot, if it has had one.
-    pub snapshot: Option<String>,
-    /// The patterns that `kingbus consumers snapshot` has added to its tables.
-    pub added_tables: Vec<String>,
-    /// The settings that were given, without secrets. A generated `secret` is shown when the sink is added.
-    pub settings: SinkSettings,
-}
 
 pub(crate) async fn list(port: Port) -> Result<Json<Vec<SinkStatus>>, Response> {
     Ok(Json(port.status().await?.sinks))

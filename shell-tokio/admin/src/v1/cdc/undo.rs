@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::{Extension, Json};
+use kingbus_admin_api::inspection::{TableQuery, UndoQuery, UndoSql};
 use kingbus_api::input::position::Position;
 use kingbus_api::inspection::TableFacts;
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -17,7 +18,6 @@ use kingbus_schema::{Name, SourceTraits};
 use kingbus_sql_client::{Options, SqlClient};
 use kingbus_undo::scan::Scan;
 use kingbus_undo::{Plan, Scope};
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{change_range, inspection};
@@ -31,55 +31,6 @@ use crate::server::streaming::StreamingBody;
 const SQL_BYTES_MAX: usize = 4 << 20;
 
 const FACTS_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Query parameters of an undo.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct UndoQuery {
-    /// A GTID, a GTID set or an SCN.
-    target: Option<String>,
-    /// The start of a range, instead of `target`.
-    since: Option<String>,
-    /// Its end.
-    /// Default: `latest`
-    until: Option<String>,
-    /// Table patterns.
-    /// Default: all
-    tables: Option<String>,
-    /// A list of `insert`, `update` and `delete`.
-    /// Default: all
-    operations: Option<String>,
-    /// Primary keys, one per line.
-    /// Default: all
-    keys: Option<String>,
-    /// `stop`, `skip` or `overwrite`.
-    /// Default: `stop`
-    on_conflict: Option<String>,
-    /// A list of obstacles to ignore, as for `kingbus undo --ignore`.
-    ignore: Option<String>,
-}
-
-/// An undo.
-#[derive(Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct UndoSql {
-    /// The affected rows, and any warnings.
-    summary: String,
-    /// The script for the `mysql` client.
-    sql: String,
-}
-
-/// Query parameters of `GET /v1/undo/table`.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct TableQuery {
-    /// Database name.
-    database: String,
-    /// Table name.
-    table: String,
-}
 
 pub(crate) async fn sql(
     port: Port,
@@ -102,7 +53,7 @@ pub(crate) async fn sql(
         false => Ok(()),
     };
     let (mut plan, mut lines) = (Plan::default(), Vec::new());
-    read_lines(query.scan(&streams, &caller).await?, |line| {
+    read_lines(scan(&query, &streams, &caller).await?, |line| {
         if plan.take(line)? {
             lines.extend(line.iter().chain(b"\n"));
         }
@@ -131,9 +82,8 @@ pub(crate) async fn rows(
     Extension(caller): Extension<Caller>,
     query: Result<Query<UndoQuery>, QueryRejection>,
 ) -> Result<Text, Failure> {
-    let output = query?
-        .scan(&port.streams_for(&caller).await?, &caller)
-        .await?;
+    let Query(query) = query?;
+    let output = scan(&query, &port.streams_for(&caller).await?, &caller).await?;
     Ok(Text::new(Body::new(StreamingBody(output))))
 }
 
@@ -180,85 +130,84 @@ async fn facts(streams: &Streams, name: &Name) -> Result<TableFacts, Refusal> {
     Ok(facts)
 }
 
-impl UndoQuery {
-    async fn scan(&self, streams: &Streams, caller: &Caller) -> Result<Output, Failure> {
-        let filter = inspection::tables(self.tables.as_deref())?;
-        let (operations, keys) = (
-            list("operations", &self.operations, ',')?,
-            list("keys", &self.keys, '\n')?,
-        );
-        if self.tables.is_some() && filter.is_all()
-            || !keys.is_empty() && filter.single_table().is_none()
-        {
-            return Err("tables: name at least one table, and with keys exactly one".into());
-        }
-        let scope = Scope {
-            operations,
-            keys,
-            ..self.transactions(streams).await?
-        };
-        let (first, until) = (
-            scope.range.0,
-            Some(streams.node.current_status().await?.scn),
-        );
-        let options = StreamOptions {
-            filter,
-            until,
-            share: caller.share.clone(),
-            ..Scan::Undo(scope).options()
-        };
-        Ok(streams
-            .scan(
-                Reader {
-                    client: "undo".to_owned(),
-                    ..Reader::default()
-                },
-                first,
-                options,
-            )
-            .await?)
+async fn scan(query: &UndoQuery, streams: &Streams, caller: &Caller) -> Result<Output, Failure> {
+    let filter = inspection::tables(query.tables.as_deref())?;
+    let (operations, keys) = (
+        list("operations", &query.operations, ',')?,
+        list("keys", &query.keys, '\n')?,
+    );
+    if query.tables.is_some() && filter.is_all()
+        || !keys.is_empty() && filter.single_table().is_none()
+    {
+        return Err("tables: name at least one table, and with keys exactly one".into());
     }
+    let scope = Scope {
+        operations,
+        keys,
+        ..transactions(query, streams).await?
+    };
+    let (first, until) = (
+        scope.range.0,
+        Some(streams.node.current_status().await?.scn),
+    );
+    let options = StreamOptions {
+        filter,
+        until,
+        share: caller.share.clone(),
+        ..Scan::Undo(scope).options()
+    };
+    Ok(streams
+        .scan(
+            Reader {
+                client: "undo".to_owned(),
+                ..Reader::default()
+            },
+            first,
+            options,
+        )
+        .await?)
+}
 
-    async fn transactions(&self, streams: &Streams) -> Result<Scope, Failure> {
-        let (node, archive) = (&*streams.node, streams.dumps.archive());
-        let gtids =
-            match (&self.target, &self.since, &self.until) {
-                (None, Some(since), until) => {
-                    return range(streams, since, until.as_deref().unwrap_or("latest")).await;
-                }
-                (Some(target), None, None) => match change_range::parse("target", target)? {
-                    Position::Gtids(gtids) => gtids,
-                    one @ (Position::Gtid(_)
-                    | Position::Scn(_)
-                    | Position::File {
-                        offset: Some(_), ..
-                    }) => GtidSet::of(archive.locate(node, &one).await?.gtid),
-                    _ => return Err(
-                        "target: give a GTID, a GTID set or an SCN. For times, use since and until"
-                            .into(),
-                    ),
-                },
-                _ => return Err("give either a target, or since with an optional until".into()),
-            };
-        let status = node.current_status().await?;
-        let missing = gtids.minus(&status.executed).to_string();
-        if !missing.is_empty() {
-            return Err(Refusal::new(
-                ErrorCode::NotReceived,
-                format!("These GTIDs are not in the binlog: {missing:.200}"),
-            )
-            .into());
+async fn transactions(query: &UndoQuery, streams: &Streams) -> Result<Scope, Failure> {
+    let (node, archive) = (&*streams.node, streams.dumps.archive());
+    let gtids = match (&query.target, &query.since, &query.until) {
+        (None, Some(since), until) => {
+            return range(streams, since, until.as_deref().unwrap_or("latest")).await;
         }
-        let range = (
-            archive.first_of(node, &gtids).await?.scn.number(),
-            status.scn.number(),
-        );
-        Ok(Scope {
-            range,
-            gtids: Some(gtids),
-            ..Scope::default()
-        })
+        (Some(target), None, None) => match change_range::parse("target", target)? {
+            Position::Gtids(gtids) => gtids,
+            one @ (Position::Gtid(_)
+            | Position::Scn(_)
+            | Position::File {
+                offset: Some(_), ..
+            }) => GtidSet::of(archive.locate(node, &one).await?.gtid),
+            _ => {
+                return Err(
+                    "target: give a GTID, a GTID set or an SCN. For times, use since and until"
+                        .into(),
+                );
+            }
+        },
+        _ => return Err("give either a target, or since with an optional until".into()),
+    };
+    let status = node.current_status().await?;
+    let missing = gtids.minus(&status.executed).to_string();
+    if !missing.is_empty() {
+        return Err(Refusal::new(
+            ErrorCode::NotReceived,
+            format!("These GTIDs are not in the binlog: {missing:.200}"),
+        )
+        .into());
     }
+    let range = (
+        archive.first_of(node, &gtids).await?.scn.number(),
+        status.scn.number(),
+    );
+    Ok(Scope {
+        range,
+        gtids: Some(gtids),
+        ..Scope::default()
+    })
 }
 
 async fn range(streams: &Streams, since: &str, until: &str) -> Result<Scope, Failure> {

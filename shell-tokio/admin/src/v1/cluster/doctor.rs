@@ -3,6 +3,8 @@
 use axum::response::Response;
 use axum::{Extension, Json};
 use futures_util::future::join_all;
+use kingbus_admin_api::headers::is_loopback;
+use kingbus_admin_api::source::leaders_source;
 use kingbus_api::doctor::Diagnosis;
 use kingbus_ingest::{Identity, check, inspect};
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
@@ -14,9 +16,7 @@ use kingbus_platform::tls::Validity;
 use kingbus_sql_client::logins::Logins;
 
 use crate::Port;
-use crate::server::cross_site;
 use crate::server::dispatch::Named;
-use crate::v1::source::leaders_source;
 
 pub(crate) async fn doctor(
     port: Port,
@@ -96,7 +96,7 @@ fn node_settings(
         admin_allows_plaintext: !admin.requires_tls && !admin.listen.ip().is_loopback(),
         replicas_allow_plaintext: !replicas.requires_tls
             && !replicas.requires_certificate
-            && !cross_site::is_loopback(&replicas.listen),
+            && !is_loopback(&replicas.listen),
         has_archive: config.archive.is_some(),
         archive_error,
         certificate_warnings: certificates

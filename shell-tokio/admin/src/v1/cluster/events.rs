@@ -4,28 +4,13 @@ use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::response::Response;
+use kingbus_admin_api::cluster::EventsQuery;
 use kingbus_api::timeline::{EventKind, TimelineEvent};
 use kingbus_platform::os::timestamp;
-use serde::Deserialize;
 
 use crate::{Port, bad_request, node_refusal};
 
 const LIMIT_DEFAULT: usize = 100;
-
-/// Query parameters of `GET /v1/events`.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct EventsQuery {
-    /// Only events at or after this time.
-    since: Option<String>,
-    /// Only events of these kinds, separated by commas.
-    /// Default: all
-    kind: Option<String>,
-    /// Only this many of the newest events.
-    /// Default: 100
-    limit: Option<usize>,
-}
 
 pub(crate) async fn events(
     port: Port,

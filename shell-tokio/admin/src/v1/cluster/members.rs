@@ -4,81 +4,22 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::response::Response;
+use kingbus_admin_api::Done;
+use kingbus_admin_api::cluster::{Change, LeaderTransfer, NewLeader};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::status::{MemberStatus, Status};
 use kingbus_base::types::NodeId;
 use kingbus_log::members::MemberChange;
 use kingbus_platform::config;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::info;
 
 use super::operations::Started;
 use crate::server::signature::JsonBody;
-use crate::{Done, Port, bad_request, node_refusal};
+use crate::{Port, bad_request, node_refusal};
 
 /// How long a node waits to see the new leader after a transfer.
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The target of a leadership transfer.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub(crate) struct LeaderTransfer {
-    /// ID of the voter that becomes the leader. By default it is the most up-to-date one.
-    to: Option<u64>,
-}
-
-/// The result of a leadership transfer.
-#[derive(Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub(crate) struct NewLeader {
-    /// ID of the new leader.
-    leader: u64,
-}
-
-/// One change in the body of `POST /members`, for example `{"add": {"node": 4, "address": "h:7307"}}` or
-/// `{"promote": 4}`.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase", deny_unknown_fields)]
-pub enum Change {
-    /// Adds a node as a learner.
-    Add {
-        /// The node's `cluster.id`.
-        #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
-        node: u64,
-        /// The node's peer address.
-        address: String,
-        /// Whether the leader promotes the node once it has caught up.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        voter: bool,
-    },
-    /// Promotes a learner to voter.
-    Promote(#[cfg_attr(feature = "schema", schemars(range(min = 1)))] u64),
-    /// Demotes a voter to learner.
-    Demote(#[cfg_attr(feature = "schema", schemars(range(min = 1)))] u64),
-    /// Removes a node.
-    Remove(#[cfg_attr(feature = "schema", schemars(range(min = 1)))] u64),
-}
-
-impl From<Change> for MemberChange {
-    fn from(change: Change) -> MemberChange {
-        match change {
-            Change::Add {
-                node,
-                address,
-                voter,
-            } => match (NodeId(node), voter) {
-                (id, true) => MemberChange::AddVoter { id, address },
-                (id, false) => MemberChange::Add { id, address },
-            },
-            Change::Promote(node) => MemberChange::Promote(NodeId(node)),
-            Change::Demote(node) => MemberChange::Demote(NodeId(node)),
-            Change::Remove(node) => MemberChange::Remove(NodeId(node)),
-        }
-    }
-}
 
 impl Port {
     /// Parses and validates the membership changes in a request body.

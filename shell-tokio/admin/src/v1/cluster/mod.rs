@@ -2,8 +2,8 @@
 
 pub(crate) mod doctor;
 pub(crate) mod events;
-pub mod members;
+pub(crate) mod members;
 pub(crate) mod operations;
-pub mod status;
+pub(crate) mod status;
 pub(crate) mod streams;
-pub mod users;
+pub(crate) mod users;

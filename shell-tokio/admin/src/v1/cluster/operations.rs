@@ -7,11 +7,11 @@ use axum::Json;
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use kingbus_admin_api::cluster::Operation;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::OperationState;
 use kingbus_platform::os::{self, timestamp};
 use kingbus_store::node::audit;
-use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use crate::server::signature::Reply;
@@ -19,27 +19,6 @@ use crate::{Port, error};
 
 /// Maximum number of operations that a node remembers. The oldest finished one is evicted first.
 const REMEMBERED_MAX: usize = 128;
-
-/// A long-running operation.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Operation {
-    /// Identifies the operation on the node that started it, until that node restarts.
-    pub id: String,
-    /// Description of the operation.
-    pub what: String,
-    /// `running`, `done` or `failed`.
-    pub state: OperationState,
-    /// The result, or for a failed operation the reason and a suggested fix.
-    pub text: Option<String>,
-    /// The error code of a failed operation.
-    #[serde(default)]
-    pub code: Option<ErrorCode>,
-    /// Start time, in UTC.
-    pub began: String,
-    /// End time, in UTC.
-    pub ended: Option<String>,
-}
 
 /// A node's running and recently finished operations.
 #[derive(Debug)]

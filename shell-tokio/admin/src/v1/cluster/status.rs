@@ -5,11 +5,9 @@ use std::time::Duration;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use axum::{Extension, Json};
+use kingbus_admin_api::cluster::NodeStatus;
 use kingbus_api::alert::{AlertStatus, Kind};
-use kingbus_api::status::Status;
-use kingbus_api::streams::Overview;
 use kingbus_platform::metrics::history::Sample;
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::monitoring::metrics;
@@ -19,21 +17,6 @@ use crate::{Backend, Port, error};
 
 /// Timeout of the liveness check.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Response of `GET /status`.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct NodeStatus {
-    /// The node's status.
-    #[serde(flatten)]
-    pub status: Status,
-    /// A warning that this port needs no token. None: a token is required.
-    #[serde(default)]
-    pub admin_open: Option<String>,
-    /// All streams, as in `GET /v1/streams`. Present only if there are several and the path names none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub overview: Option<Overview>,
-}
 
 /// Reports whether the process is alive. Cluster state is ignored, because a restart would not fix
 /// it.

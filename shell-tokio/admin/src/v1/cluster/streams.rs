@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Path;
+use kingbus_admin_api::Done;
+use kingbus_admin_api::streams::{NewStream, StreamMove, StreamRebuild, StreamSettings};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::{Overview, StreamOverview};
 use kingbus_base::types::NodeId;
@@ -11,71 +13,19 @@ use kingbus_host::{NodeChoice, View};
 use kingbus_log::members::configured;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::streams::{RegistryChange, Stream, StreamChange};
-use kingbus_platform::config::new_source::NewSource;
 use kingbus_store::node::source_settings;
-use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
+use crate::Port;
 use crate::routes::{Route, route};
 use crate::server::errors::Failure;
 use crate::server::signature::JsonBody;
-use crate::{Done, Port};
 
 /// How long a request waits for this node to save the registry, and how often it checks.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 const SAVE_POLL: Duration = Duration::from_millis(10);
 
 const QUOTA_BYTES_MIN: u64 = 1_000_000;
-
-/// A stream to create.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct NewStream {
-    /// Up to 32 lowercase letters, digits, `-` and `_`.
-    name: String,
-    /// Its source, as for `PUT /v1/source`.
-    source: Option<NewSource>,
-    /// The nodes that store it. By default they are chosen by zone and load.
-    nodes: Option<Vec<u64>>,
-    /// The number of nodes: 3 (the default), 5 or 1.
-    copies: Option<usize>,
-    /// A MySQL port of its own, on each of its nodes.
-    port: Option<u16>,
-    /// Ingest pauses while this many bytes of binlog are retained.
-    quota_bytes: Option<u64>,
-}
-
-/// The settings of a stream that are to change.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct StreamSettings {
-    /// Its own MySQL port, or 0 for none.
-    port: Option<u16>,
-    /// Its quota, or 0 for none.
-    quota_bytes: Option<u64>,
-}
-
-/// Where a stream is to move.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct StreamMove {
-    /// All its nodes after the move. By default they are chosen by zone and load.
-    nodes: Option<Vec<u64>>,
-    /// The number of nodes: 3, 5 or 1. By default it stays the same.
-    copies: Option<usize>,
-}
-
-/// The copy of a stream to discard and fetch again.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct StreamRebuild {
-    /// The node that has the copy.
-    node: u64,
-}
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![

@@ -4,6 +4,8 @@ use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
+use kingbus_admin_api::Done;
+use kingbus_admin_api::cluster::{NewPassword, NewUser, User};
 use kingbus_base::text::printable;
 use kingbus_platform::os;
 use kingbus_protocol::account_name;
@@ -11,64 +13,10 @@ use kingbus_protocol::accounts::{
     Account, AccountChange, AccountOperation, AllAccounts, PasswordHash, Privileges, Requires,
 };
 use kingbus_protocol::auth::{Password, Plugin};
-use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use crate::server::signature::JsonBody;
-use crate::{Done, Port, bad_request, error};
-
-/// An account.
-#[derive(Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct User {
-    /// User name.
-    pub name: String,
-    /// Privileges: any of `replicate`, `monitor`, `query` and `admin`.
-    pub rights: Vec<String>,
-    /// TLS requirement: `ssl`, `x509`, or none.
-    #[serde(default)]
-    pub require: Option<String>,
-    /// Authentication plugin.
-    pub plugin: String,
-    /// Whether the previous password is still accepted.
-    pub has_old_password: bool,
-}
-
-/// Body of `POST /v1/users`.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewUser {
-    /// User name, optionally followed by `@%`. Other hosts are not supported.
-    pub name: String,
-    /// The account's password.
-    pub password: String,
-    /// Authentication plugin: `caching_sha2_password`, unless the account is for MySQL 5 replicas.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub plugin: Option<String>,
-    /// Privileges: any of `replicate`, `monitor`, `query` and `admin`; defaults to the first two.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rights: Option<Vec<String>>,
-    /// TLS requirement for the account's connections: `ssl` or `x509`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub require: Option<String>,
-}
-
-/// Body of `POST /v1/users/{name}`.
-#[derive(Default, Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewPassword {
-    /// The new password. None: unchanged.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub password: Option<String>,
-    /// Whether the current password remains valid as well.
-    #[serde(default)]
-    pub keep_old: bool,
-    /// Whether to discard the old password.
-    #[serde(default)]
-    pub discard_old: bool,
-}
+use crate::{Port, bad_request, error};
 
 pub(crate) async fn list(port: Port) -> Json<Vec<User>> {
     let all = port.accounts.all();

@@ -6,81 +6,28 @@ use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
+use kingbus_admin_api::Done;
+use kingbus_admin_api::source::{NewCandidate, NewFailover, NewSwitch, leaders_source};
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::SourceState;
 use kingbus_api::status::SourceStatus;
 use kingbus_failover::{Request, Switchover};
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
-use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::user_input;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::leaders_source;
 use super::precheck::PrecheckQuery;
 use crate::server::signature::JsonBody;
 use crate::v1::cluster::operations::Started;
-use crate::{Done, Port, bad_request, error, node_refusal};
+use crate::{Port, bad_request, error, node_refusal};
 
 /// With a shorter delay, a mere restart of the source would trigger a failover.
 const AFTER_MS_MIN: u64 = 1_000;
 
 /// A switchover completes or is abandoned within this time.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(240);
-
-/// Body of `POST /v1/source/candidates`.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewCandidate {
-    /// Same fields as in `PUT /source`. A new candidate inherits the source's TLS settings. For an
-    /// existing one, a request without `user` or `password` keeps every omitted field.
-    pub server: NewSource,
-    /// Lower values are preferred; defaults to the candidate's current priority, or to 100.
-    pub priority: Option<u32>,
-}
-
-/// Body of `PUT /v1/source/failover`.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewFailover {
-    /// Fail over automatically after this many milliseconds without a source. None: only on an
-    /// operator's request.
-    #[serde(default)]
-    pub after_ms: Option<u64>,
-    /// Whether failover makes a read-only candidate writable. Otherwise that must be done
-    /// externally.
-    #[serde(default)]
-    pub promotes: bool,
-    /// Whether the old source is attached as a replica when it returns without errant GTIDs.
-    #[serde(default)]
-    pub attach_old_source: bool,
-}
-
-/// Body of `POST /v1/source/switch`.
-#[derive(Default, Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewSwitch {
-    /// `HOST:PORT` of the new source; defaults to the best candidate.
-    #[serde(default)]
-    pub to: Option<String>,
-    /// Whether to accept the forceable blockers.
-    #[serde(default)]
-    pub force: bool,
-    /// Whether the old source becomes a replica afterwards.
-    #[serde(default)]
-    pub attach_old_source: bool,
-    /// Whether to run only the checks. The operation then fails if the switchover would be refused.
-    #[serde(default)]
-    pub dry_run: bool,
-    /// Whether to cancel the switchover in progress instead.
-    #[serde(default)]
-    pub cancel: bool,
-}
 
 /// A node receives the leader's health report within this time.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
@@ -91,7 +38,7 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
 const PRIORITY_DEFAULT: u32 = 100;
 
 /// Parses `HOST:PORT` or a bare host.
-pub fn server(text: &str) -> Result<Server, String> {
+pub(crate) fn server(text: &str) -> Result<Server, String> {
     let (host, port) = user_input::server(text, 3306)?;
     Ok(Server { host, port })
 }

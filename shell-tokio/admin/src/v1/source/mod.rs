@@ -1,14 +1,16 @@
 //! Serves the endpoints that show, configure, pause and test the source.
 
-pub mod failover;
-pub mod precheck;
+pub(crate) mod failover;
+pub(crate) mod precheck;
 pub(crate) mod writer;
 
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
+use kingbus_admin_api::Done;
+use kingbus_admin_api::source::{SourceSettings, leaders_source};
 use kingbus_api::refusal::Refusal;
-use kingbus_api::status::{SourceStatus, Status};
+use kingbus_api::status::SourceStatus;
 use kingbus_failover::judge_test;
 use kingbus_ingest::check;
 use kingbus_log::state::catalog::Catalog;
@@ -16,56 +18,12 @@ use kingbus_platform::config::new_source::NewSource;
 use kingbus_protocol::encryption::PublicKey;
 use kingbus_source::settings::SourceChange;
 use kingbus_store::node::source_settings;
-use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use self::precheck::PrecheckQuery;
 use super::cluster::operations::Started;
 use crate::server::signature::JsonBody;
-use crate::{Done, Port, bad_request, error, node_refusal};
-
-/// Returns the source status from a leader's report made after it applied `entry`.
-pub fn source_after(status: &Status, entry: u64) -> Option<&SourceStatus> {
-    let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
-    let mut later = reports.filter(|report| report.applied >= entry);
-    later.find_map(|report| report.source.as_ref())
-}
-
-/// Returns the source status as reported by the leader, the only node that replicates from it.
-pub fn leaders_source(status: &Status) -> &SourceStatus {
-    let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
-    let reports = reports.filter(|report| report.source.is_some() && status.leader.is_some());
-    let latest = reports.max_by_key(|report| report.term);
-    latest
-        .and_then(|report| report.source.as_ref())
-        .unwrap_or(&status.source)
-}
-
-/// The stored settings of the source, without its password and private key.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct SourceSettings {
-    /// `HOST:PORT`.
-    pub server: String,
-    /// The replication user.
-    pub user: String,
-    /// Whether kingbus acknowledges transactions.
-    pub semi_sync: bool,
-    /// Compression algorithms, in order of preference.
-    pub compression_algorithms: String,
-    /// zstd compression level.
-    pub zstd_compression_level: u8,
-    /// The TLS requirement.
-    pub ssl_mode: String,
-    /// CA certificates for verifying the source, in PEM format.
-    pub ssl_ca: Option<String>,
-    /// Client certificate presented to the source.
-    pub ssl_cert: Option<String>,
-    /// The source's RSA public key.
-    pub public_key: Option<String>,
-    /// Whether any RSA public key that the server sends is accepted.
-    pub get_public_key: bool,
-}
+use crate::{Port, bad_request, error, node_refusal};
 
 impl Port {
     pub(crate) async fn catalog(&self) -> Result<Catalog, Response> {

@@ -4,26 +4,15 @@ use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::Response;
+use kingbus_admin_api::source::Precheck;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_failover::{Request, judge_test};
 use kingbus_ingest::test_settings;
 use kingbus_log::state::catalog::SourceDefinition;
-use serde::Deserialize;
 use tracing::warn;
 
 use crate::server::errors::refused;
 use crate::{Port, bad_request, node_refusal};
-
-/// The query of a request that stores connection settings.
-#[derive(Clone, Copy, Default, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default)]
-pub struct Precheck {
-    /// Store the settings without testing them.
-    force: bool,
-    /// Also refuse, with `unavailable`, if the server does not answer or no working settings are replaced.
-    strict: bool,
-}
 
 pub(crate) type PrecheckQuery = Result<Query<Precheck>, QueryRejection>;
 

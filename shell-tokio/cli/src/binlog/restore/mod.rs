@@ -11,8 +11,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kingbus_admin::v1::binlog::binlogs::Place;
-use kingbus_admin::v1::binlog::restore_point::RestorePoint;
+use kingbus_admin_api::binlog::{Place, RestorePoint};
 use kingbus_api::completeness::Completeness;
 use kingbus_api::input::position::Position;
 use kingbus_binlog::gtid::GtidSet;

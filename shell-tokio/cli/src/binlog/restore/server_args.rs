@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use kingbus_admin::server::cross_site::is_loopback;
-use kingbus_admin::v1::binlog::restore_point::RestorePoint;
+use kingbus_admin_api::binlog::RestorePoint;
+use kingbus_admin_api::headers::is_loopback;
 use kingbus_api::dump::user_until;
 use kingbus_api::streams::{DEFAULT, login_name};
 use kingbus_failover::mysql::StoreAccount;

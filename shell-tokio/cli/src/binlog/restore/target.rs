@@ -1,6 +1,6 @@
 //! Asks a node for the target of a restore, and for the binlog that leads to it.
 
-use kingbus_admin::v1::binlog::restore_point::RestorePoint;
+use kingbus_admin_api::binlog::RestorePoint;
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_archive::FileScanner;

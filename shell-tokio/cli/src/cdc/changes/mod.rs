@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kingbus_admin::v1::cdc::changes::START_HEADER;
+use kingbus_admin_api::headers::START_HEADER;
 use kingbus_api::input::duration;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::StreamPosition;

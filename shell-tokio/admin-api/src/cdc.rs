@@ -1,0 +1,172 @@
+//! Defines the requests and responses for row changes, their consumers and sinks.
+
+use kingbus_api::cdc::SinkStatus;
+use kingbus_api::sink_settings::SinkSettings;
+use serde::{Deserialize, Serialize};
+
+use crate::Done;
+
+/// Query parameters of `GET /v1/changes`.
+#[derive(Debug, Default, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct WantedChanges {
+    /// Start after this position: the `scn` or `position` of a line, `SCN/LINE`, a GTID, a GTID set, a
+    /// time, `FILE:OFFSET`, `earliest` or `latest`.
+    /// Default: `latest`
+    pub after: Option<String>,
+    /// Start at the stored position of this consumer, instead of `after`.
+    pub consumer: Option<String>,
+    /// Stop after this `scn` or GTID, before this time or `FILE:OFFSET`, or with `latest` at the
+    /// current end of the binlog.
+    /// Default: never
+    pub until: Option<String>,
+    /// Table patterns, such as `shop.*,!shop.log`.
+    /// Default: all
+    pub tables: Option<String>,
+    /// Columns to leave out, such as `shop.users.email,*.*.password`.
+    pub exclude_columns: Option<String>,
+    /// `skip`: report each undecodable change in an `unreadable` line and continue.
+    /// Default: end the stream
+    pub errors: Option<String>,
+    /// Line format: `kingbus`, `debezium` or `maxwell`.
+    /// Default: `kingbus`
+    pub format: Option<String>,
+    /// `rows`: omit heartbeats, DDL and other statements.
+    /// Default: `all`
+    pub lines: Option<String>,
+    /// Add the primary key to the Debezium or Maxwell format.
+    #[serde(default)]
+    pub keys: bool,
+    /// Add the Kafka Connect schema to the Debezium format.
+    #[serde(default)]
+    pub schema: bool,
+    /// When the rows of an XA transaction are sent: `prepared` or `committed`.
+    /// Default: `committed` with `lines=rows` or a snapshot, otherwise that of the `position`,
+    /// or `prepared`
+    pub xa: Option<String>,
+    /// Also send the existing rows, unless the position shows that they have been sent.
+    #[serde(default)]
+    pub snapshot: bool,
+    /// Maximum rows per second of a snapshot.
+    /// Default: no limit
+    pub snapshot_rate: Option<u64>,
+}
+
+/// Body of `PUT /v1/consumers/{name}`.
+#[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewPlace {
+    /// The `scn` of the last transaction that the consumer has processed.
+    pub scn: Option<u64>,
+    /// Instead of `scn`: the line's `position`, if it has one.
+    pub position: Option<String>,
+}
+
+/// Body of `POST /v1/consumers/{name}/snapshot`.
+#[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewSnapshot {
+    /// Table patterns. The consumer's streams include these tables from now on.
+    pub tables: String,
+    /// The first key to read, or its first columns.
+    pub from: Option<String>,
+    /// The last key to read, or its first columns.
+    pub to: Option<String>,
+}
+
+/// Query parameters of `GET /v1/schema`.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct WantedTables {
+    /// Table patterns, such as `shop.*,!shop.log`.
+    /// Default: all
+    pub tables: Option<String>,
+}
+
+/// Body of `PUT /v1/query-server`. Omitted TLS settings are kept, as for a source.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewQueryServer {
+    /// Use the current source and its TLS settings, instead of `host`.
+    #[serde(default)]
+    pub source: bool,
+    /// Host name or IP address.
+    pub host: Option<String>,
+    /// TCP port; defaults to 3306.
+    pub port: Option<u16>,
+    /// An account that can read the tables.
+    pub user: String,
+    /// The account's password.
+    pub password: String,
+    /// `disabled`, `preferred`, `required`, `verify_ca` or `verify_identity`.
+    pub ssl_mode: Option<String>,
+    /// CA certificates for verifying the server, in PEM format.
+    pub ssl_ca: Option<String>,
+    /// Client certificate.
+    pub ssl_cert: Option<String>,
+    /// The certificate's private key.
+    pub ssl_key: Option<String>,
+    /// The server's RSA public key, which encrypts the password without TLS.
+    pub public_key: Option<String>,
+    /// Whether to accept any RSA public key that the server sends.
+    pub get_public_key: Option<bool>,
+}
+
+/// Confirms a new query server.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct QueryServerSet {
+    #[serde(flatten)]
+    pub done: Done,
+    /// Present if its account can read passwords.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+/// Body of `POST /v1/sinks`.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewSink {
+    /// The name of the sink and of its consumer.
+    pub name: String,
+    /// The position after which it starts; defaults to `latest`.
+    pub after: Option<String>,
+    /// Whether it also delivers the existing rows.
+    #[serde(default)]
+    pub snapshot: bool,
+    /// The destination and the format.
+    pub settings: SinkSettings,
+}
+
+/// Body of `POST /v1/sinks/{name}/reset`.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SinkReset {
+    /// The position after which it continues; defaults to its stored one.
+    pub after: Option<String>,
+    /// Whether it delivers the existing rows again.
+    #[serde(default)]
+    pub snapshot: bool,
+}
+
+/// A sink with its settings.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SinkDetails {
+    /// What it is doing.
+    pub status: SinkStatus,
+    /// Its stored position.
+    pub position: String,
+    /// Progress of its snapshot, if it has had one.
+    pub snapshot: Option<String>,
+    /// The patterns that `kingbus consumers snapshot` has added to its tables.
+    pub added_tables: Vec<String>,
+    /// The settings that were given, without secrets. A generated `secret` is shown when the sink is added.
+    pub settings: SinkSettings,
+}

@@ -1,0 +1,33 @@
+//! Defines the admin API, for both the admin port and its client.
+
+pub mod binlog;
+pub mod cdc;
+pub mod cluster;
+pub mod headers;
+pub mod inspection;
+pub mod source;
+pub mod streams;
+
+use kingbus_api::refusal::ErrorCode;
+use serde::Serialize;
+
+/// Confirms a change.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(inline))]
+pub struct Done {
+    /// Always true.
+    #[cfg_attr(feature = "schema", schemars(extend("const" = true)))]
+    pub done: bool,
+}
+
+/// The body of an error response.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "Error"))]
+pub struct ErrorBody {
+    /// Identifies the error for programs. Codes are stable across versions.
+    pub code: ErrorCode,
+    /// The reason and the recommended action. The wording may change in any version.
+    pub error: String,
+}

@@ -1,0 +1,111 @@
+//! Defines the requests and responses for the source and its failover.
+
+use kingbus_api::status::{SourceStatus, Status};
+use kingbus_platform::config::new_source::NewSource;
+use serde::{Deserialize, Serialize};
+
+/// The stored settings of the source, without its password and private key.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SourceSettings {
+    /// `HOST:PORT`.
+    pub server: String,
+    /// The replication user.
+    pub user: String,
+    /// Whether kingbus acknowledges transactions.
+    pub semi_sync: bool,
+    /// Compression algorithms, in order of preference.
+    pub compression_algorithms: String,
+    /// zstd compression level.
+    pub zstd_compression_level: u8,
+    /// The TLS requirement.
+    pub ssl_mode: String,
+    /// CA certificates for verifying the source, in PEM format.
+    pub ssl_ca: Option<String>,
+    /// Client certificate presented to the source.
+    pub ssl_cert: Option<String>,
+    /// The source's RSA public key.
+    pub public_key: Option<String>,
+    /// Whether any RSA public key that the server sends is accepted.
+    pub get_public_key: bool,
+}
+
+/// The query of a request that stores connection settings.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Precheck {
+    /// Store the settings without testing them.
+    pub force: bool,
+    /// Also refuse, with `unavailable`, if the server does not answer or no working settings are replaced.
+    pub strict: bool,
+}
+
+/// Body of `POST /v1/source/candidates`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewCandidate {
+    /// Same fields as in `PUT /source`. A new candidate inherits the source's TLS settings. For an
+    /// existing one, a request without `user` or `password` keeps every omitted field.
+    pub server: NewSource,
+    /// Lower values are preferred; defaults to the candidate's current priority, or to 100.
+    pub priority: Option<u32>,
+}
+
+/// Body of `PUT /v1/source/failover`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewFailover {
+    /// Fail over automatically after this many milliseconds without a source. None: only on an
+    /// operator's request.
+    #[serde(default)]
+    pub after_ms: Option<u64>,
+    /// Whether failover makes a read-only candidate writable. Otherwise that must be done
+    /// externally.
+    #[serde(default)]
+    pub promotes: bool,
+    /// Whether the old source is attached as a replica when it returns without errant GTIDs.
+    #[serde(default)]
+    pub attach_old_source: bool,
+}
+
+/// Body of `POST /v1/source/switch`.
+#[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewSwitch {
+    /// `HOST:PORT` of the new source; defaults to the best candidate.
+    #[serde(default)]
+    pub to: Option<String>,
+    /// Whether to accept the forceable blockers.
+    #[serde(default)]
+    pub force: bool,
+    /// Whether the old source becomes a replica afterwards.
+    #[serde(default)]
+    pub attach_old_source: bool,
+    /// Whether to run only the checks. The operation then fails if the switchover would be refused.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// Whether to cancel the switchover in progress instead.
+    #[serde(default)]
+    pub cancel: bool,
+}
+
+/// Returns the source status from a leader's report made after it applied `entry`.
+pub fn source_after(status: &Status, entry: u64) -> Option<&SourceStatus> {
+    let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
+    let mut later = reports.filter(|report| report.applied >= entry);
+    later.find_map(|report| report.source.as_ref())
+}
+
+/// Returns the source status as reported by the leader, the only node that replicates from it.
+pub fn leaders_source(status: &Status) -> &SourceStatus {
+    let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
+    let reports = reports.filter(|report| report.source.is_some() && status.leader.is_some());
+    let latest = reports.max_by_key(|report| report.term);
+    latest
+        .and_then(|report| report.source.as_ref())
+        .unwrap_or(&status.source)
+}
