@@ -24,7 +24,7 @@ pub struct Binlog {
 }
 
 /// Query parameters of `GET /v1/transaction`. Exactly one is required.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Wanted {
@@ -83,7 +83,7 @@ impl From<FoundTransaction> for Place {
 }
 
 /// Query parameters of `GET /v1/restore-point`. Exactly one is required.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WantedPoint {

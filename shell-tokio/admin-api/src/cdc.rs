@@ -1,5 +1,7 @@
 //! Defines the requests and responses for row changes, their consumers and sinks.
 
+use std::ops::Not;
+
 use kingbus_api::cdc::SinkStatus;
 use kingbus_api::sink_settings::SinkSettings;
 use serde::{Deserialize, Serialize};
@@ -7,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::Done;
 
 /// Query parameters of `GET /v1/changes`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WantedChanges {
@@ -36,17 +38,17 @@ pub struct WantedChanges {
     /// Default: `all`
     pub lines: Option<String>,
     /// Add the primary key to the Debezium or Maxwell format.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub keys: bool,
     /// Add the Kafka Connect schema to the Debezium format.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub schema: bool,
     /// When the rows of an XA transaction are sent: `prepared` or `committed`.
     /// Default: `committed` with `lines=rows` or a snapshot, otherwise that of the `position`,
     /// or `prepared`
     pub xa: Option<String>,
     /// Also send the existing rows, unless the position shows that they have been sent.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub snapshot: bool,
     /// Maximum rows per second of a snapshot.
     /// Default: no limit
@@ -54,7 +56,7 @@ pub struct WantedChanges {
 }
 
 /// Body of `PUT /v1/consumers/{name}`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewPlace {
@@ -65,7 +67,7 @@ pub struct NewPlace {
 }
 
 /// Body of `POST /v1/consumers/{name}/snapshot`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewSnapshot {
@@ -78,7 +80,7 @@ pub struct NewSnapshot {
 }
 
 /// Query parameters of `GET /v1/schema`.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WantedTables {
     /// Table patterns, such as `shop.*,!shop.log`.
@@ -87,7 +89,7 @@ pub struct WantedTables {
 }
 
 /// Body of `PUT /v1/query-server`. Omitted TLS settings are kept, as for a source.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewQueryServer {
@@ -117,7 +119,7 @@ pub struct NewQueryServer {
 }
 
 /// Confirms a new query server.
-#[derive(Serialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueryServerSet {
     #[serde(flatten)]
@@ -128,7 +130,7 @@ pub struct QueryServerSet {
 }
 
 /// Body of `POST /v1/sinks`.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewSink {
@@ -144,7 +146,7 @@ pub struct NewSink {
 }
 
 /// Body of `POST /v1/sinks/{name}/reset`.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SinkReset {

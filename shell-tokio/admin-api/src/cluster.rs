@@ -24,7 +24,7 @@ pub struct NodeStatus {
 }
 
 /// Query parameters of `GET /v1/events`.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct EventsQuery {
@@ -39,7 +39,7 @@ pub struct EventsQuery {
 }
 
 /// The target of a leadership transfer.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LeaderTransfer {
@@ -48,7 +48,7 @@ pub struct LeaderTransfer {
 }
 
 /// The result of a leadership transfer.
-#[derive(Serialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NewLeader {
     /// ID of the new leader.
@@ -152,7 +152,7 @@ pub struct NewPassword {
 }
 
 /// What the request's token permits.
-#[derive(Serialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Permissions {
     /// Whether it is the monitoring token, which can change nothing and read no data.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// Query parameters of `GET /v1/top`.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TopQuery {
@@ -22,7 +22,7 @@ pub struct TopQuery {
 }
 
 /// Query parameters of `GET /v1/row-history`.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct HistoryQuery {
@@ -60,7 +60,7 @@ pub struct RowIndexStatus {
 }
 
 /// Body of `PUT /v1/row-index`.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct IndexedTables {
@@ -69,7 +69,7 @@ pub struct IndexedTables {
 }
 
 /// Query parameters of an undo.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct UndoQuery {
@@ -97,7 +97,7 @@ pub struct UndoQuery {
 }
 
 /// An undo.
-#[derive(Serialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UndoSql {
     /// The affected rows, and any warnings.
@@ -107,7 +107,7 @@ pub struct UndoSql {
 }
 
 /// Query parameters of `GET /v1/undo/table`.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TableQuery {

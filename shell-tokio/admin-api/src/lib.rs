@@ -3,16 +3,18 @@
 pub mod binlog;
 pub mod cdc;
 pub mod cluster;
+pub mod endpoints;
 pub mod headers;
 pub mod inspection;
+pub mod request;
 pub mod source;
 pub mod streams;
 
 use kingbus_api::refusal::ErrorCode;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Confirms a change.
-#[derive(Serialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(inline))]
 pub struct Done {
@@ -22,12 +24,14 @@ pub struct Done {
 }
 
 /// The body of an error response.
-#[derive(Serialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Error"))]
 pub struct ErrorBody {
     /// Identifies the error for programs. Codes are stable across versions.
-    pub code: ErrorCode,
+    // Only older nodes omit it.
+    #[cfg_attr(feature = "schema", schemars(with = "ErrorCode"))]
+    pub code: Option<ErrorCode>,
     /// The reason and the recommended action. The wording may change in any version.
     pub error: String,
 }

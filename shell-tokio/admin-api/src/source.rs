@@ -1,4 +1,8 @@
 //! Defines the requests and responses for the source and its failover.
+//!
+//! Older nodes reject the flags that they do not know, so those are sent only when set.
+
+use std::ops::Not;
 
 use kingbus_api::status::{SourceStatus, Status};
 use kingbus_platform::config::new_source::NewSource;
@@ -31,13 +35,15 @@ pub struct SourceSettings {
 }
 
 /// The query of a request that stores connection settings.
-#[derive(Clone, Copy, Default, Deserialize)]
+#[derive(Clone, Copy, Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Precheck {
     /// Store the settings without testing them.
+    #[serde(skip_serializing_if = "Not::not")]
     pub force: bool,
     /// Also refuse, with `unavailable`, if the server does not answer or no working settings are replaced.
+    #[serde(skip_serializing_if = "Not::not")]
     pub strict: bool,
 }
 
@@ -67,7 +73,8 @@ pub struct NewFailover {
     #[serde(default)]
     pub promotes: bool,
     /// Whether the old source is attached as a replica when it returns without errant GTIDs.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
     pub attach_old_source: bool,
 }
 
@@ -80,16 +87,20 @@ pub struct NewSwitch {
     #[serde(default)]
     pub to: Option<String>,
     /// Whether to accept the forceable blockers.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
     pub force: bool,
     /// Whether the old source becomes a replica afterwards.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
     pub attach_old_source: bool,
     /// Whether to run only the checks. The operation then fails if the switchover would be refused.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
     pub dry_run: bool,
     /// Whether to cancel the switchover in progress instead.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
     pub cancel: bool,
 }
 

@@ -1,10 +1,10 @@
 //! Defines the requests that manage streams, and the paths within a stream.
 
 use kingbus_platform::config::new_source::NewSource;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// A stream to create.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewStream {
@@ -23,7 +23,7 @@ pub struct NewStream {
 }
 
 /// The settings of a stream that are to change.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct StreamSettings {
@@ -34,7 +34,7 @@ pub struct StreamSettings {
 }
 
 /// Where a stream is to move.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct StreamMove {
@@ -45,7 +45,7 @@ pub struct StreamMove {
 }
 
 /// The copy of a stream to discard and fetch again.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct StreamRebuild {

@@ -6,10 +6,12 @@ use axum::handler::Handler;
 use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use axum::routing::{MethodFilter, MethodRouter, on};
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::request::Endpoint;
 
 use super::compat::databus;
 use super::server::auth;
-use super::server::signature::{JsonDocument, Signature};
+use super::server::signature::{JsonDocument, Matches, Signature};
 use super::v1::binlog::{binlogs, files, replicas, restore_point, retention};
 use super::v1::cdc::{changes, consumers, inspection, query_server, schema, sinks, undo};
 use super::v1::cluster::{doctor, events, members, operations, status, streams, users};
@@ -54,10 +56,10 @@ pub fn all() -> Vec<Route> {
 /// of renamed ones.
 pub(crate) fn aliases() -> Vec<Route> {
     vec![
-        route("GET /v1/undo/rows", undo::rows, ""),
-        route("GET /v1/undo/table", undo::table, ""),
+        declared(endpoints::UNDO_ROWS, undo::rows, ""),
+        declared(endpoints::UNDO_TABLE, undo::table, ""),
         route("GET /v1/findings", status::alerts, ""),
-        route("POST /handover", members::handover, ""),
+        declared(endpoints::HANDOVER, members::handover, ""),
         route("POST /v1/handover", members::begin_handover, ""),
     ]
 }
@@ -65,13 +67,13 @@ pub(crate) fn aliases() -> Vec<Route> {
 /// Returns the unversioned endpoints. They never change, because scripts depend on them.
 fn unversioned() -> Vec<Route> {
     vec![
-        route(
-            "GET /livez",
+        declared(
+            endpoints::LIVEZ,
             status::livez,
             "Liveness probe: `ok`, or 503 if the process is hung and needs a restart",
         ),
-        route(
-            "GET /readyz",
+        declared(
+            endpoints::READYZ,
             status::healthz,
             "Readiness probe: `ok` while the node serves replicas, or 503 with the reason",
         ),
@@ -92,13 +94,13 @@ fn unversioned() -> Vec<Route> {
             status::metrics,
             "Returns node and cluster metrics in Prometheus format",
         ),
-        route(
-            "GET /status",
+        declared(
+            endpoints::STATUS,
             status::status,
             "Returns the [status](status.md)",
         ),
-        route(
-            "GET /source",
+        declared(
+            endpoints::SOURCE,
             source::source,
             "Returns the `source` field of the status",
         ),
@@ -113,24 +115,28 @@ fn unversioned() -> Vec<Route> {
             "Returns `numDataEvents` (the number of transactions), `minScn` and `maxScn`, in the format of \
              a Databus relay",
         ),
-        route("PUT /source", source::put_source, "Configures the source"),
-        route(
-            "DELETE /source",
+        declared(
+            endpoints::SET_SOURCE,
+            source::put_source,
+            "Configures the source",
+        ),
+        declared(
+            endpoints::UNSET_SOURCE,
             source::delete_source,
             "Removes the source and stops replication. The stored binlog is kept",
         ),
-        route(
-            "POST /purge",
+        declared(
+            endpoints::PURGE,
             retention::purge,
             "Purges old binlog files on all nodes",
         ),
-        route(
-            "GET /members",
+        declared(
+            endpoints::MEMBERS,
             members::members,
             "Returns the `members` field of the status",
         ),
-        route(
-            "POST /members",
+        declared(
+            endpoints::CHANGE_MEMBERS,
             members::post_members,
             "Changes the membership atomically. The body is a list of changes, such as `[{\"add\": \
              {\"node\": 4, \"address\": \"10.0.0.4:7307\"}}, {\"promote\": 3}, {\"demote\": 2}, \
@@ -168,13 +174,13 @@ fn v1_routes() -> Vec<Route> {
             source::put_source,
             "Configures the source",
         ),
-        route(
-            "PATCH /v1/source",
+        declared(
+            endpoints::CHANGE_SOURCE,
             source::patch_source,
             "Changes the given settings of the source, and keeps all others",
         ),
-        route(
-            "GET /v1/source/settings",
+        declared(
+            endpoints::SOURCE_SETTINGS,
             source::settings,
             "Returns the source's settings, without secrets",
         ),
@@ -183,93 +189,93 @@ fn v1_routes() -> Vec<Route> {
             source::delete_source,
             "Removes the source and stops replication. The stored binlog is kept",
         ),
-        route(
-            "POST /v1/source/test",
+        declared(
+            endpoints::TEST_SOURCE,
             source::test_source,
             "Tests the connection to a source and reports any problem. Takes the same body as `PUT /source`",
         ),
-        route(
-            "GET /v1/source/candidates",
+        declared(
+            endpoints::CANDIDATES,
             failover::candidates,
             "Lists the failover candidates with their blockers and warnings, as the leader sees them",
         ),
-        route(
-            "POST /v1/source/candidates",
+        declared(
+            endpoints::ADD_CANDIDATE,
             failover::add,
             "Adds a failover candidate, or changes its settings",
         ),
-        route(
-            "DELETE /v1/source/candidates/{server}",
+        declared(
+            endpoints::REMOVE_CANDIDATE,
             failover::remove,
             "Removes a failover candidate (`HOST:PORT`)",
         ),
-        route(
-            "PUT /v1/source/failover",
+        declared(
+            endpoints::SET_FAILOVER,
             failover::failover,
             "Configures automatic failover",
         ),
-        route(
-            "POST /v1/source/switch",
+        declared(
+            endpoints::SWITCHOVER,
             failover::switch,
             "Starts a switchover",
         ),
-        route(
-            "POST /v1/source/skip-hook",
+        declared(
+            endpoints::SKIP_HOOK,
             failover::skip_hook,
             "Treats the failover hook that is being retried as successful",
         ),
-        route(
-            "POST /v1/source/pause",
+        declared(
+            endpoints::PAUSE_SOURCE,
             source::pause,
             "Pauses replication from the source",
         ),
-        route(
-            "POST /v1/source/resume",
+        declared(
+            endpoints::RESUME_SOURCE,
             source::resume,
             "Resumes replication from the source",
         ),
-        route(
-            "GET /v1/replicas",
+        declared(
+            endpoints::REPLICAS,
             replicas::replicas,
             "Lists the clients that read binlog from any node",
         ),
-        route(
-            "DELETE /v1/replicas/{server_id}",
+        declared(
+            endpoints::FORGET_REPLICA,
             replicas::forget,
             "Forgets a disconnected replica, which clears its alert",
         ),
-        route(
-            "GET /v1/binlogs",
+        declared(
+            endpoints::BINLOGS,
             binlogs::binlogs,
             "Lists the stored binlog files",
         ),
-        route(
-            "GET /v1/binlogs/{name}",
+        declared(
+            endpoints::BINLOG_FILE,
             files::bytes,
             "Downloads a binlog file from this node or the archive",
         ),
-        route(
-            "GET /v1/archive",
+        declared(
+            endpoints::ARCHIVE,
             files::archive,
             "Returns the archive's status and backlog",
         ),
-        route(
-            "GET /v1/archive/files",
+        declared(
+            endpoints::ARCHIVED_FILES,
             files::archived,
             "Lists the archived binlog files",
         ),
-        route(
-            "GET /v1/archive/files/{name}",
+        declared(
+            endpoints::ARCHIVED_FILE,
             files::archived_bytes,
             "Downloads a binlog file from the archive",
         ),
-        route(
-            "GET /v1/transaction",
+        declared(
+            endpoints::TRANSACTION,
             binlogs::transaction,
             "Locates a transaction by `?at=POSITION`, `?gtid=GTID`, `?scn=SCN` or `?time=TIME`",
         ),
-        route(
-            "GET /v1/restore-point",
+        declared(
+            endpoints::RESTORE_POINT,
             restore_point::restore_point,
             "Resolves `?before=POSITION` or `?through=POSITION` to the GTID set that a restore must reach",
         ),
@@ -278,18 +284,18 @@ fn v1_routes() -> Vec<Route> {
             retention::begin_purge,
             "Starts purging old binlog files on all nodes. Takes the same body as `POST /purge`",
         ),
-        route(
-            "GET /v1/retention",
+        declared(
+            endpoints::RETENTION,
             retention::get,
             "Returns the retention limits",
         ),
-        route(
-            "GET /v1/retention/configured",
+        declared(
+            endpoints::CONFIGURED_RETENTION,
             retention::configured,
             "Returns the retention limits in this node's configuration file",
         ),
-        route(
-            "PUT /v1/retention",
+        declared(
+            endpoints::SET_RETENTION,
             retention::put,
             "Replaces all retention limits of the cluster. Omitted limits are removed",
         ),
@@ -298,18 +304,18 @@ fn v1_routes() -> Vec<Route> {
             retention::patch,
             "Changes the given retention limits, keeps the others, and returns all of them",
         ),
-        route(
-            "DELETE /v1/retention",
+        declared(
+            endpoints::UNSET_RETENTION,
             retention::delete,
             "Reverts to the retention limits in the leader's configuration file",
         ),
-        route(
-            "POST /v1/leader/transfer",
+        declared(
+            endpoints::TRANSFER_LEADERSHIP,
             members::transfer_leadership,
             "Transfers leadership to another voter, and returns the new leader",
         ),
-        route(
-            "POST /v1/rejoin",
+        declared(
+            endpoints::REJOIN,
             members::rejoin,
             "Rejoins this node under a new node ID after its disk was replaced",
         ),
@@ -323,34 +329,30 @@ fn v1_routes() -> Vec<Route> {
             members::begin_change,
             "Starts a membership change. Takes the same body as `POST /members`",
         ),
-        route(
-            "GET /v1/users",
+        declared(
+            endpoints::USERS,
             users::list,
             "Lists the accounts, except those in the configuration file",
         ),
-        route("POST /v1/users", users::add, "Creates an account"),
-        route(
-            "POST /v1/users/{name}",
+        declared(endpoints::ADD_USER, users::add, "Creates an account"),
+        declared(
+            endpoints::SET_PASSWORD,
             users::password,
             "Changes the password of an account",
         ),
-        route(
-            "DELETE /v1/users/{name}",
-            users::remove,
-            "Removes an account",
-        ),
+        declared(endpoints::REMOVE_USER, users::remove, "Removes an account"),
         route(
             "GET /v1/history",
             status::history,
             "Returns samples from the last hour, for the charts of the web UI",
         ),
-        route(
-            "GET /v1/events",
+        declared(
+            endpoints::EVENTS,
             events::events,
             "Lists elections, failovers, alerts and operators' actions, oldest first",
         ),
-        route(
-            "GET /v1/doctor",
+        declared(
+            endpoints::DOCTOR,
             doctor::doctor,
             "Checks the cluster, its source and its candidates against the production checklist",
         ),
@@ -364,8 +366,8 @@ fn v1_routes() -> Vec<Route> {
             operations::operations,
             "Lists the operations started on this node, oldest first",
         ),
-        route(
-            "GET /v1/operations/{id}",
+        declared(
+            endpoints::OPERATION,
             operations::operation,
             "Returns one operation",
         ),
@@ -375,121 +377,121 @@ fn v1_routes() -> Vec<Route> {
 /// Returns the `/v1` endpoints that work with rows.
 fn row_routes() -> Vec<Route> {
     vec![
-        route(
-            "GET /v1/changes",
+        declared(
+            endpoints::CHANGES,
             changes::changes,
             "Streams row changes, one JSON object per line: \
              [changes.md](../guides/changes.md)",
         ),
-        route(
-            "GET /v1/schema",
+        declared(
+            endpoints::SCHEMA,
             schema::get,
             "Lists the tables in the schema history",
         ),
-        route(
-            "POST /v1/schema",
+        declared(
+            endpoints::SNAPSHOT_SCHEMA,
             schema::read,
             "Takes a snapshot of the source's schema, and tracks DDL from then on",
         ),
-        route(
-            "DELETE /v1/schema",
+        declared(
+            endpoints::REMOVE_SCHEMA,
             schema::delete,
             "Deletes the schema history and stops tracking DDL",
         ),
-        route(
-            "GET /v1/consumers",
+        declared(
+            endpoints::CONSUMERS,
             consumers::list,
             "Lists the consumers with their positions and lag",
         ),
-        route(
-            "PUT /v1/consumers/{name}",
+        declared(
+            endpoints::SET_CONSUMER,
             consumers::put,
             "Stores a consumer's position. The binlog after it is retained, as for a replica",
         ),
-        route(
-            "DELETE /v1/consumers/{name}",
+        declared(
+            endpoints::REMOVE_CONSUMER,
             consumers::delete,
             "Removes a consumer, and stops retaining binlog for it",
         ),
-        route(
-            "POST /v1/consumers/{name}/snapshot",
+        declared(
+            endpoints::REQUEST_SNAPSHOT,
             consumers::snapshot,
             "Adds tables to a consumer's stream, or reads their rows again",
         ),
-        route(
-            "DELETE /v1/consumers/{name}/snapshot",
+        declared(
+            endpoints::CANCEL_SNAPSHOTS,
             consumers::cancel_snapshots,
             "Cancels a consumer's snapshots",
         ),
-        route(
-            "GET /v1/query-server",
+        declared(
+            endpoints::QUERY_SERVER,
             query_server::get,
             "Returns the query server with its health and lag, or null",
         ),
-        route(
-            "PUT /v1/query-server",
+        declared(
+            endpoints::SET_QUERY_SERVER,
             query_server::put,
             "Logs in to a server, and makes it the query server",
         ),
-        route(
-            "DELETE /v1/query-server",
+        declared(
+            endpoints::UNSET_QUERY_SERVER,
             query_server::delete,
             "Removes the query server",
         ),
-        route("GET /v1/sinks", sinks::list, "Lists the sinks"),
-        route(
-            "POST /v1/sinks",
+        declared(endpoints::SINKS, sinks::list, "Lists the sinks"),
+        declared(
+            endpoints::ADD_SINK,
             sinks::add,
             "Adds a [sink](../guides/sinks.md)",
         ),
-        route(
-            "GET /v1/sinks/{name}",
+        declared(
+            endpoints::SINK,
             sinks::get,
             "Returns a sink with its settings",
         ),
-        route(
-            "PATCH /v1/sinks/{name}",
+        declared(
+            endpoints::CHANGE_SINK,
             sinks::patch,
             "Changes the given settings of a sink",
         ),
-        route(
-            "DELETE /v1/sinks/{name}",
+        declared(
+            endpoints::REMOVE_SINK,
             sinks::delete,
             "Removes a sink and its position",
         ),
-        route("POST /v1/sinks/{name}/pause", sinks::pause, "Pauses a sink"),
-        route(
-            "POST /v1/sinks/{name}/resume",
+        declared(endpoints::PAUSE_SINK, sinks::pause, "Pauses a sink"),
+        declared(
+            endpoints::RESUME_SINK,
             sinks::resume,
             "Resumes a paused or stopped sink",
         ),
-        route(
-            "POST /v1/sinks/{name}/reset",
+        declared(
+            endpoints::RESET_SINK,
             sinks::reset,
             "Moves a sink's position, or restarts its snapshot",
         ),
-        route(
-            "GET /v1/top",
+        declared(
+            endpoints::TOP,
             inspection::top,
             "Lists the largest transactions and the busiest tables of a range",
         ),
-        route(
-            "GET /v1/row-history",
+        declared(
+            endpoints::ROW_HISTORY,
             inspection::history,
             "Lists the changes of one row",
         ),
-        route(
-            "GET /v1/row-index",
+        declared(
+            endpoints::ROW_INDEX,
             inspection::index,
             "Returns the state of this node's row index",
         ),
-        route(
-            "PUT /v1/row-index",
+        declared(
+            endpoints::SET_ROW_INDEX,
             inspection::put_index,
             "Sets the tables that all nodes index",
         ),
-        route(
-            "DELETE /v1/row-index",
+        declared(
+            endpoints::UNSET_ROW_INDEX,
             inspection::delete_index,
             "Deletes the row index on all nodes",
         ),
@@ -499,6 +501,19 @@ fn row_routes() -> Vec<Route> {
             "Returns up to 4 MiB of SQL that [reverses](../guides/undo.md) row changes",
         ),
     ]
+}
+
+/// Routes an endpoint that the CLI uses. The handler's types must be those of the declaration.
+pub(crate) fn declared<P, Q, B, R, H, T, Inputs>(
+    endpoint: Endpoint<P, Q, B, R>,
+    handler: H,
+    text: &'static str,
+) -> Route
+where
+    H: Handler<T, Port> + Signature<Inputs, Parts: Matches<Endpoint<P, Q, B, R>>>,
+    T: 'static,
+{
+    route(endpoint.route(), handler, text)
 }
 
 pub(crate) fn route<H, T, Inputs>(request: &'static str, handler: H, text: &'static str) -> Route

@@ -12,6 +12,7 @@ use axum::extract::{FromRequest, Path, Query, RawQuery, Request};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use kingbus_admin_api::request::{Endpoint, Id, Raw};
 #[cfg(feature = "schema")]
 pub(crate) use schemars::JsonSchema as Documented;
 use serde::Serialize;
@@ -46,6 +47,9 @@ pub struct Description {
 
 /// A handler's signature. `Inputs` is the tuple of its parameters.
 pub(crate) trait Signature<Inputs> {
+    /// The tuple of its parameters and its result.
+    type Parts;
+
     #[cfg(feature = "schema")]
     fn describe() -> Description;
 }
@@ -57,6 +61,8 @@ macro_rules! impl_signature {
             H: FnOnce($($input),*) -> F,
             F: Future<Output: Reply>,
         {
+            type Parts = ($($input,)* F::Output,);
+
             #[cfg(feature = "schema")]
             fn describe() -> Description {
                 let mut description = Description::default();
@@ -65,6 +71,8 @@ macro_rules! impl_signature {
                 description
             }
         }
+
+        impl<T, $($input: Matches<T>,)* R: Matches<T>> Matches<T> for ($($input,)* R,) {}
     };
 }
 
@@ -74,6 +82,19 @@ impl_signature!(A, B);
 impl_signature!(A, B, C);
 impl_signature!(A, B, C, D);
 impl_signature!(A, B, C, D, E);
+
+/// A parameter or result that agrees with the declaration `E`, which is an [`Endpoint`].
+pub(crate) trait Matches<E> {}
+
+impl<E> Matches<E> for crate::Port {}
+impl<E> Matches<E> for HeaderMap {}
+impl<E, T> Matches<E> for Extension<T> {}
+impl<E, T> Matches<E> for Option<Extension<T>> {}
+impl<E, T: Matches<E>, Error> Matches<E> for Result<T, Error> {}
+impl<Q, B, R> Matches<Endpoint<Id, Q, B, R>> for Path<String> {}
+impl<P, Q, B, R> Matches<Endpoint<P, Q, B, R>> for Query<Q> {}
+impl<P, Q, B, R> Matches<Endpoint<P, Q, B, R>> for JsonBody<B> {}
+impl<P, Q, B, R> Matches<Endpoint<P, Q, B, R>> for Json<R> {}
 
 /// A parameter of a handler.
 pub(crate) trait Input {
@@ -171,6 +192,8 @@ macro_rules! raw_reply {
                 self.0
             }
         }
+
+        impl<P, Q, B> Matches<Endpoint<P, Q, B, Raw>> for $name {}
 
         impl Reply for $name {
             #[cfg(feature = "schema")]

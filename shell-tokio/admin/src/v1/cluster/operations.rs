@@ -8,13 +8,14 @@ use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use kingbus_admin_api::cluster::Operation;
-use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_admin_api::request::Endpoint;
+use kingbus_api::refusal::Refusal;
 use kingbus_api::states::OperationState;
 use kingbus_platform::os::{self, timestamp};
 use kingbus_store::node::audit;
 use tracing::{info, warn};
 
-use crate::server::signature::Reply;
+use crate::server::signature::{Matches, Reply};
 use crate::{Port, error};
 
 /// Maximum number of operations that a node remembers. The oldest finished one is evicted first.
@@ -126,6 +127,8 @@ impl IntoResponse for Started {
     }
 }
 
+impl<P, Q, B> Matches<Endpoint<P, Q, B, Operation>> for Started {}
+
 impl Reply for Started {
     #[cfg(feature = "schema")]
     fn describe(endpoint: &mut crate::server::signature::Description) {
@@ -155,6 +158,8 @@ pub(crate) async fn operation(
 #[cfg(test)]
 mod tests {
     use std::future::{pending, ready};
+
+    use kingbus_api::refusal::ErrorCode;
 
     use super::*;
 

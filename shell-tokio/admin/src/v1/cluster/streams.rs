@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Path;
-use kingbus_admin_api::Done;
 use kingbus_admin_api::streams::{NewStream, StreamMove, StreamRebuild, StreamSettings};
+use kingbus_admin_api::{Done, endpoints};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::{Overview, StreamOverview};
 use kingbus_base::types::NodeId;
@@ -17,7 +17,7 @@ use kingbus_store::node::source_settings;
 use tokio::time::{sleep, timeout};
 
 use crate::Port;
-use crate::routes::{Route, route};
+use crate::routes::{Route, declared, route};
 use crate::server::errors::Failure;
 use crate::server::signature::JsonBody;
 
@@ -29,45 +29,45 @@ const QUOTA_BYTES_MIN: u64 = 1_000_000;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        route(
-            "GET /v1/streams",
+        declared(
+            endpoints::STREAMS,
             list,
             "Lists the [streams](../guides/streams.md), the nodes and all alerts. The other routes \
              exist for each stream under `/v1/streams/NAME/`",
         ),
-        route("POST /v1/streams", create, "Creates a stream"),
+        declared(endpoints::CREATE_STREAM, create, "Creates a stream"),
         route(
             "GET /v1/streams/{name}",
             get,
             "Returns one stream of that list",
         ),
-        route(
-            "PATCH /v1/streams/{name}",
+        declared(
+            endpoints::CHANGE_STREAM,
             patch,
             "Changes the port or the quota of a stream",
         ),
-        route(
-            "DELETE /v1/streams/{name}",
+        declared(
+            endpoints::DELETE_STREAM,
             delete,
             "Deletes a stream from all nodes, and keeps its archive",
         ),
-        route(
-            "POST /v1/streams/{name}/move",
+        declared(
+            endpoints::MOVE_STREAM,
             relocate,
             "Starts moving a stream to other nodes",
         ),
-        route(
-            "POST /v1/streams/{name}/rebuild",
+        declared(
+            endpoints::REBUILD_STREAM,
             rebuild,
             "Starts replacing one node's copy of a stream",
         ),
-        route(
-            "PUT /v1/nodes/{id}/drain",
+        declared(
+            endpoints::DRAIN,
             drain,
             "Starts moving all streams off a node",
         ),
-        route(
-            "DELETE /v1/nodes/{id}/drain",
+        declared(
+            endpoints::UNDRAIN,
             undrain,
             "Lets a drained node take streams again",
         ),
