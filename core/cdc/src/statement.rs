@@ -1,10 +1,11 @@
 //! Classifies statements in the binlog: transaction control, DDL, or statement-based DML.
 
 use kingbus_base::reader::Reader;
+use kingbus_base::sql::Token;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::event::{Header, Query, charset, flags};
 use kingbus_schema::charset::Charset;
-use kingbus_schema::{Author, Statement, Token, is_utf8, sql_mode};
+use kingbus_schema::{Author, Statement, is_utf8, sql_mode};
 
 use crate::line::Op;
 

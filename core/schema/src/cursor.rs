@@ -2,8 +2,9 @@
 
 use std::iter;
 
+use kingbus_base::sql::Token;
+
 use super::Name;
-use super::tokens::Token;
 
 /// A cursor over the remaining tokens.
 #[derive(Clone, Copy, Debug)]

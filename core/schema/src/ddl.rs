@@ -1,10 +1,11 @@
 //! Parses DDL far enough to tell which databases and tables it affects.
 
+use kingbus_base::sql::Token;
+
 use super::charsets::fold_case;
 use super::cursor::Cursor;
 use super::effects::DdlKind;
 use super::statement::TOKENS_MAX;
-use super::tokens::Token;
 
 /// A database and a table in it.
 pub type Name = (String, String);

@@ -37,7 +37,6 @@ mod statement;
 mod stored;
 #[cfg(test)]
 mod tests;
-mod tokens;
 mod tracker;
 
 pub use access::Access;
@@ -52,10 +51,10 @@ pub use encoding::Encoding;
 pub use filter::{InvalidPattern, Selection, exact_pattern};
 pub use follower::{SchemaFollower, TableMap};
 pub use history::History;
+pub use members::string_literals;
 pub use schedule::{Conditions, Outcome, Read, Schedule, definition_wait_ms};
 pub use snapshot::{Reply, Scope, Snapshot, SnapshotError};
 pub use source_traits::SourceTraits;
 pub use statement::sql_mode;
 pub use statement::{Author, Statement};
-pub use tokens::{Token, string_literals};
 pub use tracker::{Draft, Lookup, Tracker, Update};

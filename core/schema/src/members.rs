@@ -3,11 +3,21 @@
 
 use std::collections::BTreeSet;
 
+use kingbus_base::sql::{Dialect, Lexer, Token};
+
 use super::charsets::{char_bytes_max, char_bytes_min, encodes_as_ascii, is_utf8};
 use super::statement::sql_mode::NO_BACKSLASH_ESCAPES;
 use super::statement::{Author, Statement};
-use super::tokens::Token;
 use crate::charset::Charset;
+
+/// Returns the strings in a column's type, which are the members of an ENUM or SET.
+pub fn string_literals(column_type: &str) -> impl Iterator<Item = String> {
+    Lexer::new(column_type, Dialect::default()).filter_map(|token| match token {
+        Token::Text(text) => Some(text),
+        Token::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+        _ => None,
+    })
+}
 
 /// Returns the members that these literals define in a column with this character set.
 pub(crate) fn stored(

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
+use kingbus_base::sql::{Dialect, Lexer, NonAscii, Token};
 use kingbus_binlog::Flavor;
 
 use super::charsets::char_bytes_max;
 use super::cursor::Cursor;
-use super::tokens::{Token, Tokens};
 
 /// Maximum tokens read per statement: enough for 4,096 columns and 8,192 partitions.
 pub(crate) const TOKENS_MAX: usize = 1 << 19;
@@ -79,10 +79,20 @@ impl Statement<'_> {
     /// Tokenizes the text lazily, without MariaDB's prefix `SET STATEMENT ... FOR`.
     pub fn scan(&self) -> impl Iterator<Item = Token<'_>> {
         let is_single_byte = self.client_charset.and_then(char_bytes_max) == Some(1);
-        let mut tokens = Tokens::new(&self.text, self.sql_mode, is_single_byte);
-        tokens.is_mariadb = self.flavor.is_mariadb();
+        let dialect = Dialect {
+            ansi_quotes: self.sql_mode & sql_mode::ANSI_QUOTES != 0,
+            no_backslash_escapes: self.sql_mode & sql_mode::NO_BACKSLASH_ESCAPES != 0,
+            is_mariadb: self.flavor.is_mariadb(),
+            any_version_length: false,
+            non_ascii: if is_single_byte {
+                NonAscii::LettersAndNbsp
+            } else {
+                NonAscii::Letters
+            },
+        };
+        let tokens = Lexer::new(&self.text, dialect);
         let mut rest = tokens.clone();
-        let has_prefix = tokens.is_mariadb
+        let has_prefix = dialect.is_mariadb
             && ["SET", "STATEMENT"]
                 .iter()
                 .all(|word| rest.next().is_some_and(|token| token.is(word)))

@@ -1,5 +1,7 @@
 //! Parses a column definition.
 
+use kingbus_base::sql::Token;
+
 use super::index::{IndexClause, references};
 use super::{Alteration, DataType};
 use crate::charsets::{charset_of, is_generic_collation};
@@ -7,7 +9,6 @@ use crate::column::Attributes;
 use crate::cursor::Cursor;
 use crate::indexes::{IndexKind, KeyPart};
 use crate::statement::Statement;
-use crate::tokens::Token;
 
 /// Earlier versions ignore REFERENCES in a column definition.
 const INLINE_REFERENCES_SINCE: u32 = 90_000;

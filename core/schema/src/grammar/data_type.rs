@@ -1,12 +1,13 @@
 //! Parses a data type in any of its spellings.
 
+use kingbus_base::sql::Token;
+
 use super::options::CHARSET;
 use crate::charsets::charset_of;
 use crate::column::{Family, StringType};
 use crate::cursor::Cursor;
 use crate::statement::Statement;
 use crate::statement::sql_mode::{MAXDB, REAL_AS_FLOAT};
-use crate::tokens::Token;
 
 /// Type names and their synonyms. A synonym comes before those that are a prefix of it.
 const SYNONYMS: [(&str, &[&str]); 16] = [

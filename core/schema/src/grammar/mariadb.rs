@@ -1,10 +1,11 @@
 //! Parses the clauses that only MariaDB has.
 
+use kingbus_base::sql::Token::{self, Number, Symbol, Word};
+
 use super::Alteration;
 use crate::cursor::Cursor;
 use crate::indexes::{IndexKind, KeyPart};
 use crate::statement::Statement;
-use crate::tokens::Token::{self, Number, Symbol, Word};
 
 /// The table in which a sequence keeps its state.
 pub(crate) const SEQUENCE: &str = "(next_not_cached_value BIGINT NOT NULL, minimum_value BIGINT NOT NULL, \

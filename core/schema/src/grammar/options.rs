@@ -1,9 +1,10 @@
 //! Parses the options of tables and databases, and partitioning.
 
+use kingbus_base::sql::Token;
+
 use super::Alteration;
 use crate::charsets::{charset_of, is_generic_collation};
 use crate::cursor::Cursor;
-use crate::tokens::Token;
 
 /// Table options that take one value and affect neither columns nor keys.
 const NEUTRAL_OPTIONS: &str = "AUTO_INCREMENT,AUTOEXTEND_SIZE,AVG_ROW_LENGTH,CHECKSUM,COMMENT,\

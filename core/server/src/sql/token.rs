@@ -1,4 +1,15 @@
-//! Splits SQL text into tokens.
+//! Reads the tokens of a client's statement, in which a variable is one token.
+
+use kingbus_base::sql::{self, Dialect, Lexer, NonAscii};
+
+/// A client's character set is not decoded, and its statement may be passed on to MySQL or MariaDB.
+const DIALECT: Dialect = Dialect {
+    ansi_quotes: false,
+    no_backslash_escapes: false,
+    is_mariadb: false,
+    any_version_length: true,
+    non_ascii: NonAscii::Unicode,
+};
 
 /// No supported statement has more tokens.
 const TOKENS_MAX: usize = 512;
@@ -37,42 +48,24 @@ pub(in crate::sql) enum Kind {
 ///
 /// On error (an unclosed quote, too many tokens), returns the offset.
 pub(in crate::sql) fn tokens(sql: &str) -> Result<Vec<Token>, usize> {
-    let mut lexer = Lexer {
-        sql,
-        at: 0,
-        executable_comment: false,
-    };
+    let mut lexer = Lexer::new(sql, DIALECT);
     let mut tokens = Vec::new();
-    loop {
-        lexer.skip_blank();
-        let start = lexer.at;
-        let Some(kind) = lexer.token()? else {
-            return Ok(tokens);
-        };
+    while let Some(token) = next_token(&mut lexer)? {
         if tokens.len() == TOKENS_MAX {
-            return Err(start);
+            return Err(token.start);
         }
-        tokens.push(Token {
-            kind,
-            start,
-            end: lexer.at,
-        });
+        tokens.push(token);
     }
+    Ok(tokens)
 }
 
 /// Returns the first words of each statement of a request, in lower case and separated by spaces.
 pub(crate) fn keywords(sql: &str) -> impl Iterator<Item = String> {
-    let mut lexer = Lexer {
-        sql,
-        at: 0,
-        executable_comment: false,
-    };
-    let mut all = std::iter::from_fn(move || {
-        lexer.skip_blank();
-        lexer.token().ok()?
-    })
-    .fuse()
-    .peekable();
+    let mut lexer = Lexer::new(sql, DIALECT);
+    let mut all = std::iter::from_fn(move || next_token(&mut lexer).ok()?)
+        .map(|token| token.kind)
+        .fuse()
+        .peekable();
     std::iter::from_fn(move || {
         all.peek()?;
         let mut words = Vec::new();
@@ -89,18 +82,13 @@ pub(crate) fn keywords(sql: &str) -> impl Iterator<Item = String> {
 
 /// Adds `LOCAL` to each `FLUSH` statement of a request, which keeps it out of the binlog.
 pub(crate) fn with_local_flushes(sql: &str) -> String {
-    let mut lexer = Lexer {
-        sql,
-        at: 0,
-        executable_comment: false,
-    };
+    let mut lexer = Lexer::new(sql, DIALECT);
     let mut out = String::new();
     let mut copied = 0;
     let mut is_first = true;
     let mut flush_end = None;
     loop {
-        lexer.skip_blank();
-        let Ok(Some(kind)) = lexer.token() else {
+        let Ok(Some(Token { kind, .. })) = next_token(&mut lexer) else {
             return out + &sql[copied..];
         };
         let is = |keyword| matches!(&kind, Kind::Word(word) if word.eq_ignore_ascii_case(keyword));
@@ -109,145 +97,56 @@ pub(crate) fn with_local_flushes(sql: &str) -> String {
             out += " LOCAL";
             copied = end;
         }
-        flush_end = (is_first && is("flush")).then_some(lexer.at);
+        flush_end = (is_first && is("flush")).then_some(lexer.offset());
         is_first = kind == Kind::Symbol(';');
     }
 }
 
-struct Lexer<'a> {
-    sql: &'a str,
-    /// Offset of the next character.
-    at: usize,
-    /// Inside `/*! ... */`.
-    executable_comment: bool,
+/// Returns the next token, or `None` at the end. The error is the offset of an unclosed quote.
+fn next_token(lexer: &mut Lexer<'_>) -> Result<Option<Token>, usize> {
+    // An unclosed comment ends the statement.
+    let Some(first) = lexer
+        .skip_comments()
+        .and_then(|()| lexer.rest().chars().next())
+    else {
+        return Ok(None);
+    };
+    let start = lexer.offset();
+    let kind = match first {
+        '\'' | '"' => Kind::Text(quoted(lexer)?),
+        '`' => Kind::Quoted(quoted(lexer)?),
+        '@' => variable(lexer)?,
+        '0'..='9' => Kind::Number(lexer.run(|c| c.is_ascii_digit() || c == '.').to_owned()),
+        c if DIALECT.is_letter(c) => Kind::Word(lexer.run(|c| DIALECT.is_letter(c)).to_owned()),
+        c => {
+            lexer.advance(c.len_utf8());
+            Kind::Symbol(c)
+        }
+    };
+    let end = lexer.offset();
+    Ok(Some(Token { kind, start, end }))
 }
 
-impl<'a> Lexer<'a> {
-    fn rest(&self) -> &'a str {
-        &self.sql[self.at..]
-    }
-
-    fn peek(&self) -> Option<char> {
-        self.rest().chars().next()
-    }
-
-    fn next(&mut self) -> Option<char> {
-        let c = self.peek()?;
-        self.at += c.len_utf8();
-        Some(c)
-    }
-
-    /// Returns the next token, or None at the end. The error is the offset of an unclosed quote.
-    fn token(&mut self) -> Result<Option<Kind>, usize> {
-        let Some(first) = self.peek() else {
-            return Ok(None);
-        };
-        let kind = match first {
-            '\'' | '"' => Kind::Text(self.quoted()?),
-            '`' => Kind::Quoted(self.quoted()?),
-            '0'..='9' => Kind::Number(self.run(|c| c.is_ascii_digit() || c == '.')),
-            '@' if self.rest().starts_with("@@") => {
-                self.at += 2;
-                Kind::SystemVariable(self.run(is_variable))
-            }
-            '@' => {
-                self.at += 1;
-                match self.peek() {
-                    Some('\'' | '"' | '`') => Kind::UserVariable(self.quoted()?),
-                    _ => Kind::UserVariable(self.run(is_variable)),
-                }
-            }
-            c if is_word(c) => Kind::Word(self.run(is_word)),
-            c => {
-                self.at += c.len_utf8();
-                Kind::Symbol(c)
-            }
-        };
-        Ok(Some(kind))
-    }
-
-    /// Consumes characters while `belongs` holds.
-    fn run(&mut self, belongs: fn(char) -> bool) -> String {
-        let rest = self.rest();
-        let len = rest.find(|c| !belongs(c)).unwrap_or(rest.len());
-        self.at += len;
-        rest[..len].to_owned()
-    }
-
-    /// Consumes a quoted string, resolving doubled quotes and, except in identifiers, backslash
-    /// escapes.
-    fn quoted(&mut self) -> Result<String, usize> {
-        let start = self.at;
-        let quote = self.next().ok_or(start)?;
-        let mut text = String::new();
-        loop {
-            let c = self.next().ok_or(start)?;
-            if c == quote {
-                if self.peek() != Some(quote) {
-                    return Ok(text);
-                }
-                self.at += 1;
-                text.push(quote);
-            } else if c == '\\' && quote != '`' {
-                match self.next().ok_or(start)? {
-                    'n' => text.push('\n'),
-                    't' => text.push('\t'),
-                    'r' => text.push('\r'),
-                    '0' => text.push('\0'),
-                    'b' => text.push('\x08'),
-                    'Z' => text.push('\x1a'),
-                    // For LIKE, which resolves these itself.
-                    c @ ('%' | '_') => text.extend(['\\', c]),
-                    c => text.push(c),
-                }
-            } else {
-                text.push(c);
-            }
+fn variable(lexer: &mut Lexer<'_>) -> Result<Kind, usize> {
+    // The point separates a variable's scope.
+    let is_in_name = |c| DIALECT.is_letter(c) || c == '.';
+    lexer.advance(1);
+    Ok(match lexer.rest().chars().next() {
+        Some('@') => {
+            lexer.advance(1);
+            Kind::SystemVariable(lexer.run(is_in_name).to_owned())
         }
-    }
-
-    /// Skips white space and comments.
-    fn skip_blank(&mut self) {
-        loop {
-            let rest = self.rest();
-            let skipped = if rest.starts_with(|c: char| c.is_whitespace()) {
-                rest.len() - rest.trim_start().len()
-            } else if rest.starts_with('#') || is_dash_comment(rest) {
-                rest.find('\n').map_or(rest.len(), |end| end + 1)
-            } else if let Some(inside) = rest.strip_prefix("/*!") {
-                self.executable_comment = true;
-                let version = inside.find(|c: char| !c.is_ascii_digit());
-                3 + version.unwrap_or(inside.len())
-            } else if let Some(inside) = rest.strip_prefix("/*") {
-                inside.find("*/").map_or(rest.len(), |end| end + 4)
-            } else if rest.starts_with("*/") && self.executable_comment {
-                self.executable_comment = false;
-                2
-            } else {
-                return;
-            };
-            self.at += skipped;
-        }
-    }
-}
-
-/// `-- ` begins a comment only with white space (or nothing) after it.
-fn is_dash_comment(rest: &str) -> bool {
-    rest.strip_prefix("--").is_some_and(|rest| {
-        rest.chars()
-            .next()
-            .is_none_or(|c| c.is_whitespace() || c.is_control())
+        Some('\'' | '"' | '`') => Kind::UserVariable(quoted(lexer)?),
+        _ => Kind::UserVariable(lexer.run(is_in_name).to_owned()),
     })
 }
 
-/// Part of a keyword or of an unquoted name.
-fn is_word(c: char) -> bool {
-    c.is_ascii_alphanumeric() || c == '_' || c == '$' || (c as u32) >= 0x80 && c.is_alphanumeric()
-}
-
-/// Part of a variable's name; the point separates its scope.
-fn is_variable(c: char) -> bool {
-    is_word(c) || c == '.'
+fn quoted(lexer: &mut Lexer<'_>) -> Result<String, usize> {
+    let start = lexer.offset();
+    match lexer.next() {
+        Some(sql::Token::Text(text) | sql::Token::Name(text)) => Ok(text),
+        _ => Err(start),
+    }
 }
 
 #[cfg(test)]
@@ -276,6 +175,12 @@ mod tests {
         ] {
             assert_eq!(kinds(sql), expected, "{sql}");
         }
+    }
+
+    #[test]
+    fn keyword_is_found_after_any_version_or_an_undecodable_byte() {
+        let found: Vec<_> = keywords("/*!100001SET*/ a; INTO\u{fffd}OUTFILE").collect();
+        assert_eq!(found, ["set a", "into outfile"]);
     }
 
     #[test]

@@ -1,6 +1,4 @@
-//! Tokenizes a statement that a MySQL server has already accepted.
-
-use super::statement::sql_mode::{ANSI_QUOTES, NO_BACKSLASH_ESCAPES};
+//! Splits SQL text into tokens.
 
 /// A token of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +20,7 @@ pub enum Token<'a> {
 
 impl Token<'_> {
     /// Whether it is this keyword.
-    pub(crate) fn is(&self, keyword: &str) -> bool {
+    pub fn is(&self, keyword: &str) -> bool {
         matches!(self, Token::Word(word) if word.eq_ignore_ascii_case(keyword))
     }
 
@@ -36,30 +34,41 @@ impl Token<'_> {
     }
 }
 
-/// Returns the strings in a column's type, which are the members of an ENUM or SET.
-pub fn string_literals(column_type: &str) -> impl Iterator<Item = String> {
-    Tokens::new(column_type, 0, false).filter_map(|token| match token {
-        Token::Text(text) => Some(text),
-        Token::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
-        _ => None,
-    })
+/// The settings that decide how a statement is read.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Dialect {
+    pub ansi_quotes: bool,
+    pub no_backslash_escapes: bool,
+    /// Whether `/*M! .. */` is SQL too.
+    pub is_mariadb: bool,
+    /// Whether all digits after `/*!` are the version. MySQL takes five, or six before white space.
+    pub any_version_length: bool,
+    pub non_ascii: NonAscii,
+}
+
+/// The meaning of unquoted characters outside ASCII.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum NonAscii {
+    /// All are letters, as in multi-byte character sets.
+    #[default]
+    Letters,
+    /// U+00A0 is white space, as in single-byte character sets.
+    LettersAndNbsp,
+    /// Unicode's classes apply, so that an undecodable byte ends a word.
+    Unicode,
 }
 
 /// The tokens of a statement, without comments. The content of `/*! .. */` is treated as SQL: the
 /// server removes the `!` from those it skipped before it writes the statement to the binlog.
 #[derive(Clone)]
-pub(crate) struct Tokens<'a> {
-    /// Whether `/*M! .. */` is SQL too.
-    pub(crate) is_mariadb: bool,
+pub struct Lexer<'a> {
     text: &'a str,
     rest: &'a str,
-    sql_mode: u64,
-    /// U+00A0 is white space in single-byte character sets, and a letter in the others.
-    is_nbsp_space: bool,
+    dialect: Dialect,
     is_in_version_comment: bool,
 }
 
-impl<'a> Iterator for Tokens<'a> {
+impl<'a> Iterator for Lexer<'a> {
     type Item = Token<'a>;
 
     fn next(&mut self) -> Option<Token<'a>> {
@@ -74,24 +83,36 @@ impl<'a> Iterator for Tokens<'a> {
     }
 }
 
-impl<'a> Tokens<'a> {
-    pub(crate) fn new(text: &'a str, sql_mode: u64, is_nbsp_space: bool) -> Tokens<'a> {
-        Tokens {
+impl<'a> Lexer<'a> {
+    pub fn new(text: &'a str, dialect: Dialect) -> Lexer<'a> {
+        Lexer {
             text,
             rest: text,
-            sql_mode,
-            is_mariadb: false,
-            is_nbsp_space,
+            dialect,
             is_in_version_comment: false,
         }
     }
 
+    /// Returns the offset of the first byte that has not been read.
+    pub fn offset(&self) -> usize {
+        self.text.len() - self.rest.len()
+    }
+
+    pub fn rest(&self) -> &'a str {
+        self.rest
+    }
+
+    /// Reads characters for as long as they belong.
+    pub fn run(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
+        self.advance(self.rest.find(|c| !belongs(c)).unwrap_or(self.rest.len()))
+    }
+
     fn token(&mut self, first: char) -> Option<Token<'a>> {
-        let word = self.rest.split(|c| !self.is_letter(c)).next()?;
+        let word = self.rest.split(|c| !self.dialect.is_letter(c)).next()?;
         // In `db.1e3`, neither the dot nor what follows it starts a number.
-        let before = &self.text[..self.text.len() - self.rest.len()];
+        let before = &self.text[..self.offset()];
         let is_qualified = match first {
-            '.' => before.ends_with(|c| self.is_letter(c)),
+            '.' => before.ends_with(|c| self.dialect.is_letter(c)),
             _ => before.ends_with('.'),
         };
         if !is_qualified && let Some(literal) = self.literal(word) {
@@ -101,15 +122,15 @@ impl<'a> Tokens<'a> {
             self.advance(word.len());
             // Even a reserved word is an identifier in `a.b`.
             let after_dot = self.rest.strip_prefix('.').unwrap_or_default();
-            let is_qualifier = after_dot.starts_with(|c| self.is_letter(c));
+            let is_qualifier = after_dot.starts_with(|c| self.dialect.is_letter(c));
             return Some(match is_qualified || is_qualifier {
                 true => Token::Name(word.to_owned()),
                 false => Token::Word(word),
             });
         }
         self.advance(first.len_utf8());
-        let escapes = self.sql_mode & NO_BACKSLASH_ESCAPES == 0;
-        match (first, self.sql_mode & ANSI_QUOTES != 0) {
+        let escapes = !self.dialect.no_backslash_escapes;
+        match (first, self.dialect.ansi_quotes) {
             ('`', _) | ('"', true) => quoted(&mut self.rest, first, false).map(Token::Name),
             ('"' | '\'', _) => quoted(&mut self.rest, first, escapes).map(Token::Text),
             _ => Some(Token::Symbol(first)),
@@ -142,19 +163,21 @@ impl<'a> Tokens<'a> {
         Some(Token::Bytes(bytes))
     }
 
-    fn skip_comments(&mut self) -> Option<()> {
+    /// Skips white space and comments. Returns `None` if a comment does not end.
+    pub fn skip_comments(&mut self) -> Option<()> {
         loop {
-            let rest = self.rest.trim_start_matches(|c| self.is_space(c));
+            let rest = self.rest.trim_start_matches(|c| self.dialect.is_space(c));
             self.rest = match rest.as_bytes() {
                 [b'/', b'*', b'!', ..] => {
                     self.is_in_version_comment = true;
                     match digits_len(&rest[3..]) {
-                        6 if rest[9..].starts_with(|c| self.is_space(c)) => &rest[9..],
+                        len if self.dialect.any_version_length => &rest[3 + len..],
+                        6 if rest[9..].starts_with(|c| self.dialect.is_space(c)) => &rest[9..],
                         5.. => &rest[8..],
                         _ => &rest[3..],
                     }
                 }
-                [b'/', b'*', b'M', b'!', ..] if self.is_mariadb => {
+                [b'/', b'*', b'M', b'!', ..] if self.dialect.is_mariadb => {
                     self.is_in_version_comment = true;
                     rest[4..].trim_start_matches(|c: char| c.is_ascii_digit())
                 }
@@ -163,7 +186,7 @@ impl<'a> Tokens<'a> {
                     self.is_in_version_comment = false;
                     &rest[2..]
                 }
-                [b'#', ..] | [b'-', b'-'] | [b'-', b'-', 0..=b' ' | 0x7f, ..] => {
+                _ if self.dialect.starts_line_comment(rest) => {
                     rest.split_once('\n').map_or("", |(_, next_line)| next_line)
                 }
                 _ => {
@@ -174,18 +197,40 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    fn advance(&mut self, len: usize) -> &'a str {
+    /// Reads this many bytes.
+    pub fn advance(&mut self, len: usize) -> &'a str {
         let taken;
         (taken, self.rest) = self.rest.split_at(len);
         taken
     }
+}
 
-    fn is_space(&self, c: char) -> bool {
-        matches!(c, ' ' | '\t'..='\r') || c == '\u{a0}' && self.is_nbsp_space
+impl Dialect {
+    /// Whether a character can be part of a keyword or an unquoted identifier.
+    pub fn is_letter(self, c: char) -> bool {
+        if c.is_ascii() {
+            return c.is_ascii_alphanumeric() || c == '_' || c == '$';
+        }
+        match self.non_ascii {
+            NonAscii::Letters | NonAscii::LettersAndNbsp => !self.is_space(c),
+            NonAscii::Unicode => c.is_alphanumeric(),
+        }
     }
 
-    fn is_letter(&self, c: char) -> bool {
-        c.is_ascii_alphanumeric() || c == '_' || c == '$' || !c.is_ascii() && !self.is_space(c)
+    fn starts_line_comment(self, text: &str) -> bool {
+        let is_separator = |c: char| c.is_ascii_control() || self.is_space(c);
+        match text.strip_prefix("--") {
+            Some(rest) => rest.chars().next().is_none_or(is_separator),
+            None => text.starts_with('#'),
+        }
+    }
+
+    fn is_space(self, c: char) -> bool {
+        match self.non_ascii {
+            NonAscii::Letters => matches!(c, ' ' | '\t'..='\r'),
+            NonAscii::LettersAndNbsp => matches!(c, ' ' | '\t'..='\r' | '\u{a0}'),
+            NonAscii::Unicode => c.is_whitespace(),
+        }
     }
 }
 
