@@ -1,5 +1,6 @@
 //! Determines which table definitions the account on the source may read.
 
+use kingbus_base::sql;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::Uuid;
 
@@ -74,18 +75,9 @@ impl Access {
 
     /// Returns the statement that lets the account see all tables, if it needs one.
     pub fn missing_grant(&self) -> Option<String> {
-        let quoted = |name: &str| match name.contains(['\'', '\\']) {
-            true => format!("`{}`", name.replace('`', "``")),
-            false => format!("'{name}'"),
-        };
         let (user, host) = self.account.rsplit_once('@')?;
-        (!self.is_kingbus && !self.sees_all()).then(|| {
-            format!(
-                "GRANT REFERENCES ON *.* TO {}@{}",
-                quoted(user),
-                quoted(host)
-            )
-        })
+        (!self.is_kingbus && !self.sees_all())
+            .then(|| format!("GRANT REFERENCES ON *.* TO {}", sql::account(user, host)))
     }
 
     pub(crate) fn flavor(&self) -> Flavor {
@@ -167,7 +159,7 @@ pub(crate) mod tests {
                 (some, every),
                 "{grants:?}"
             );
-            let grant = (!every).then_some("GRANT REFERENCES ON *.* TO `o'k@b`@'10.%'");
+            let grant = (!every).then_some("GRANT REFERENCES ON *.* TO 'o''k@b'@'10.%'");
             assert_eq!(access.missing_grant().as_deref(), grant);
         }
     }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use kingbus_base::sql::identifier;
+
 use super::{Access, History, Name};
 
 /// Limit on the text of all definitions.
@@ -126,7 +128,6 @@ impl Snapshot {
 
     /// Returns the next statement, or `None` once all tables are read.
     pub fn statement(&self) -> Option<String> {
-        let quoted = |name: &str| name.replace('`', "``");
         Some(match self.step {
             Step::Prepare => PREPARE.to_owned(),
             Step::Databases => DATABASES.to_owned(),
@@ -134,9 +135,9 @@ impl Snapshot {
             Step::Definitions => {
                 let (database, table) = self.unread.last()?;
                 format!(
-                    "SHOW CREATE TABLE `{}`.`{}`",
-                    quoted(database),
-                    quoted(table)
+                    "SHOW CREATE TABLE {}.{}",
+                    identifier(database),
+                    identifier(table)
                 )
             }
         })

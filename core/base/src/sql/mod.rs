@@ -4,4 +4,4 @@ mod lexer;
 mod quote;
 
 pub use lexer::{Dialect, Lexer, NonAscii, Token};
-pub use quote::identifier;
+pub use quote::{account, identifier, string, string_without_escapes};

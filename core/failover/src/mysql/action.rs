@@ -4,6 +4,7 @@
 use std::fmt;
 
 use kingbus_base::injected::{Bug, injected};
+use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_binlog::gtid::{Gtid, Uuid};
 use kingbus_log::state::intents::{Persisted, SemiSyncSettings};
 use kingbus_source::Release;
@@ -319,10 +320,6 @@ fn login_options(dialect: Dialect, store: &StoreAccount) -> Vec<ChannelOption> {
 
 fn on_off(is_on: bool) -> &'static str {
     if is_on { "ON" } else { "OFF" }
-}
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 /// Describes the action for the server log.

@@ -1,5 +1,6 @@
 //! Checks the privileges of kingbus's account, and writes the GRANT for those that are missing.
 
+use kingbus_base::sql;
 use kingbus_source::Release;
 
 use super::observation::Observation;
@@ -101,9 +102,8 @@ impl Observation {
             .account
             .rsplit_once('@')
             .unwrap_or((&self.account, "%"));
-        let (user, host) = (user.replace('\'', "''"), host.replace('\'', "''"));
-        (!names.is_empty())
-            .then(|| format!("GRANT {} ON *.* TO '{user}'@'{host}'", names.join(", ")))
+        let account = sql::account(user, host);
+        (!names.is_empty()).then(|| format!("GRANT {} ON *.* TO {account}", names.join(", ")))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Handles account management statements: builds the request for the node, and the results of SHOW
 //! GRANTS and SHOW CREATE USER.
 
+use kingbus_base::sql::identifier;
 use kingbus_protocol::account_name;
 use kingbus_protocol::accounts::{
     Account, AccountChange, AccountOperation, PasswordHash, Privileges, Requires,
@@ -246,7 +247,7 @@ fn grant(name: &str, rights: Privileges) -> String {
 
 /// Quotes an account name for SQL.
 fn quoted(name: &str) -> String {
-    format!("`{}`@`%`", name.replace('`', "``"))
+    format!("{}@`%`", identifier(name))
 }
 
 fn created(name: &str, account: &Account, hash: &str) -> String {
