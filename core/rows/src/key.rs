@@ -71,16 +71,7 @@ impl Part {
     fn new(column: Option<&str>, text: &str) -> Part {
         let is_uuid = text.len() == 36 && text.contains('-');
         let bytes = match text.strip_prefix("0x").or(is_uuid.then_some(text)) {
-            Some(digits) => {
-                let byte =
-                    |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair.get(..2)?).ok()?, 16).ok();
-                digits
-                    .replace('-', "")
-                    .as_bytes()
-                    .chunks(2)
-                    .map(byte)
-                    .collect()
-            }
+            Some(digits) => hex::decode(digits.replace('-', "")).ok(),
             None => None,
         };
         Part {

@@ -176,8 +176,7 @@ impl Column {
         ];
         let literal = |member: &String| {
             if self.is_binary() && !member.chars().all(members::is_in_bmp) {
-                let digits = member.bytes().map(|byte| format!("{byte:02x}"));
-                return format!("x'{}'", digits.collect::<String>());
+                return format!("x'{}'", hex::encode(member));
             }
             let text = escapes.iter().fold(member.clone(), |text, (c, escaped)| {
                 text.replace(*c, escaped)

@@ -60,8 +60,7 @@ impl<'a> Begin<'a> {
     /// Returns the XID of an XA transaction, spelled as in its `XA COMMIT`.
     pub fn xid(&self) -> Option<String> {
         let (format, parts) = self.xid?;
-        let [global, branch]: [String; 2] =
-            parts.map(|part| part.iter().map(|byte| format!("{byte:02x}")).collect());
+        let [global, branch] = parts.map(hex::encode);
         Some(format!("X'{global}',X'{branch}',{format}"))
     }
 }

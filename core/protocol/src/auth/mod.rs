@@ -161,17 +161,13 @@ impl Verifier {
 
     /// Returns MySQL's stored hash for `mysql_native_password`: `*` and 40 hex digits.
     pub fn native_text(&self) -> String {
-        let digits = self.sha1_twice.iter().map(|byte| format!("{byte:02X}"));
-        format!("*{}", digits.collect::<String>())
+        format!("*{}", hex::encode_upper(self.sha1_twice))
     }
 
     /// Parses such a hash. The result can only verify `mysql_native_password`.
     pub fn of_native_text(text: &str) -> Option<Verifier> {
-        let digits = text.strip_prefix('*').filter(|digits| digits.len() == 40)?;
         let mut sha1_twice = [0; 20];
-        for (at, byte) in sha1_twice.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(digits.get(2 * at..2 * at + 2)?, 16).ok()?;
-        }
+        hex::decode_to_slice(text.strip_prefix('*')?, &mut sha1_twice).ok()?;
         Some(Verifier {
             sha256_twice: [0; 32],
             sha1_twice,

@@ -2,8 +2,8 @@
 //! own text, so that each stored format has one decoder. Debezium's follow its defaults, with
 //! `decimal.handling.mode=string` because a line need not have a schema to carry the scale.
 
+use jiff::civil::Date;
 use num_bigint::BigInt;
-use time::{Date, Month};
 
 use super::{Written, geometry, selected, set_members};
 use crate::Format;
@@ -167,9 +167,8 @@ fn since_1970(out: &mut Vec<u8>, from: usize, unit_us: i64) {
 
 /// Returns the start of a month in seconds since 1970.
 fn start_of_month(year: i64, month: i64) -> Option<i64> {
-    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
-    let date = Date::from_calendar_date(year.try_into().ok()?, month, 1).ok()?;
-    Some(date.midnight().as_utc().unix_timestamp())
+    let first = Date::new(year.try_into().ok()?, month.try_into().ok()?, 1).ok()?;
+    Some(first.duration_since(Date::constant(1970, 1, 1)).as_secs())
 }
 
 /// Removes a date or time from the end of `out`, and returns its components and its fraction in

@@ -1,7 +1,9 @@
 //! Decodes dates and times, and formats them as a MySQL server in UTC does.
 
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use kingbus_base::reader::Reader;
-use time::UtcDateTime;
 
 use crate::text::put_digits;
 
@@ -19,22 +21,22 @@ pub struct DateTimeParts {
 }
 
 impl DateTimeParts {
-    /// Converts seconds since 1970; 0 is the zero date. Times after the year 9999 become its last
-    /// second.
+    /// Converts seconds since 1970; 0 is the zero date. Times after 30 December 9999 become the last
+    /// second of that year.
     pub fn of_unix(seconds: u64, micros: u64) -> DateTimeParts {
         if seconds == 0 && micros == 0 {
             return DateTimeParts::default();
         }
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
-        let at = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
-        let ((year, month, day), (hour, minute, second)) = (at.to_calendar_date(), at.as_hms());
+        let at =
+            Timestamp::from_second(seconds).map_or(DateTime::MAX, |at| Offset::UTC.to_datetime(at));
         DateTimeParts {
-            year: year.unsigned_abs().into(),
-            month: u8::from(month).into(),
-            day: day.into(),
-            hour: hour.into(),
-            minute: minute.into(),
-            second: second.into(),
+            year: at.year().unsigned_abs().into(),
+            month: at.month().unsigned_abs().into(),
+            day: at.day().unsigned_abs().into(),
+            hour: at.hour().unsigned_abs().into(),
+            minute: at.minute().unsigned_abs().into(),
+            second: at.second().unsigned_abs().into(),
             micros,
         }
     }

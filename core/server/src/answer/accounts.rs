@@ -213,8 +213,7 @@ impl SessionState {
         if !wants_hex && hash.text.bytes().all(is_plain) {
             return format!("'{}'", hash.text);
         }
-        let digits = hash.text.bytes().map(|byte| format!("{byte:02X}"));
-        format!("0x{}", digits.collect::<String>())
+        format!("0x{}", hex::encode_upper(&hash.text))
     }
 
     /// Checks that the client may see this account: its own, or any if it is an admin.
