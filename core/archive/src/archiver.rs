@@ -4,12 +4,13 @@
 //! leader resumes where the last one stopped. The position of the consumer `archive` in the Raft log
 //! pins everything that is not archived yet.
 
+use kingbus_base::backoff::Backoff;
+
 use super::{Contents, LogState, ObjectName, Round};
 
 /// Delay after a failed round. It doubles up to the limit while an upload keeps failing, since each
 /// attempt transfers the file again.
-const RETRY_MS_MIN: u64 = 2_000;
-const RETRY_MS_MAX: u64 = 60_000;
+const RETRY: Backoff = Backoff::new(2_000, 60_000);
 
 /// Delay after the storage refuses a delete, as it does under an object lock.
 const DELETE_RETRY_MS: u64 = 3_600_000;
@@ -120,8 +121,7 @@ impl Archiver {
 
     /// Returns the delay after a failed round.
     pub fn retry_ms(&self) -> u64 {
-        let factor = 2_u64.saturating_pow(self.attempts.saturating_sub(1));
-        RETRY_MS_MIN.saturating_mul(factor).min(RETRY_MS_MAX)
+        RETRY.delay_ms(self.attempts)
     }
 
     /// Returns the objects to delete now. Delete them in order, and stop at the first failure.

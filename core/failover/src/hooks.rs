@@ -1,6 +1,7 @@
 //! Runs the operator's hooks as steps of an operation: one at a time, and again until they succeed.
 
 use kingbus_api::failover::HookStatus;
+use kingbus_base::backoff::Backoff;
 use kingbus_base::types::Tick;
 use kingbus_log::state::failover_state::Server;
 use serde::Serialize;
@@ -8,9 +9,7 @@ use serde::Serialize;
 /// A hook command is killed, and a webhook request is abandoned, after this time.
 pub const HOOK_TIMEOUT_MS: u64 = 30_000;
 
-/// The delay before a retry doubles from the first value to the second.
-const RETRY_MS_MIN: u64 = 1_000;
-const RETRY_MS_MAX: u64 = 10_000;
+const RETRY: Backoff = Backoff::new(1_000, 10_000);
 
 /// One event for the operator's hooks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -70,7 +69,7 @@ impl HookRuns {
     }
 
     pub(crate) fn is_due(&self, now: Tick) -> bool {
-        let delay_ms = (RETRY_MS_MIN << self.failures.saturating_sub(1).min(8)).min(RETRY_MS_MAX);
+        let delay_ms = RETRY.delay_ms(self.failures);
         match &self.result {
             _ if self.running.is_some() => false,
             None => true,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_base::backoff::Backoff;
 use kingbus_base::types::{NodeId, StreamId};
 use kingbus_log::members::configured;
 
@@ -15,8 +16,7 @@ const PAUSE_MS: u64 = 1_000;
 
 /// The delay before a stream is offered again doubles between these limits. Leadership may have
 /// stayed or come back for a reason, such as the distance to the source.
-const BACKOFF_MS_MIN: u64 = 10_000;
-const BACKOFF_MS_MAX: u64 = 3_600_000;
+const BACKOFF: Backoff = Backoff::new(10_000, 3_600_000);
 
 #[derive(Debug, Default)]
 pub(crate) struct Balancer {
@@ -33,7 +33,7 @@ impl Balancer {
             return None;
         }
         self.backoff
-            .retain(|_, (due_ms, _)| now_ms < *due_ms + BACKOFF_MS_MAX);
+            .retain(|_, (due_ms, _)| now_ms < *due_ms + BACKOFF.ms_max());
         let counts = view.leader_counts();
         let count = |node| counts.get(&node).copied().unwrap_or(0);
         let can_take = |id, node| {
@@ -55,7 +55,7 @@ impl Balancer {
         });
         let (id, to) = offers.min_by_key(|(id, to)| (count(configured(*to)), due_ms(*id)))?;
         let (due_ms, delay_ms) = self.backoff.entry(id).or_default();
-        *delay_ms = (2 * *delay_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+        *delay_ms = BACKOFF.next_ms(*delay_ms);
         (*due_ms, self.offered_ms) = (now_ms + *delay_ms, now_ms);
         Some((id, to))
     }

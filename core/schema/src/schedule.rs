@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kingbus_api::schema::SchemaReport;
 use kingbus_api::states::{DiskState, SourceState};
 use kingbus_api::status::Status;
+use kingbus_base::backoff::Backoff;
 use kingbus_base::version::Version;
 
 use super::{Access, History, Scope, SnapshotError, SourceTraits, is_system_database};
@@ -14,10 +15,9 @@ use super::{Access, History, Scope, SnapshotError, SourceTraits, is_system_datab
 const READ_BURST_MAX: u64 = 10;
 const READ_INTERVAL_MS: u64 = 10_000;
 
-/// The first delay after a failure, and between checks for new privileges. It doubles each time.
-const DELAY_MS_MIN: u64 = 500;
-const FAILURE_DELAY_MS_MAX: u64 = 300_000;
-const CHECK_DELAY_MS_MAX: u64 = 10_000;
+/// The delays after a failure, and between checks for new privileges.
+const FAILURE_BACKOFF: Backoff = Backoff::new(500, 300_000);
+const CHECK_BACKOFF: Backoff = Backoff::new(500, 10_000);
 
 /// How long a stream waits for a definition.
 const WAIT_MS_MAX: u64 = 5_000;
@@ -127,7 +127,7 @@ impl Schedule {
     }
 
     pub fn finished(&mut self, now_ms: u64, outcome: Outcome) {
-        let mut delay_ms_max = CHECK_DELAY_MS_MAX;
+        let mut backoff = CHECK_BACKOFF;
         match outcome {
             Outcome::Unchanged => {}
             Outcome::Stored(access) => {
@@ -144,14 +144,14 @@ impl Schedule {
                     | SnapshotError::Malformed
                     | SnapshotError::Server(..)
                     | SnapshotError::Unavailable(_) => {
-                        delay_ms_max = FAILURE_DELAY_MS_MAX;
+                        backoff = FAILURE_BACKOFF;
                         None
                     }
                 };
                 self.error = Some(error);
             }
         }
-        self.delay_ms = (2 * self.delay_ms).clamp(DELAY_MS_MIN, delay_ms_max);
+        self.delay_ms = backoff.next_ms(self.delay_ms);
         self.retry_ms = now_ms + self.delay_ms;
     }
 

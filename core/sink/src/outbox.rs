@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kingbus_base::backoff::Backoff;
 use serde_json::json;
 
 use crate::records::{Record, Route};
@@ -9,8 +10,7 @@ use crate::records::{Record, Route};
 /// No more records are taken from the stream at this size.
 const BYTES_MAX: usize = 512 << 10;
 
-const BACKOFF_MS_MIN: u64 = 250;
-const BACKOFF_MS_MAX: u64 = 15_000;
+const BACKOFF: Backoff = Backoff::new(250, 15_000);
 const RETRY_AFTER_MS_MAX: u64 = 3_600_000;
 
 /// A dead letter includes a value up to this length.
@@ -130,7 +130,7 @@ impl Outbox {
                 text,
                 retry_after_ms,
             } => {
-                self.backoff_ms = (2 * self.backoff_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+                self.backoff_ms = BACKOFF.next_ms(self.backoff_ms);
                 Next::Retry {
                     error: text,
                     after_ms: retry_after_ms.clamp(self.backoff_ms, RETRY_AFTER_MS_MAX),

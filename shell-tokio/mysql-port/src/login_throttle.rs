@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kingbus_base::backoff::Backoff;
 use kingbus_platform::metrics::counters::REFUSED;
 use tokio::time::Instant;
 use tracing::warn;
@@ -15,12 +16,9 @@ use super::pending_logins::Origin;
 /// Number of failed logins per address that are answered without a delay.
 const AT_ONCE_MAX: u32 = 5;
 
-/// The first delay. Each further one doubles.
-const DELAY_MIN: Duration = Duration::from_millis(100);
-
-/// The maximum delay. Replicas configured as in docs/guides/replicas.md time out after two seconds, and
+/// Replicas configured as in docs/guides/replicas.md time out after two seconds, and
 /// must still get the error to show to their operator.
-const DELAY_MAX: Duration = Duration::from_millis(1500);
+const BACKOFF: Backoff = Backoff::new(100, 1_500);
 
 /// An address's failure count is reset after this long without a failure.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
@@ -157,9 +155,7 @@ impl AddressHistory {
     fn delay(&self) -> Duration {
         match self.denied.saturating_sub(AT_ONCE_MAX) {
             0 => Duration::ZERO,
-            more => DELAY_MIN
-                .saturating_mul(2_u32.saturating_pow(more - 1))
-                .min(DELAY_MAX),
+            more => Duration::from_millis(BACKOFF.delay_ms(more)),
         }
     }
 }
@@ -167,6 +163,9 @@ impl AddressHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const DELAY_MIN: Duration = Duration::from_millis(100);
+    const DELAY_MAX: Duration = Duration::from_millis(1500);
 
     fn address(at: usize) -> SocketAddr {
         SocketAddr::from(([10, 0, (at >> 8) as u8, at as u8], 1))

@@ -5,6 +5,7 @@
 //! ```
 
 use kingbus_api::facts::{SourceFacts, SourceVariables};
+use kingbus_base::backoff::Backoff;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Epoch, Tick};
 use kingbus_base::version::Version;
@@ -226,7 +227,7 @@ impl IngestHandler<'_> {
         // Clamp the delay: the source may come back at any time, however long the backoff inside a
         // transaction had become.
         let pause = self.ingest.retry_ms.clamp(shortest, longest);
-        self.ingest.retry_ms = (pause * 2).min(longest);
+        self.ingest.retry_ms = Backoff::new(shortest, longest).next_ms(pause);
         self.disconnect(State::Waiting(self.node.now.after_ms(pause)));
         if let Some(mismatch) = failure.mismatch {
             self.handle_mismatch(mismatch);

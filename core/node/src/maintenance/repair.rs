@@ -4,6 +4,7 @@
 //! recheck ── ask each member, then the archive, until no body is missing ── seal the segment ── patch
 //! ```
 
+use kingbus_base::backoff::Backoff;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId, Tick};
 use kingbus_base::version::Version;
@@ -20,9 +21,9 @@ use crate::peers::control_message::ControlMessage;
 const PAUSE_MS: u64 = 50;
 
 /// Timeout for a member's response, and the delay before the next attempt. Both double with each
-/// attempt, up to `DOUBLINGS_MAX` times.
+/// attempt.
 const REPAIR_TIMEOUT_MS: u64 = 1_000;
-const DOUBLINGS_MAX: u32 = 4;
+const BACKOFF: Backoff = Backoff::new(REPAIR_TIMEOUT_MS, 16_000);
 
 /// Timeout for the archive, which has to read a file from its start.
 const ARCHIVE_MS: u64 = 600_000;
@@ -46,7 +47,7 @@ pub(super) struct Repair {
 
 impl TrackedRange {
     fn timeout_ms(&self) -> u64 {
-        REPAIR_TIMEOUT_MS << self.tries.min(DOUBLINGS_MAX)
+        BACKOFF.delay_ms(self.tries.saturating_add(1))
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::SearchKey;
+use kingbus_base::backoff::Backoff;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
 use kingbus_node::io::Event;
@@ -27,8 +28,8 @@ const WRITE_ENTRIES: usize = 1 << 19;
 
 const FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const REBUILD_BACKOFF: Backoff = Backoff::new(1_000, 300_000);
 
 struct Indexer {
     index: RowIndex,
@@ -124,7 +125,7 @@ impl Indexer {
     }
 
     async fn retry(&self) {
-        let mut rebuild_pause = RETRY_PAUSE_MIN;
+        let mut delay_ms = 0;
         loop {
             let Err(failure) = self.build().await;
             let (Failure::Store(text) | Failure::Binlog(Refusal { text, .. })) = &failure;
@@ -136,10 +137,10 @@ impl Indexer {
                 warn!("rebuilding the row index: {text}");
                 // Opening it again reports any problem.
                 let _ = std::fs::remove_dir_all(&self.directory);
-                sleep(rebuild_pause).await;
-                rebuild_pause = RETRY_PAUSE_MAX.min(2 * rebuild_pause);
+                delay_ms = REBUILD_BACKOFF.next_ms(delay_ms);
+                sleep(Duration::from_millis(delay_ms)).await;
             } else {
-                sleep(RETRY_PAUSE_MIN).await;
+                sleep(RETRY_PAUSE).await;
             }
         }
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kingbus_base::backoff::Backoff;
 use kingbus_base::types::NodeId;
 use kingbus_node::envelope::{Body, Frame};
 use kingbus_node::links::IDLE_MS_MAX;
@@ -23,9 +24,7 @@ use super::meters::{Gauge, Meters};
 use super::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, State, WRITE_TIMEOUT};
 use crate::disk::{Reader, Stored};
 
-/// Minimum and maximum reconnect delay.
-const RETRY_MIN: Duration = Duration::from_millis(50);
-const RETRY_MAX: Duration = Duration::from_secs(1);
+const RECONNECT: Backoff = Backoff::new(50, 1_000);
 
 /// Maximum number of frames per write.
 const FRAMES_MAX: usize = 32;
@@ -60,7 +59,7 @@ pub(super) fn why(error: &io::Error) -> String {
 impl Link {
     /// Connects and sends, reconnecting until the frame queue is closed.
     pub(super) async fn run(self, mut frames: mpsc::Receiver<Queued>) {
-        let mut pause = RETRY_MIN;
+        let mut delay_ms = 0;
         let mut told = None;
         loop {
             match self.connect().await {
@@ -70,7 +69,8 @@ impl Link {
                         Stream::Plain(_) | Stream::Gone => "without TLS (kingbus 0.1)",
                     };
                     info!("connected to node {} at {} {how}", self.peer, self.address);
-                    (pause, told) = (RETRY_MIN, None);
+                    delay_ms = 0;
+                    told = None;
                     self.state.connected.store(true, Ordering::Relaxed);
                     self.reachable.notify_waiters();
                     let ended = self.send(stream, &mut frames).await;
@@ -95,8 +95,8 @@ impl Link {
             if !self.empty(&mut frames) {
                 return;
             }
-            let _ = timeout(pause, self.reachable.notified()).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            delay_ms = RECONNECT.next_ms(delay_ms);
+            let _ = timeout(Duration::from_millis(delay_ms), self.reachable.notified()).await;
         }
     }
 
