@@ -6,3 +6,4 @@ pub mod metrics;
 pub mod os;
 pub mod secret;
 pub mod tls;
+pub mod webhook;

@@ -5,20 +5,19 @@ use std::time::{Duration, UNIX_EPOCH};
 use hmac::{Hmac, Mac};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::types::Index;
-use kingbus_platform::os::{self, http_error};
+use kingbus_platform::os;
 use kingbus_platform::secret::hex;
+use kingbus_platform::webhook::{Options, WebhookClient};
 use kingbus_sink::{Failure, Record};
-use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
-use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, Identity, Url};
+use reqwest::header::RETRY_AFTER;
+use reqwest::{Certificate, Identity, Url};
 use sha2::Sha256;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Webhook {
-    client: Client,
-    url: Url,
+    client: WebhookClient,
     sink: String,
     signer: Hmac<Sha256>,
     epoch: Index,
@@ -42,33 +41,28 @@ impl Webhook {
             .secret
             .as_ref()
             .ok_or("secret: must not be empty")?;
-        let mut builder = Client::builder()
-            .redirect(Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(TIMEOUT)
-            .user_agent(concat!("kingbus/", env!("CARGO_PKG_VERSION")));
+        let mut options = Options {
+            timeout: TIMEOUT,
+            connect_timeout: Some(CONNECT_TIMEOUT),
+            follows_redirects: false,
+            ca: None,
+            identity: None,
+        };
         if let Some(pem) = &settings.ssl_ca {
             let all = Certificate::from_pem_bundle(pem.as_bytes())
                 .ok()
                 .filter(|all| !all.is_empty());
-            builder =
-                builder.tls_certs_only(all.ok_or("ssl_ca: has no certificate in PEM format")?);
-        } else if url.scheme() == "http" {
-            // Plain HTTP has to work on a host that has no CA certificates.
-            builder = builder.tls_certs_only([]);
+            options.ca = Some(all.ok_or("ssl_ca: has no certificate in PEM format")?);
         }
         if let Some((certificate, key)) = settings.ssl_cert.as_ref().zip(settings.ssl_key.as_ref())
         {
             let identity = Identity::from_pem(format!("{certificate}\n{key}").as_bytes());
-            builder = builder
-                .identity(identity.map_err(|_| "ssl_cert: it or its key is not in PEM format")?);
+            options.identity =
+                Some(identity.map_err(|_| "ssl_cert: it or its key is not in PEM format")?);
         }
-        let client = os::blocking(|| builder.build())
-            .await
-            .ok_or("the node is shutting down")?;
+        let client = WebhookClient::new(url, options).await;
         Ok(Webhook {
-            client: client.map_err(|error| http_error::describe(&error))?,
-            url,
+            client: client.map_err(|error| error.to_string())?,
             sink: sink.to_owned(),
             signer: Hmac::new_from_slice(secret.as_bytes()).expect("a key can have any length"),
             epoch,
@@ -76,9 +70,8 @@ impl Webhook {
         })
     }
 
-    /// The rest of the URL often contains a token.
     pub(super) fn origin(&self) -> String {
-        self.url.origin().ascii_serialization()
+        self.client.origin()
     }
 
     pub(super) async fn send(&mut self, records: &[Record]) -> Result<(), Failure> {
@@ -95,27 +88,18 @@ impl Webhook {
             .chain_update(&body)
             .finalize();
         self.requests += 1;
-        let request = self
-            .client
-            .post(self.url.clone())
-            .header(CONTENT_TYPE, "application/x-ndjson")
-            .header("kingbus-sink", &self.sink)
-            .header(
-                "kingbus-sequence",
-                format!("{:020}.{:020}", self.epoch.0, self.requests),
-            )
-            .header(
-                "kingbus-signature",
-                format!("t={now},v1={}", hex(&signature.into_bytes())),
-            );
-        let response = request.body(body).send().await;
-        let response = response.map_err(|error| {
-            Failure::transient(format!(
-                "{}: {}",
-                self.origin(),
-                http_error::describe(&error.without_url())
-            ))
-        })?;
+        let sequence = format!("{:020}.{:020}", self.epoch.0, self.requests);
+        let signature = format!("t={now},v1={}", hex(&signature.into_bytes()));
+        let headers = [
+            ("content-type", "application/x-ndjson"),
+            ("kingbus-sink", &self.sink),
+            ("kingbus-sequence", &sequence),
+            ("kingbus-signature", &signature),
+            ("user-agent", concat!("kingbus/", env!("CARGO_PKG_VERSION"))),
+        ];
+        let response = self.client.post(&headers, body).await;
+        let response =
+            response.map_err(|error| Failure::transient(format!("{}: {error}", self.origin())))?;
         let wait_s = response
             .headers()
             .get(RETRY_AFTER)

@@ -2,18 +2,14 @@
 
 use std::time::Duration;
 
-use kingbus_platform::os::{self, http_error};
-use reqwest::header::CONTENT_TYPE;
-use reqwest::redirect::Policy;
-use reqwest::{Client, ClientBuilder, Url};
+use kingbus_platform::webhook::{Options, WebhookClient};
+use reqwest::{Certificate, Url};
 use serde_json::Value;
-
-const REDIRECTS_MAX: usize = 5;
 
 /// Posts `body` to `url`. An HTTPS server is verified against the system's CA certificates. Any
 /// status but 2xx is an error.
 pub(crate) async fn post(url: &str, body: &Value, timeout: Duration) -> Result<(), String> {
-    let posted = send(move || Client::builder().timeout(timeout), url, body).await;
+    let posted = send(url, body, timeout, None).await;
     // The rest of the URL often contains a token.
     let host = Url::parse(url)
         .ok()
@@ -22,57 +18,40 @@ pub(crate) async fn post(url: &str, body: &Value, timeout: Duration) -> Result<(
 }
 
 async fn send(
-    builder: impl Fn() -> ClientBuilder + Send + 'static,
     url: &str,
     body: &Value,
+    timeout: Duration,
+    ca: Option<Vec<Certificate>>,
 ) -> Result<(), String> {
-    let is_https = url.starts_with("https://");
-    let builder = move || {
-        builder()
-            .referer(false)
-            .https_only(is_https)
-            .redirect(redirects())
+    let url = Url::parse(url).map_err(|error| error.to_string())?;
+    let options = Options {
+        timeout,
+        connect_timeout: None,
+        follows_redirects: true,
+        ca,
+        identity: None,
     };
-    // Building the client reads the system's CA certificates. Plain HTTP has to work on a host that has none.
-    let client = os::blocking(move || match builder().build() {
-        Err(_) if !is_https => builder().tls_certs_only([]).build(),
-        built => built,
-    });
-    let client = client.await;
-    let client = client.ok_or("the webhook request failed")?;
-    let client = client.map_err(|error| http_error::describe(&error))?;
-    let request = client.post(url).header(CONTENT_TYPE, "application/json");
-    let response = request.body(body.to_string()).send().await;
-    let response = response.map_err(|error| http_error::describe(&error))?;
+    let request = async {
+        let client = WebhookClient::new(url, options).await?;
+        let headers = [("content-type", "application/json")];
+        client.post(&headers, body.to_string().into()).await
+    };
+    let response = request.await.map_err(|error| error.to_string())?;
     match response.status().as_u16() {
         200..300 => Ok(()),
         status => Err(format!("HTTP status {status}")),
     }
 }
 
-/// Follows the two redirects that repeat the POST. Any other leads to a page that knows nothing of the event.
-fn redirects() -> Policy {
-    Policy::custom(|attempt| {
-        match matches!(attempt.status().as_u16(), 307 | 308)
-            && attempt.previous().len() <= REDIRECTS_MAX
-        {
-            true => attempt.follow(),
-            false => attempt.stop(),
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use axum::http::StatusCode;
     use axum::{Json, Router, routing};
-    use kingbus_admin::server::auth::AccessPolicy;
-    use kingbus_admin::server::connections::Connections;
     use kingbus_platform::secret::Secret;
-    use kingbus_platform::tls;
-    use reqwest::Certificate;
+    use kingbus_platform::{os, tls};
     use serde_json::json;
-    use tokio::net::TcpListener;
+    use tokio::io::copy_bidirectional;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -104,16 +83,30 @@ mod tests {
             )
             .route("/login", routing::get(async || "Please log in"))
             .route("/hang", routing::post(std::future::pending::<()>));
-        let (_, policy) = tokio::sync::watch::channel(AccessPolicy::open(tls).into());
-        tokio::spawn(Connections::new(policy).serve(listener, routes));
+        let backend = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let backend_address = backend.local_addr().expect("an address");
+        tokio::spawn(axum::serve(backend, routes).into_future());
+        // A proxy that terminates TLS if the client uses it.
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                let tls = tls.clone();
+                tokio::spawn(async move {
+                    let mut backend = TcpStream::connect(backend_address).await?;
+                    if os::first_byte(&mut client).await? == tls::HANDSHAKE {
+                        copy_bidirectional(&mut tls.accept(client).await?, &mut backend).await
+                    } else {
+                        copy_bidirectional(&mut client, &mut backend).await
+                    }
+                });
+            }
+        });
         (address, Certificate::from_pem(pem.as_bytes()).expect("PEM"))
     }
 
-    /// Posts an event, trusting `ca` in addition to the system's CAs.
+    /// Posts an event, trusting `ca`.
     async fn posted(url: &str, event: &str, ca: &Certificate) -> Result<(), String> {
-        let ca = ca.clone();
-        let builder = move || Client::builder().no_proxy().tls_certs_merge([ca.clone()]);
-        send(builder, url, &json!({ "event": event })).await
+        let body = json!({ "event": event });
+        send(url, &body, Duration::from_secs(120), Some(vec![ca.clone()])).await
     }
 
     #[tokio::test]
@@ -158,12 +151,8 @@ mod tests {
     #[tokio::test]
     async fn unanswered_request_times_out() {
         let (address, _) = server("127.0.0.1").await;
-        let builder = || {
-            Client::builder()
-                .no_proxy()
-                .timeout(Duration::from_millis(100))
-        };
-        let ended = send(builder, &format!("http://{address}/hang"), &json!({})).await;
+        let url = format!("http://{address}/hang");
+        let ended = send(&url, &json!({}), Duration::from_millis(100), None).await;
         assert_eq!(ended, Err("operation timed out".to_owned()));
     }
 }
