@@ -13,7 +13,6 @@ use kingbus_platform::metrics::counters::{ARCHIVE_READ_BYTES, ARCHIVE_READERS};
 use kingbus_platform::metrics::gauge::CountGuard;
 use kingbus_platform::os;
 use kingbus_platform::secret::archive_key::sealed_len;
-use kingbus_platform::secret::hex;
 use kingbus_schema::History;
 use object_store::{Error, GetOptions, GetResultPayload, ObjectStoreExt};
 use sha2::{Digest, Sha256};
@@ -222,7 +221,7 @@ impl ObjectReader {
         }
         if let Some(digest) = self.digest.take() {
             let table = (!self.is_encrypted).then(|| self.table.encode());
-            if hex(&digest.finalize()) != self.expected.1
+            if hex::encode(digest.finalize()) != self.expected.1
                 || self.packed != table.unwrap_or_default()
             {
                 return Err(self.corrupt());

@@ -10,7 +10,7 @@ use std::time::Duration;
 use std::{env, io};
 
 use kingbus_store::node::handle::NodeHandle;
-use rustix::time::{ClockId, clock_gettime};
+use sd_notify::NotifyState;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -37,31 +37,26 @@ impl ServiceManager {
                 name.display()
             );
         });
-        let number = |name| env::var(name).ok()?.parse::<u64>().ok();
-        let is_meant = number("WATCHDOG_PID").is_none_or(|id| id == u64::from(std::process::id()));
         ServiceManager {
             socket: socket.ok(),
-            watchdog_timeout: number("WATCHDOG_USEC")
-                .filter(|_| is_meant)
-                .map(Duration::from_micros),
+            watchdog_timeout: sd_notify::watchdog_enabled(),
         }
     }
 
     /// Reports that the node is listening, or has finished [`reloading`](Self::reloading).
     pub fn ready(&self) {
-        self.tell("READY=1");
+        self.tell(&[NotifyState::Ready]);
     }
 
     /// Reports that the configuration is being reloaded.
     pub fn reloading(&self) {
-        let now = clock_gettime(ClockId::Monotonic);
-        let now_us = now.tv_sec * 1_000_000 + now.tv_nsec / 1000;
-        self.tell(&format!("RELOADING=1\nMONOTONIC_USEC={now_us}"));
+        let now = NotifyState::monotonic_usec_now().expect("there is a monotonic clock");
+        self.tell(&[NotifyState::Reloading, now]);
     }
 
     /// Reports that the node is stopping.
     pub fn stopping(&self) {
-        self.tell("STOPPING=1");
+        self.tell(&[NotifyState::Stopping]);
     }
 
     /// Pings the watchdog while the log is being opened, and then for as long as the node responds.
@@ -75,7 +70,7 @@ impl ServiceManager {
                 None => true,
             };
             if lives {
-                self.tell("WATCHDOG=1");
+                self.tell(&[NotifyState::Watchdog]);
             } else {
                 warn!("the node is not responding; skipping the watchdog notification");
             }
@@ -83,10 +78,13 @@ impl ServiceManager {
         }
     }
 
-    fn tell(&self, state: &str) {
+    /// Unlike `sd_notify::notify`, this supports abstract sockets and has a timeout.
+    fn tell(&self, states: &[NotifyState<'_>]) {
         let Some(address) = &self.socket else {
             return;
         };
+        let lines: Vec<String> = states.iter().map(ToString::to_string).collect();
+        let state = lines.join("\n");
         let send = || {
             let socket = UnixDatagram::unbound()?;
             socket.set_write_timeout(Some(SEND_TIMEOUT))?;

@@ -6,7 +6,6 @@ use hmac::{Hmac, Mac};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::types::Index;
 use kingbus_platform::os;
-use kingbus_platform::secret::hex;
 use kingbus_platform::webhook::{Options, WebhookClient};
 use kingbus_sink::{Failure, Record};
 use reqwest::header::RETRY_AFTER;
@@ -89,7 +88,7 @@ impl Webhook {
             .finalize();
         self.requests += 1;
         let sequence = format!("{:020}.{:020}", self.epoch.0, self.requests);
-        let signature = format!("t={now},v1={}", hex(&signature.into_bytes()));
+        let signature = format!("t={now},v1={}", hex::encode(signature.into_bytes()));
         let headers = [
             ("content-type", "application/x-ndjson"),
             ("kingbus-sink", &self.sink),

@@ -8,7 +8,6 @@ use kingbus_archive_storage::{ArchiveError, Bucket, Download};
 use kingbus_mysql_port::local_dump::{LocalDumps, LocalFile};
 use kingbus_platform::metrics::counters::ARCHIVED_BYTES;
 use kingbus_platform::os::{self, timestamp};
-use kingbus_platform::secret::hex;
 use object_store::PutMode;
 use sha2::{Digest, Sha256};
 use tracing::info;
@@ -40,7 +39,7 @@ impl Summary {
     }
 
     pub(super) fn sha256(&self) -> String {
-        hex(&self.digest.clone().finalize())
+        hex::encode(self.digest.clone().finalize())
     }
 
     /// Completes a manifest.
@@ -212,7 +211,7 @@ impl PartUpload {
             self.upload.abort().await;
             return Err(files.failed(file, text));
         }
-        self.part.sha256 = hex(&self.digest.finalize());
+        self.part.sha256 = hex::encode(self.digest.finalize());
         let download = Download::of_part(files.bucket, file, self.kind, &self.part)?;
         self.part.object_bytes = files.read_back(download).await?;
         Ok(self.part)

@@ -35,8 +35,7 @@ impl Config {
 pub fn generate(file: &Path) -> io::Result<()> {
     let file = std::path::absolute(file)?;
     let directory = file.parent().ok_or(ErrorKind::IsADirectory)?;
-    let bytes: [u8; 32] = os::random();
-    let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let text = hex::encode(os::random::<[u8; 32]>());
     let new = file.with_added_extension(format!("{}.new", std::process::id()));
     // Remove a leftover from an earlier process with the same PID.
     let _ = fs::remove_file(&new);

@@ -11,7 +11,6 @@ use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use zeroize::Zeroizing;
 
-use super::hex;
 use crate::os;
 use crate::secret::mac;
 
@@ -46,19 +45,14 @@ impl Key {
     }
 
     fn parse(line: &str) -> Option<Key> {
-        let (mut key, mut digits) = (
-            Key(Zeroizing::default()),
-            line.chars().map(|digit| digit.to_digit(16)),
-        );
-        for byte in key.0.iter_mut() {
-            *byte = (digits.next()?? << 4 | digits.next()??) as u8;
-        }
-        digits.next().is_none().then_some(key)
+        let mut key = Key(Zeroizing::default());
+        hex::decode_to_slice(line, &mut *key.0).ok()?;
+        Some(key)
     }
 
     /// Returns a fingerprint that identifies the key without revealing it.
     pub fn fingerprint(&self) -> String {
-        hex(&mac(&*self.0, &[b"kingbus archive key"])[..8])
+        hex::encode(&mac(&*self.0, &[b"kingbus archive key"])[..8])
     }
 
     pub fn seal(&self, place: (&str, usize), msg: &[u8]) -> Vec<u8> {

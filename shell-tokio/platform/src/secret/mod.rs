@@ -139,7 +139,7 @@ impl Keys {
         let values = values.iter().map(String::as_bytes);
         let parts: Vec<&[u8]> = [&lengths[..]].into_iter().chain(values).collect();
         self.each()
-            .map(|keys| hex(&mac(&keys.seal, &parts)))
+            .map(|keys| hex::encode(mac(&keys.seal, &parts)))
             .collect()
     }
 
@@ -262,7 +262,7 @@ fn keyed(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
 
 /// Formats bytes as lowercase hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 #[cfg(test)]

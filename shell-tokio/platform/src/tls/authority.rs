@@ -92,10 +92,7 @@ impl Authority {
     /// Returns a short tag that distinguishes this CA from those of other secrets.
     pub fn mark(&self) -> String {
         let digest = Sha256::digest(&self.key.public);
-        digest[..4]
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect()
+        hex::encode(&digest[..4])
     }
 
     /// Whether a certificate is a kingbus cluster CA, judged by its name and expiry date. Any

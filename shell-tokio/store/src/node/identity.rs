@@ -10,7 +10,7 @@ use kingbus_base::types::StreamId;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_platform::config::{Cluster, Config, token};
 use kingbus_platform::os;
-use kingbus_platform::secret::{Secret, hex, mac};
+use kingbus_platform::secret::{Secret, mac};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -174,7 +174,7 @@ fn standalone_secrets(
             )
         }
         (None, None) => {
-            let secret = hex(&os::random::<[u8; 32]>());
+            let secret = hex::encode(os::random::<[u8; 32]>());
             inside.keep(&secret)?;
             warn!(
                 "a copy of the data directory can decrypt the source's password. Move {} elsewhere, and \

@@ -16,7 +16,6 @@ use kingbus_cdc_runtime::sinks;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange};
 use kingbus_platform::os;
-use kingbus_platform::secret::hex;
 use kingbus_sink::{Config, check_name, merge};
 
 use super::change_range;
@@ -79,7 +78,7 @@ pub(crate) async fn add(port: Port, body: JsonBody<NewSink>) -> Result<Json<Sink
     let generated = generates.then(|| {
         settings
             .secret
-            .insert(hex(&os::random::<[u8; 32]>()))
+            .insert(hex::encode(os::random::<[u8; 32]>()))
             .clone()
     });
     let (definition, config) = sinks::define(&name, settings, &port.keys).await?;
