@@ -4,16 +4,19 @@
 //! Lines that do not fit in its queue are dropped and counted. A line that keeps repeating is
 //! summarized once a minute with a count.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 use kingbus_base::text::printable;
 use kingbus_platform::config::Log;
 use kingbus_platform::os::timestamp;
+use tracing::{Level, error};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -55,7 +58,7 @@ pub fn start(log: &Log) {
     let json = log.json;
     let writes = move || write(&jobs, io::stderr(), json, AGAIN_AFTER);
     let thread = std::thread::Builder::new().name("log".to_owned());
-    thread.spawn(writes).expect("a process may have a thread");
+    let writer = thread.spawn(writes).expect("a process may have a thread");
     let (filter, handle) = reload::Layer::new(filter(log));
     let _ = FILTER.set(handle);
     let lines = tracing_subscriber::fmt::layer()
@@ -74,6 +77,27 @@ pub fn start(log: &Log) {
         .with(filter)
         .with(lines)
         .try_init();
+    log_panics(writer.thread().id());
+}
+
+/// Sends panics to the server log, in its format and with the span of the task.
+fn log_panics(writer: ThreadId) {
+    let default_hook = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        let thread = std::thread::current();
+        let name = thread.name().unwrap_or("unnamed");
+        if thread.id() == writer || !tracing::enabled!(Level::ERROR) {
+            return default_hook(panic);
+        }
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            error!("thread '{name}' {panic}\n{backtrace}");
+        } else {
+            error!("thread '{name}' {panic}");
+        }
+        // The process may be about to exit.
+        flush();
+    }));
 }
 
 /// Changes the log level.
@@ -286,6 +310,28 @@ mod tests {
             lines.len() == 6 && lines[5].ends_with(" a (repeated 3 times)"),
             "{out}"
         );
+    }
+
+    #[test]
+    fn panic_is_one_line_of_the_json_log() {
+        // The log and the hook are global, so they need a process of their own.
+        if std::env::var_os("PANIC_UNDER_TEST").is_some() {
+            start(&Log {
+                json: true,
+                ..Log::default()
+            });
+            panic!("the panic under test");
+        }
+        let output = std::process::Command::new(std::env::current_exe().expect("a path"))
+            .args(["panic_is_one_line_of_the_json_log", "--nocapture"])
+            .env("PANIC_UNDER_TEST", "1")
+            .env_remove(VARIABLE)
+            .output()
+            .expect("it runs");
+        let line: serde_json::Value = serde_json::from_slice(&output.stderr).expect("JSON");
+        let message = line["message"].as_str().expect("a message");
+        assert_eq!(line["level"], "ERROR");
+        assert!(message.contains("panicked at") && message.contains("under test"));
     }
 
     #[test]

@@ -5,5 +5,6 @@ pub mod config;
 pub mod metrics;
 pub mod os;
 pub mod secret;
+pub mod tasks;
 pub mod tls;
 pub mod webhook;
