@@ -42,7 +42,14 @@ pub(super) async fn run(directory: PathBuf) -> turmoil::Result {
         Arc::new(Cache::new(0)),
         answers,
     );
-    let mut peers = Peers::new(own, all.collect(), Arc::default(), reader, Arc::default());
+    let mut peers = Peers::new(
+        own,
+        all.collect(),
+        Arc::default(),
+        reader,
+        Arc::default(),
+        Default::default(),
+    );
     peers.set(&Members::new(members.collect()));
     loop {
         for to in 1..=NODES as u64 {

@@ -150,9 +150,13 @@ impl CopyTask {
             .windows
             .reader(storage.files.clone(), cache.clone(), disk.clone());
         let ports = process.ports.for_stream(reloads.clone(), &identity, &inbox);
+        let tasks = ports.mysql.tasks().clone();
+        let peers = process
+            .switchboard
+            .peers(copy.id.stream, reader.clone(), tasks);
         let open = OpenStream {
             disk: Disk::start_on(&resources.threads, storage, &reader, disk.clone()),
-            network: Network::Shared(process.switchboard.peers(copy.id.stream, reader.clone())),
+            network: Network::Shared(peers),
             ports: ports.clone(),
             inbox: inbox.clone(),
             config,

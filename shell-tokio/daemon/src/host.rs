@@ -15,12 +15,14 @@ use kingbus_platform::config::Config;
 use kingbus_platform::config::stream::{DIRECTORY, StreamCopy, copy_directory};
 use kingbus_platform::os::listen::bind;
 use kingbus_platform::os::{self, open_files};
+use kingbus_platform::tasks::child;
 use kingbus_store::disk::copies;
 use kingbus_store::node::event_log::stream_span;
 use kingbus_store::node::handle::NodeHandle;
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument as _, error, info, warn};
 
 use super::copy::{CopyHandle, CopyTask, Resources, Stop};
@@ -34,11 +36,11 @@ const PAUSE: Duration = Duration::from_millis(50);
 enum Slot {
     Closed,
     Open {
-        task: JoinHandle<Result<(), String>>,
+        task: AbortOnDropHandle<Result<(), String>>,
         stop: Option<oneshot::Sender<Stop>>,
         handle: Arc<OnceLock<CopyHandle>>,
     },
-    Deleting(JoinHandle<Result<(), String>>),
+    Deleting(AbortOnDropHandle<Result<(), String>>),
     Failed(String),
 }
 
@@ -247,6 +249,8 @@ impl HostDriver {
         let mut errors = BTreeMap::new();
         for ((id, number), port) in wanted {
             let listener = self.listeners.entry((id, number)).or_default();
+            // A listener that has panicked is replaced.
+            listener.try_join_next();
             if listener.is_empty() {
                 match bind("the stream's port", &format!("{address}:{number}")).await {
                     Ok(bound) => drop(listener.spawn(port.listen_alone(bound))),
@@ -274,11 +278,13 @@ impl HostDriver {
             Action::Delete(copy) => {
                 let (data, doomed) = (self.config.data.clone(), copy.clone());
                 let task = tokio::task::spawn_blocking(move || copies::delete(&data, &doomed));
-                self.slots.insert(copy, Slot::Deleting(task));
+                self.slots
+                    .insert(copy, Slot::Deleting(AbortOnDropHandle::new(task)));
             }
             Action::Change(change) => {
                 let node = self.default().expect("it was observed").clone();
-                tokio::spawn(async move { node.change_registry(change).await });
+                let tasks = node.tasks.clone();
+                tasks.spawn(async move { node.change_registry(change).await });
             }
             Action::Place(id, placement, source) => {
                 self.tell(id, AdminInput::Place(placement, source))
@@ -321,7 +327,7 @@ impl HostDriver {
             copy,
         };
         Slot::Open {
-            task: tokio::spawn(task.run(stopped).instrument(span)),
+            task: child(task.run(stopped).instrument(span)),
             stop: Some(stop),
             handle,
         }

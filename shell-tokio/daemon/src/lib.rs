@@ -27,6 +27,7 @@ use kingbus_platform::config::rejoined::RejoinedId;
 use kingbus_platform::os::listen::bind;
 use kingbus_platform::os::{self, Pool, open_files};
 use kingbus_platform::secret::Keys;
+use kingbus_platform::tasks::{child, restart_on_panic};
 use kingbus_platform::tls::Authority;
 use kingbus_store::disk::data_dir::Directory;
 use kingbus_store::disk::open::{self, OpenError, Opened};
@@ -41,7 +42,7 @@ use kingbus_store::peers::{
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use self::driver::Network;
@@ -67,9 +68,14 @@ pub fn run(config: &Config) -> Result<(), String> {
     let runtime = runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
     let (changed, changes) = watch::channel(Arc::new(config.clone()));
     let manager = ServiceManager::from_environment();
-    runtime.spawn(reload::keep(changed, manager.clone()));
-    let stop = shutdown_signal(&manager);
-    let ended = runtime.block_on(serve(changes, &directory, &manager, stop));
+    let reloads = restart_on_panic("configuration reload", {
+        let manager = manager.clone();
+        move || reload::keep(changed.clone(), manager.clone())
+    });
+    let ended = runtime.block_on(async {
+        let _reloads = child(reloads);
+        serve(changes, &directory, &manager, shutdown_signal(&manager)).await
+    });
     runtime.shutdown_timeout(Duration::from_millis(100));
     logging::flush();
     match config.clone().renumbered().node() == config.node() {
@@ -120,6 +126,8 @@ pub async fn serve(
     });
     let (node, queues) = (NodeId(config.node()), inbox::queues());
     let host = Arc::new(HostHandle::new(Host::new(node, saved)));
+    let tasks = host.tasks.clone();
+    let _cancel_tasks = tasks.cancel_on_drop();
     let ports = Ports::open(
         changes.clone(),
         &identity,
@@ -150,22 +158,26 @@ pub async fn serve(
         started: Instant::now(),
     });
     if let Some(listener) = peers {
-        process.node_thread.spawn(peers::listen(
+        let listen = peers::listen(
             listener,
             process.credentials.clone(),
             process.heard.clone(),
             process.switchboard.clone(),
-        ));
+        );
+        process
+            .node_thread
+            .spawn(tasks.track_critical("peer port", listen));
     }
     manager.ready();
-    tokio::spawn(
-        manager
-            .clone()
-            .keep_alive(ports.default.mysql.requests.clone()),
-    );
-    run_streams(&process, ports, queues, stop)
-        .await?
-        .map_or(Ok(()), |id| rejoin::take_over(id, &config.data))
+    let state = (manager.clone(), ports.default.mysql.requests.clone());
+    tasks.spawn_restarting("watchdog", &state, |(manager, node)| {
+        manager.keep_alive(node)
+    });
+    let result = run_streams(&process, ports, queues, stop).await;
+    if timeout(STOP_TIMEOUT, tasks.stop()).await.is_err() {
+        info!("timed out closing the ports");
+    }
+    result?.map_or(Ok(()), |id| rejoin::take_over(id, &config.data))
 }
 
 /// Runs all streams until `stop`, or until this node is given a new ID to restart with.
@@ -182,6 +194,7 @@ async fn run_streams(
         biased;
         () = stop => Ok(None),
         result = process.run_default(queues, &mut default) => result,
+        panicked = process.host.tasks.failure() => Err(panicked.to_string()),
         _ = host.join_next() => Err("cannot manage the streams; see the server log above".to_owned()),
     };
     drop(hosting);
@@ -192,6 +205,9 @@ async fn run_streams(
     ports.close().await;
     if let Some(default) = default {
         default.stop(STOP_TIMEOUT).await;
+    } else {
+        // A corrupt stream has peer connections too.
+        process.ports.mysql.tasks().stop().await;
     }
     result
 }
@@ -253,6 +269,7 @@ impl Process {
             self.heard.clone(),
             reader.clone(),
             self.switchboard.meters.clone(),
+            self.ports.mysql.tasks().clone(),
         )
     }
 }

@@ -17,6 +17,7 @@ use kingbus_node::io::Serving;
 use kingbus_platform::config::Config;
 use kingbus_platform::os::TcpListener;
 use kingbus_platform::secret::Keys;
+use kingbus_platform::tasks::child;
 use kingbus_platform::tls::Authority;
 use kingbus_server::StoredAccounts;
 use kingbus_store::disk::Reader;
@@ -26,8 +27,8 @@ use kingbus_store::node::identity::Identity;
 use kingbus_store::node::inbox::Inbox;
 use kingbus_store::node::serving::OPENING;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 /// Time allowed at shutdown for clients to disconnect and for the disk to finish its writes.
@@ -44,7 +45,7 @@ pub struct StreamPorts {
 pub struct Ports {
     pub default: StreamPorts,
     stop: watch::Sender<bool>,
-    replicas: JoinHandle<()>,
+    replicas: AbortOnDropHandle<()>,
 }
 
 impl Ports {
@@ -75,7 +76,9 @@ impl Ports {
         let (access_now, terms) = access(&config);
         let (access_to, access_now) = watch::channel(access_now);
         let (terms_to, terms) = watch::channel(terms);
-        tokio::spawn(async move {
+        let tasks = host.tasks.clone();
+        // Without it, revoked credentials would keep working.
+        tasks.spawn_critical("reload of the ports", async move {
             while changes.changed().await.is_ok() {
                 let config = changes.borrow_and_update().clone();
                 let (access, terms) = access(&config);
@@ -123,8 +126,9 @@ impl Ports {
             config.admin.listen
         );
         let mysql = Arc::new(port);
-        let replicas = tokio::spawn(mysql.clone().listen(replicas, stopped));
-        tokio::spawn(operators.clone().listen(admin));
+        let listen = mysql.clone().listen(replicas, stopped);
+        let replicas = child(tasks.track_critical("MySQL port", listen));
+        tasks.spawn_critical("admin port", operators.clone().listen(admin));
         Ports {
             default: StreamPorts {
                 mysql,
@@ -137,7 +141,9 @@ impl Ports {
 
     /// Also serves the kingbus 0.8 API on `listener`.
     pub fn listen_08(&self, listener: TcpListener) {
-        tokio::spawn(legacy::listen(self.default.admin.clone(), listener));
+        let admin = &self.default.admin;
+        let listen = legacy::listen(admin.clone(), listener);
+        admin.host.tasks.spawn_critical("0.8 API", listen);
     }
 
     /// Disconnects the replicas, so that they move to another node immediately.

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use kingbus_api::alert::Severity;
 use kingbus_api::timeline::{EventKind, NewEvent};
+use kingbus_archive_storage::serve_repair_copies;
+use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::{row_index, sinks};
 use kingbus_ingest::configured::ConfiguredSource;
 use kingbus_log::Recovered;
@@ -20,17 +22,14 @@ use kingbus_store::node::inbox::{Inbox, Inputs};
 use kingbus_store::node::recording::{Recording, WriterThread};
 use kingbus_store::node::sampler;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
-use tracing::{Instrument as _, info, warn};
+use tokio::time::timeout;
+use tokio_util::sync::DropGuard;
+use tracing::{info, warn};
 
 use super::driver::{Driver, DriverError, EffectSinks, Network};
 use super::ports::{STOP_TIMEOUT, StreamPorts};
 use super::{Process, node_config};
 use crate::archiver;
-
-/// Polling interval while another node takes over the source connection.
-const SOURCE_LEFT_PAUSE: Duration = Duration::from_millis(5);
 
 /// A stream whose log is open.
 pub(crate) struct OpenStream {
@@ -50,9 +49,8 @@ pub(crate) struct OpenStream {
 pub(crate) struct RunningStream {
     pub(crate) node: Arc<NodeHandle>,
     member: u64,
-    tasks: JoinSet<()>,
-    /// Each stops when its sender is dropped.
-    row_index: (oneshot::Sender<()>, JoinSet<()>),
+    cancel_tasks: DropGuard,
+    /// It stops when the sender is dropped.
     driver: (oneshot::Sender<()>, os::Thread),
     ended: oneshot::Receiver<Result<(), DriverError>>,
     recording: Option<WriterThread>,
@@ -62,9 +60,13 @@ impl OpenStream {
     pub(crate) async fn start(self, process: &Process) -> Result<RunningStream, String> {
         let config = self.config.clone();
         let (member, node_config) = (config.node(), node_config(&config, &self.identity));
-        let node = Arc::new(
-            NodeHandle::new(self.inbox.clone()).on_host(process.host.clone(), config.stream_id()),
-        );
+        let tasks = self.ports.mysql.tasks().clone();
+        let cancel_tasks = tasks.cancel_on_drop();
+        let node = Arc::new(NodeHandle::new(self.inbox.clone()).on_host(
+            process.host.clone(),
+            config.stream_id(),
+            tasks,
+        ));
         node.journal
             .load(member, StateFile(config.data.join("events.jsonl")))
             .await;
@@ -83,18 +85,7 @@ impl OpenStream {
             .streams()
             .await
             .expect("the node is attached");
-        let mut tasks = self.start_tasks(process, &node, &config);
-        tasks.spawn(sinks::run(changes.clone()).in_current_span());
-        let ((indexing, stop), mut indexer) = (oneshot::channel(), JoinSet::new());
-        indexer.spawn(
-            row_index::run(
-                self.ports.admin.row_index.clone(),
-                changes,
-                config.data.clone(),
-                stop,
-            )
-            .in_current_span(),
-        );
+        self.start_tasks(process, &changes);
 
         let replica = kingbus_ingest::Identity {
             server_id: self.identity.server_id,
@@ -134,75 +125,70 @@ impl OpenStream {
         Ok(RunningStream {
             node,
             member,
-            tasks,
-            row_index: (indexing, indexer),
+            cancel_tasks,
             driver: (driving, thread),
             ended,
             recording,
         })
     }
 
-    fn start_tasks(
-        &self,
-        process: &Process,
-        node: &Arc<NodeHandle>,
-        config: &Config,
-    ) -> JoinSet<()> {
-        fn spawn(tasks: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) {
-            tasks.spawn(task.in_current_span());
+    /// Starts the background tasks. No commit depends on them, so each restarts after a panic.
+    fn start_tasks(&self, process: &Process, streams: &Streams) {
+        let node = &streams.node;
+        let tasks = &node.tasks;
+        let state = (node.clone(), self.inbox.clone());
+        tasks.spawn_restarting("event journal", &state, |(node, inbox)| async move {
+            node.journal.run(inbox).await
+        });
+        tasks.spawn_restarting("schema tracker", streams, |streams| {
+            streams.tracker.keep(streams.node)
+        });
+        if let Some(source) = self.config.source.clone() {
+            let source = ConfiguredSource {
+                source,
+                keys: streams.keys.clone(),
+                before: StateFile(self.config.data.join("source.last")),
+                requests: node.clone(),
+            };
+            tasks.spawn_restarting("source setup", &source, ConfiguredSource::offer);
         }
-        let (mut all, admin, keys) = (JoinSet::new(), &self.ports.admin, &process.credentials.keys);
-        let (journal, inbox, archive) = (node.clone(), self.inbox.clone(), admin.dumps.archive());
-        spawn(&mut all, async move { journal.journal.run(inbox).await });
-        spawn(&mut all, admin.tracker.clone().keep(node.clone()));
-        if let Some(source) = config.source.clone() {
-            let before = StateFile(config.data.join("source.last"));
-            spawn(
-                &mut all,
-                ConfiguredSource {
-                    source,
-                    keys: keys.clone(),
-                    before,
-                    requests: node.clone(),
-                }
-                .offer(),
-            );
-        }
-        spawn(
-            &mut all,
-            kingbus_ingest::reseal::run(node.clone(), keys.clone()),
-        );
-        spawn(&mut all, sampler::run(node.clone()));
-        spawn(
-            &mut all,
-            archiver::run(
-                admin.dumps.clone(),
-                admin.tracker.clone(),
-                node.clone(),
-                self.identity.server_uuid,
-                process.uploads.clone(),
-            ),
-        );
-        spawn(
-            &mut all,
-            apply_config_changes(self.reloads.clone(), node.clone()),
-        );
-        spawn(
-            &mut all,
-            kingbus_archive_storage::serve_repair_copies(archive.clone(), node.clone()),
-        );
-        spawn(
-            &mut all,
-            query::monitor::run(node.clone(), archive.clone(), keys.clone()),
-        );
-        all
+        tasks.spawn_restarting("secret rotation", streams, |streams| {
+            kingbus_ingest::reseal::run(streams.node, streams.keys)
+        });
+        tasks.spawn_restarting("status sampler", node, sampler::run);
+        let uuid = self.identity.server_uuid;
+        let state = (streams.clone(), uuid, process.uploads.clone());
+        tasks.spawn_restarting("archiver", &state, |(streams, uuid, uploads)| {
+            archiver::run(streams.dumps, streams.tracker, streams.node, uuid, uploads)
+        });
+        let state = (self.reloads.clone(), node.clone());
+        tasks.spawn_restarting("configuration reload", &state, |(reloads, node)| {
+            apply_config_changes(reloads, node)
+        });
+        tasks.spawn_restarting("repair from the archive", streams, |streams| {
+            serve_repair_copies(streams.dumps.archive().clone(), streams.node)
+        });
+        tasks.spawn_restarting("query server monitor", streams, |streams| {
+            query::monitor::run(streams.node, streams.dumps.archive().clone(), streams.keys)
+        });
+        tasks.spawn_restarting("sink supervisor", streams, sinks::run);
+        let index = self.ports.admin.row_index.clone();
+        let state = (index, streams.clone(), self.config.data.clone());
+        tasks.spawn_restarting("row index", &state, |(index, streams, data)| {
+            row_index::run(index, streams, data)
+        });
     }
 }
 
 impl RunningStream {
-    /// Waits until the Raft node fails, and returns the reason.
+    /// Waits until the Raft node or a critical task fails, and returns the reason.
     pub(crate) async fn failure(&mut self) -> String {
-        match (&mut self.ended).await {
+        let ended = tokio::select! {
+            biased;
+            panicked = self.node.tasks.failure() => return panicked.to_string(),
+            ended = &mut self.ended => ended,
+        };
+        match ended {
             Ok(Err(error)) => error.to_string(),
             Ok(Ok(())) | Err(_) => "the node failed; see the server log".to_owned(),
         }
@@ -217,13 +203,9 @@ impl RunningStream {
         match timeout(STOP_TIMEOUT, self.node.step_down()).await {
             Ok(Ok(())) => {
                 info!("transferred leadership to another node");
-                let taken_over = async {
-                    while Arc::strong_count(&self.node.source_connections) > 1 {
-                        sleep(SOURCE_LEFT_PAUSE).await;
-                    }
-                };
+                self.node.source_connections.close();
                 // If it takes longer, commits stall briefly.
-                let _ = timeout(STOP_TIMEOUT, taken_over).await;
+                let _ = timeout(STOP_TIMEOUT, self.node.source_connections.wait()).await;
             }
             // This node was not the leader, or no other voter can take over.
             Ok(Err(_)) => {}
@@ -232,13 +214,18 @@ impl RunningStream {
     }
 
     /// Stops the tasks and the Raft node, and waits up to `patience` for each part that writes to the disk.
-    pub(crate) async fn stop(mut self, patience: Duration) {
-        drop(self.row_index.0);
-        // The index catches up after the next start.
-        let _ = timeout(patience, self.row_index.1.join_next()).await;
+    pub(crate) async fn stop(self, patience: Duration) {
         let _ = timeout(patience, self.node.journal.save()).await;
-        drop((self.tasks, self.driver.0));
-        if timeout(patience, self.driver.1.ended()).await.is_err() {
+        drop((self.cancel_tasks, self.driver.0));
+        let (tasks, driver) = tokio::join!(
+            timeout(patience, self.node.tasks.stop()),
+            timeout(patience, self.driver.1.ended()),
+        );
+        if tasks.is_err() {
+            // Usually it is the row index, which catches up after the next start.
+            info!("timed out waiting for background tasks at shutdown");
+        }
+        if driver.is_err() {
             warn!(
                 "timed out waiting for the disk at shutdown; the unwritten data was never acknowledged"
             );

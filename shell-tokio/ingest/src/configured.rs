@@ -21,6 +21,7 @@ use tracing::{info, warn};
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The configured source, waiting to be applied to the store.
+#[derive(Clone)]
 pub struct ConfiguredSource {
     /// The source from the configuration file.
     pub source: Source,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kingbus_base::types::Epoch;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_node::io::SourceInput;
+use kingbus_platform::tasks::Tasks;
 use kingbus_source::lease::{Claim, Lease, Permission, Step};
 use kingbus_sql_client::{CONNECT_TIMEOUT, Options, SqlClient};
 use kingbus_store::node::inbox::Inbox;
@@ -24,6 +25,7 @@ struct Holder {
 
 /// Asks for the lease. The receiver says whether the dump may start; dropping it releases the lease.
 pub(crate) fn hold(
+    tasks: &Tasks,
     claim: Claim,
     epoch: Epoch,
     identity: Identity,
@@ -40,7 +42,7 @@ pub(crate) fn hold(
         inbox,
         permission,
     };
-    tokio::spawn(holder.run());
+    tasks.spawn_critical("source lease", holder.run());
     receiver
 }
 

@@ -23,6 +23,7 @@ use kingbus_node::io::{SourceEffect, SourceInput};
 use kingbus_platform::metrics::histogram;
 use kingbus_platform::os::TcpStream;
 use kingbus_platform::secret::Keys;
+use kingbus_platform::tasks::child;
 use kingbus_platform::tls::Stream;
 use kingbus_source::lease::{Claim, Permission};
 use kingbus_source::{Failure, Input, Output, Retry, Session, Settings, Window};
@@ -33,7 +34,8 @@ use kingbus_store::node::inbox::{Inbox, NodeGone};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval, timeout};
-use tracing::{Instrument as _, warn};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
 
 pub use self::failover::visit::inspect;
 use self::failover::{ConfigHandle, Tasks, liveness};
@@ -83,25 +85,16 @@ pub struct Connector {
     inbox: Inbox,
     running: Option<Running>,
     /// A second connection that queries the source's state.
-    looking: Option<Task>,
+    looking: Option<AbortOnDropHandle<()>>,
     /// The previous connection, which another node may be taking over.
-    leaving: Option<Task>,
+    leaving: Option<AbortOnDropHandle<()>>,
     tasks: Tasks,
-}
-
-/// A task that is aborted on drop.
-struct Task(tokio::task::JoinHandle<()>);
-
-impl Drop for Task {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 struct Running {
     epoch: Epoch,
     orders: mpsc::UnboundedSender<Input>,
-    task: Task,
+    task: AbortOnDropHandle<()>,
 }
 
 impl Connector {
@@ -138,11 +131,11 @@ impl Connector {
                     claim,
                     login: None,
                     lease: None,
-                    _counted: self.node.source_connections.clone(),
                     node: self.node.clone(),
                 };
                 let run = connection.run(self.identity.clone(), definition);
-                let task = Task(tokio::spawn(run.in_current_span()));
+                let run = self.node.source_connections.track_future(run);
+                let task = child(self.node.tasks.track(run));
                 self.running = Some(Running {
                     epoch,
                     orders,
@@ -164,7 +157,7 @@ impl Connector {
             ),
             SourceEffect::Probe { epoch, definition } => {
                 let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
-                self.looking = Some(Task(tokio::spawn(async move {
+                self.looking = Some(child(self.node.tasks.track(async move {
                     let input = match fetch_facts(epoch, &identity, &definition).await {
                         Ok(facts) => SourceInput::Probed { epoch, facts },
                         // The leader must know that the source is alive.
@@ -218,21 +211,21 @@ struct Connection {
     /// Keeps the lease, once the login has succeeded.
     lease: Option<watch::Receiver<Permission>>,
     node: Arc<NodeHandle>,
-    _counted: Arc<()>,
 }
 
 impl Drop for Connection {
     /// Reports a panic as a failure, so that a bug does not look like a streaming connection.
     fn drop(&mut self) {
-        let runtime = tokio::runtime::Handle::try_current();
-        let (true, Ok(runtime)) = (std::thread::panicking(), runtime) else {
+        if !std::thread::panicking() || tokio::runtime::Handle::try_current().is_err() {
             return;
-        };
+        }
         let (inbox, epoch) = (self.inbox.clone(), self.epoch);
         let text = "internal error while processing the source's data. Please report the panic in the \
                     server log";
         let failure = Failure::from(text).at(&self.address);
-        runtime.spawn(async move { inbox.source(SourceInput::Failed { epoch, failure }).await });
+        self.node
+            .tasks
+            .spawn(async move { inbox.source(SourceInput::Failed { epoch, failure }).await });
     }
 }
 
@@ -395,6 +388,7 @@ impl Connection {
     ) -> Result<Permission, CloseReason> {
         let (claim, inbox) = (self.claim.clone(), self.inbox.clone());
         let lease = lease::hold(
+            &self.node.tasks,
             claim,
             self.epoch,
             identity.clone(),
@@ -559,7 +553,6 @@ mod tests {
             claim: Claim::default(),
             login: None,
             lease: None,
-            _counted: Arc::default(),
             node: Arc::new(NodeHandle::new(kingbus_store::node::inbox::queues().0)),
         };
         let task = tokio::spawn(async move {

@@ -16,6 +16,7 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc::resume;
 use kingbus_node::config::REPLICA_CREDIT_BYTES;
 use kingbus_node::io::{ReplicaEffect, ReplicaInput};
+use kingbus_platform::tasks::{Panicked, Tasks, catch_panic};
 use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use kingbus_store::node::inbox::{Inbox, NodeGone};
 use tokio::sync::{oneshot, watch};
@@ -40,6 +41,7 @@ pub(crate) struct Feeds {
     pub(crate) requests: Arc<OnceLock<Arc<NodeHandle>>>,
     pub(crate) archive: Arc<Archive>,
     pub(crate) server_id: u32,
+    pub(crate) tasks: Tasks,
 }
 
 /// The client's end of a dump. The node is notified when it is dropped.
@@ -72,6 +74,21 @@ impl AsRef<[u8]> for Queued {
     }
 }
 
+/// Ends a dump with an error if its task fails or is cancelled. The client would wait forever.
+struct CloseOnDrop {
+    registry: Registry,
+    /// `None` once the client has ended the dump.
+    replica: Option<ReplicaId>,
+}
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        if let Some(replica) = self.replica {
+            self.registry.carry_out(ReplicaEffect::Close { replica });
+        }
+    }
+}
+
 impl Feeds {
     /// Starts the dump of a client that is in the registry. It sends nothing after `until`.
     pub(crate) fn begin(
@@ -89,14 +106,18 @@ impl Feeds {
         };
         let (alive, dropped) = oneshot::channel();
         let (all, to) = (self.clone(), outlet.clone());
-        tokio::spawn(async move {
+        let mut guard = CloseOnDrop {
+            registry: self.registry.clone(),
+            replica: Some(replica),
+        };
+        self.tasks.spawn(async move {
+            let route = catch_panic("dump", all.route(request, until, &to));
             tokio::select! {
                 biased;
-                _ = dropped => {}
-                Err(NodeGone) = all.route(request, until, &to) => {
-                    all.registry.carry_out(ReplicaEffect::Close { replica });
-                }
+                _ = dropped => guard.replica = None,
+                Ok(Err(NodeGone)) | Err(Panicked(_)) = route => {}
             }
+            drop(guard);
             all.inbox.replica(ReplicaInput::Closed { replica }).await
         });
         Feed {
@@ -243,5 +264,29 @@ impl Feed {
 impl Drop for Feed {
     fn drop(&mut self) {
         self.outlet.registry.dumps().remove(&self.outlet.replica);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client_writer;
+    use crate::tests::serving_port;
+
+    #[tokio::test]
+    async fn dump_fails_when_its_stream_stops() {
+        let (port, _inputs) = serving_port(1);
+        // The second dump starts after the stop.
+        for replica in [ReplicaId(1), ReplicaId(2)] {
+            let (way, mut effects) = client_writer::way(None);
+            port.registry.dumps().insert(replica, way);
+            let request = DumpRequest::from_file("test", "binlog.000001");
+            let feed = port.feeds.begin(replica, request, None, Share::default());
+            tokio::task::yield_now().await;
+            port.tasks().stop().await;
+            drop(feed);
+            let effect = effects.next().await;
+            assert!(matches!(effect, Some(ReplicaEffect::Close { .. })));
+        }
     }
 }

@@ -32,6 +32,7 @@ use kingbus_platform::metrics::counters::CLIENTS;
 use kingbus_platform::metrics::gauge::CountGuard;
 use kingbus_platform::os::{self, TcpListener, TcpStream};
 use kingbus_platform::secret::Keys;
+use kingbus_platform::tasks::Tasks;
 use kingbus_server::{Greeting, Identity, ServerKey, StoredAccounts};
 use kingbus_store::disk::Reader;
 use kingbus_store::node::handle::NodeHandle;
@@ -170,6 +171,7 @@ impl Port {
             requests: Arc::default(),
             archive: Arc::new(archive),
             server_id: identity.server_id,
+            tasks: Tasks::default(),
         };
         Port {
             local_dumps: LocalDumps::new(Arc::clone(&reader), feeds.clone()),
@@ -230,6 +232,11 @@ impl Port {
 
     pub fn number(&self) -> u16 {
         self.place.1
+    }
+
+    /// Returns the tasks that end with the stream.
+    pub fn tasks(&self) -> &Tasks {
+        &self.feeds.tasks
     }
 
     /// Returns the handle for in-process dumps.

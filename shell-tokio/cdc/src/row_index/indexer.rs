@@ -12,6 +12,7 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
 use kingbus_node::io::Event;
 use kingbus_platform::os;
+use kingbus_platform::tasks::catch_panic;
 use kingbus_undo::scan::index::{Batch, FORMAT};
 use kingbus_undo::scan::{LineBuffer, Scan};
 use tokio::sync::{Semaphore, oneshot};
@@ -56,13 +57,8 @@ impl From<Refusal> for Failure {
     }
 }
 
-/// Keeps the index in step with the configured tables, until `stop`.
-pub async fn run(
-    index: RowIndex,
-    streams: Streams,
-    data: PathBuf,
-    mut stop: oneshot::Receiver<()>,
-) {
+/// Keeps the index in step with the configured tables.
+pub async fn run(index: RowIndex, streams: Streams, data: PathBuf) {
     let changed = streams
         .node
         .events
@@ -74,6 +70,7 @@ pub async fn run(
             .await
             .map(|catalog| catalog.cdc.indexed_tables)
     };
+    let tasks = &streams.node.tasks;
     let directory = data.join("row-index");
     loop {
         let tables = configured().await.unwrap_or_default();
@@ -90,27 +87,24 @@ pub async fn run(
                 directory: directory.clone(),
                 tables,
             };
-            os::spawn("row index", indexer.run(stopped))
+            os::spawn("row index", tasks.track(indexer.run(stopped)))
         });
-        let reconfigured = async {
-            while !configured().await.is_ok_and(|now| now != tables) {
-                changed.wait().await;
-            }
-        };
-        let is_stopping = tokio::select! {
-            biased;
-            _ = &mut stop => true,
-            () = reconfigured => false,
-        };
+        while !configured().await.is_ok_and(|now| now != tables) {
+            changed.wait().await;
+        }
         drop(running);
         if let Some(thread) = thread {
             thread.ended().await;
         }
-        if is_stopping {
-            return;
-        }
         let directory = directory.clone();
         os::blocking(|| std::fs::remove_dir_all(directory)).await;
+    }
+}
+
+impl Drop for Indexer {
+    /// Closes the store.
+    fn drop(&mut self) {
+        self.index.0.send_replace(State::default());
     }
 }
 
@@ -121,13 +115,15 @@ impl Indexer {
             _ = stopped => {}
             () = self.retry() => {}
         }
-        self.index.0.send_replace(State::default());
     }
 
     async fn retry(&self) {
         let mut delay_ms = 0;
         loop {
-            let Err(failure) = self.build().await;
+            let failure = match catch_panic("row index", self.build()).await {
+                Ok(Err(failure)) => failure,
+                Err(panicked) => Failure::Store(panicked.to_string()),
+            };
             let (Failure::Store(text) | Failure::Binlog(Refusal { text, .. })) = &failure;
             self.index.0.send_replace(State {
                 error: Some(text.clone()),

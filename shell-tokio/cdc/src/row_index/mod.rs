@@ -19,7 +19,7 @@ use tokio::sync::watch;
 pub use self::indexer::run;
 
 #[cfg(not(feature = "row-index"))]
-pub async fn run(index: RowIndex, _: crate::changes::Streams, _: std::path::PathBuf, _: impl Send) {
+pub async fn run(index: RowIndex, _: crate::changes::Streams, _: std::path::PathBuf) {
     index.0.send_modify(|state| {
         state.error = Some("this binary was built without the row index".to_owned())
     });

@@ -20,6 +20,7 @@ use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_mysql_port::local_dump::LocalDumps;
 use kingbus_node::io::Event;
 use kingbus_platform::os::{self, Pool};
+use kingbus_platform::tasks::Restarts;
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::subscriptions::Subscription;
 use tokio::sync::{Semaphore, oneshot};
@@ -82,14 +83,30 @@ pub async fn run(
     shared
         .archive()
         .wake_on_stale_listing(shared.lister.clone());
+    let mut restarts = Restarts::new("archiver");
+    loop {
+        run_tasks(&shared, cluster).await;
+        if shared.node.next_status().await.is_none() {
+            return;
+        }
+        restarts.wait().await;
+        // The new reporter starts without alerts.
+        shared.node.report_archive_error(None).await;
+        shared.node.report_archive_corruption(None).await;
+    }
+}
+
+/// Runs the tasks until one of them ends.
+async fn run_tasks(shared: &Arc<Shared>, cluster: Uuid) {
     let (own, rounds) = (shared.clone(), Rounds::new(shared.clone(), cluster));
-    // The uploads end when this task is aborted.
+    // The uploads end with this function.
     let (_running, stop) = oneshot::channel::<()>();
     let thread = shared
         .uploads
         .thread
         .get_or_init(|| Pool::new("archive", 1, os::set_background_priority));
-    let thread = thread.spawn(async move {
+    let owner = &shared.node.tasks;
+    let uploads = owner.track(async move {
         tokio::select! {
             biased;
             _ = stop => {}
@@ -98,9 +115,11 @@ pub async fn run(
         }
     });
     let (lister, reporter, mut tasks) = (shared.clone(), shared.clone(), JoinSet::new());
-    tasks.spawn(thread.ended());
-    tasks.spawn(async move { monitor::refresh_listing(&lister).await }.in_current_span());
-    tasks.spawn(async move { monitor::report(&reporter).await }.in_current_span());
+    tasks.spawn(thread.spawn(uploads).ended());
+    let lister = owner.track(async move { monitor::refresh_listing(&lister).await });
+    tasks.spawn(lister.in_current_span());
+    let reporter = owner.track(async move { monitor::report(&reporter).await });
+    tasks.spawn(reporter.in_current_span());
     supervise(&shared.node, tasks).await;
 }
 
@@ -109,7 +128,7 @@ async fn supervise(node: &NodeHandle, mut tasks: JoinSet<()>) {
     tasks.join_next().await;
     // The reporter would clear the alert.
     drop(tasks);
-    let text = "The archiver has stopped. See the server log for the cause, and restart this node.";
+    let text = "The archiver has stopped. It will restart; see the server log for the cause.";
     node.report_archive_error(Some(text.into())).await;
 }
 

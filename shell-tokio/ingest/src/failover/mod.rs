@@ -14,11 +14,12 @@ use kingbus_failover::{Task, TaskResult};
 use kingbus_node::io::SourceInput;
 use kingbus_platform::config::Config;
 use kingbus_platform::os::srv;
+use kingbus_platform::tasks::{Panicked, catch_panic};
+use kingbus_source::Failure;
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::inbox::Inbox;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
-use tracing::Instrument as _;
 
 use super::Identity;
 
@@ -61,57 +62,77 @@ impl Tasks {
         let (sender, answer) = oneshot::channel();
         self.permits.retain(|_, sender| !sender.is_closed());
         self.permits.insert(number, sender);
-        let (mut identity, inbox, answer) = (identity.clone(), inbox.clone(), Some(answer));
-        tokio::spawn(
-            async move {
-                let mut permit = Permit {
-                    number,
-                    inbox,
-                    answer,
-                };
-                let result = match task {
-                    Task::Visit(server, visit) => {
-                        identity.port = node
-                            .required_port()
-                            .or(config.replicas.report_port)
-                            .unwrap_or(identity.port);
-                        let mut result =
-                            visit::run(&identity, &config, &server, &visit, Some(&mut permit))
-                                .await;
-                        // The reconciler changes only servers that it has observed.
-                        if let Ok(seen) = &result.observed
-                            && let Err(refusal) = node.check_source(&server, Some(seen.uuid))
-                        {
-                            *result =
-                                VisitResult::interrupted(true, refusal.text.trim_end_matches('.'));
-                        }
-                        TaskResult::Visited(result)
-                    }
-                    Task::Test(server) => {
-                        TaskResult::Tested(super::test_settings(&server, &identity.keys).await)
-                    }
-                    Task::Resolve(name) => {
-                        TaskResult::Resolved(srv::resolve(&name, &config.name_servers).await)
-                    }
-                    Task::Hook(hook) => match permit.request().await {
-                        true => TaskResult::HookRan(hooks::run(&config, &hook).await),
-                        false => TaskResult::HookCancelled,
-                    },
-                };
-                // The send fails only if the node has stopped.
-                let _ = permit
-                    .inbox
-                    .source(SourceInput::TaskFinished { number, result })
-                    .await;
-            }
-            .in_current_span(),
-        );
+        let (identity, inbox, answer) = (identity.clone(), inbox.clone(), Some(answer));
+        let tasks = node.tasks.clone();
+        tasks.spawn(async move {
+            let mut permit = Permit {
+                number,
+                inbox,
+                answer,
+            };
+            let run = run(&task, identity, &config, &node, &mut permit);
+            let result = catch_panic("failover task", run)
+                .await
+                .unwrap_or_else(|panicked| failed(&task, panicked));
+            // The send fails only if the node has stopped.
+            let _ = permit
+                .inbox
+                .source(SourceInput::TaskFinished { number, result })
+                .await;
+        });
     }
 
     pub(crate) fn answer(&mut self, number: u64, is_granted: bool) {
         if let Some(sender) = self.permits.remove(&number) {
             let _ = sender.send(is_granted);
         }
+    }
+}
+
+async fn run(
+    task: &Task,
+    mut identity: Identity,
+    config: &Config,
+    node: &NodeHandle,
+    permit: &mut Permit,
+) -> TaskResult {
+    match task {
+        Task::Visit(server, visit) => {
+            identity.port = node
+                .required_port()
+                .or(config.replicas.report_port)
+                .unwrap_or(identity.port);
+            let mut result = visit::run(&identity, config, server, visit, Some(permit)).await;
+            // The reconciler changes only servers that it has observed.
+            if let Ok(seen) = &result.observed
+                && let Err(refusal) = node.check_source(server, Some(seen.uuid))
+            {
+                *result = VisitResult::interrupted(true, refusal.text.trim_end_matches('.'));
+            }
+            TaskResult::Visited(result)
+        }
+        Task::Test(server) => {
+            TaskResult::Tested(super::test_settings(server, &identity.keys).await)
+        }
+        Task::Resolve(name) => TaskResult::Resolved(srv::resolve(name, &config.name_servers).await),
+        Task::Hook(hook) => match permit.request().await {
+            true => TaskResult::HookRan(hooks::run(config, hook).await),
+            false => TaskResult::HookCancelled,
+        },
+    }
+}
+
+/// Returns the result of a task that has panicked. It must not make a server look unreachable.
+fn failed(task: &Task, panicked: Panicked) -> TaskResult {
+    let text = panicked.to_string();
+    match task {
+        Task::Visit(..) => TaskResult::Visited(Box::new(VisitResult::interrupted(true, &text))),
+        Task::Test(_) => TaskResult::Tested(Err(Failure {
+            answered: true,
+            ..text.into()
+        })),
+        Task::Resolve(_) => TaskResult::Resolved(Err(text)),
+        Task::Hook(_) => TaskResult::HookRan(Err(text)),
     }
 }
 

@@ -34,6 +34,7 @@ use kingbus_log::Bookmarks;
 use kingbus_log::state::index::IndexOp;
 use kingbus_node::io::{DiskEffect, DiskInput};
 use kingbus_platform::os::{self, Pool};
+use kingbus_platform::tasks::restart_on_panic;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::JoinSet;
 
@@ -186,7 +187,11 @@ impl Disk {
             (purge, next),
             (space.clone(), stop.clone()),
         );
-        let looks = space::watch(files.directory().to_owned(), answers.clone());
+        let looks = restart_on_panic("disk space monitor", {
+            let directory = files.directory().to_owned();
+            let answers = answers.clone();
+            move || space::watch(directory.clone(), answers.clone())
+        });
         let of_index = IndexThread {
             storage,
             bookmarks: Bookmarks::default(),

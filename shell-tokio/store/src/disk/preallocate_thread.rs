@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use kingbus_platform::os;
+use kingbus_platform::tasks::{Restarts, catch_panic};
 use tokio::sync::mpsc::Receiver;
 use tracing::debug;
 
@@ -15,6 +16,18 @@ const SEGMENTS_FREE_MIN: u64 = 8;
 /// Preallocates a file for each requested size. If that fails, the log thread creates its own and
 /// handles the error.
 pub(super) async fn run(files: Arc<Files>, mut lengths: Receiver<u64>) {
+    const NAME: &str = "preallocation thread";
+    let mut restarts = Restarts::new(NAME);
+    while catch_panic(NAME, preallocate(&files, &mut lengths))
+        .await
+        .is_err()
+        && !lengths.is_closed()
+    {
+        restarts.wait().await;
+    }
+}
+
+async fn preallocate(files: &Files, lengths: &mut Receiver<u64>) {
     while let Some(len) = lengths.recv().await {
         let has_room =
             os::free_bytes(files.directory()).is_ok_and(|free| free / SEGMENTS_FREE_MIN >= len);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_base::types::SegmentId;
+use kingbus_platform::tasks::{Restarts, catch_panic};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -17,6 +18,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Deletes the segments before each received ID, oldest first. Segments left at shutdown, or that
 /// cannot be deleted now, are deleted at the next startup.
 pub(super) async fn run(files: Arc<Files>, mut purged: UnboundedReceiver<SegmentId>) {
+    const NAME: &str = "purge thread";
+    let mut restarts = Restarts::new(NAME);
+    while catch_panic(NAME, purge(&files, &mut purged)).await.is_err() && !purged.is_closed() {
+        restarts.wait().await;
+    }
+}
+
+async fn purge(files: &Files, purged: &mut UnboundedReceiver<SegmentId>) {
     while let Some(before) = purged.recv().await {
         let gone = match files.list() {
             Ok(files) => files.into_keys().take_while(|id| *id < before).collect(),

@@ -28,9 +28,11 @@ use kingbus_node::config::NodeOptions;
 use kingbus_node::io::{AdminEffect, AdminInput, Event, ListedFile};
 use kingbus_platform::config::rejoined::RejoinedId;
 use kingbus_platform::metrics::history::History;
+use kingbus_platform::tasks::Tasks;
 use kingbus_protocol::accounts::AccountChange;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
+use tokio_util::task::TaskTracker;
 
 use crate::node::audit::PendingAction;
 use crate::node::host::HostHandle;
@@ -89,8 +91,10 @@ pub struct NodeHandle {
     pub renumbered: watch::Sender<Option<RejoinedId>>,
     pub stream: StreamId,
     pub host: Arc<HostHandle>,
-    /// Each source connection holds a clone, including one that another node is taking over.
-    pub source_connections: Arc<()>,
+    /// The tasks that end with the stream.
+    pub tasks: Tasks,
+    /// The source connections, including one that another node is taking over.
+    pub source_connections: TaskTracker,
     uncommitted_bounds: [AtomicUsize; 2],
     copy_status: Mutex<Option<CopyStatus>>,
 }
@@ -110,16 +114,18 @@ impl NodeHandle {
             renumbered: watch::Sender::default(),
             stream: StreamId::DEFAULT,
             host: Arc::default(),
-            source_connections: Arc::default(),
+            tasks: Tasks::default(),
+            source_connections: TaskTracker::new(),
             uncommitted_bounds: [Share::MIN.uncommitted_bytes; 2].map(AtomicUsize::new),
             copy_status: Mutex::default(),
         }
     }
 
-    pub fn on_host(self, host: Arc<HostHandle>, stream: StreamId) -> NodeHandle {
+    pub fn on_host(self, host: Arc<HostHandle>, stream: StreamId, tasks: Tasks) -> NodeHandle {
         NodeHandle {
             stream,
             host,
+            tasks,
             ..self
         }
     }

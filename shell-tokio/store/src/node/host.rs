@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kingbus_base::buffers::Buffers;
 use kingbus_base::types::NodeId;
 use kingbus_host::Host;
+use kingbus_platform::tasks::Tasks;
 use kingbus_sql_client::logins::Logins;
 use tokio::sync::Notify;
 
@@ -20,6 +21,8 @@ pub struct HostHandle {
     /// The chunk buffers of all source connections but the default stream's.
     pub buffers: Buffers,
     pub logins: Logins,
+    /// The tasks of the process that belong to no stream.
+    pub tasks: Tasks,
 }
 
 impl HostHandle {

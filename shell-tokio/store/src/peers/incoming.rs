@@ -157,9 +157,9 @@ impl ListenerState {
             }
         }
         let (ended_to, ended) = oneshot::channel();
-        self.switchboard.bulk_thread().spawn(async move {
-            drop(ended_to.send(inbound.deliver_all().await));
-        });
+        let deliver = async move { ended_to.send(inbound.deliver_all().await) };
+        let deliver = self.switchboard.host.tasks.track(deliver);
+        self.switchboard.bulk_thread().spawn(deliver);
         Err(ended.await.unwrap_or_else(io::Error::other))
     }
 }

@@ -27,6 +27,7 @@ use kingbus_log::members::Members;
 use kingbus_node::envelope::{Envelope, Frame};
 use kingbus_node::members::rejoin::{REJOIN_STEP, configured};
 use kingbus_platform::os::{self, TcpStream};
+use kingbus_platform::tasks::Tasks;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tracing::Instrument as _;
@@ -79,6 +80,7 @@ struct Dialer {
     heard: Arc<AdvertisedAddresses>,
     reader: Reader,
     meters: Arc<Meters>,
+    tasks: Tasks,
 }
 
 struct Peer {
@@ -114,6 +116,7 @@ impl Peers {
         heard: Arc<AdvertisedAddresses>,
         reader: Reader,
         meters: Arc<Meters>,
+        tasks: Tasks,
     ) -> Peers {
         Peers {
             peers: BTreeMap::new(),
@@ -123,6 +126,7 @@ impl Peers {
                 heard,
                 reader,
                 meters,
+                tasks,
             }),
         }
     }
@@ -179,10 +183,6 @@ impl Peers {
             self.drop_former_id(id);
         }
         let peer = self.peers.get_mut(&id)?;
-        assert!(
-            !peer.data.frames.is_closed(),
-            "a link runs until its queue is dropped"
-        );
         let dropped_before = peer.data.state.dropped.swap(false, Ordering::Relaxed);
         let queue = if envelope.is_data() || !peer.control.is_connected() {
             &peer.data
@@ -234,7 +234,8 @@ impl Dialer {
                 state: state.clone(),
             };
             let span = tracing::info_span!("peers", connection = purpose);
-            tokio::spawn(link.run(frames).instrument(span));
+            self.tasks
+                .spawn_critical("peer connection", link.run(frames).instrument(span));
             Queue {
                 frames: queue,
                 state,

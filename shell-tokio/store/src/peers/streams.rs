@@ -18,6 +18,7 @@ use kingbus_log::state::streams::Addresses;
 use kingbus_node::envelope::{Body, Envelope, Frame};
 use kingbus_node::links::{BulkOrder, SHORT_FRAME_BYTES_MAX};
 use kingbus_platform::os::Pool;
+use kingbus_platform::tasks::Tasks;
 use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::time::Instant;
 
@@ -68,6 +69,7 @@ pub struct StreamPeers {
     id: StreamId,
     switchboard: Switchboard,
     reader: Reader,
+    tasks: Tasks,
     lanes: BTreeMap<NodeId, Lane>,
 }
 
@@ -111,8 +113,12 @@ impl Switchboard {
                     reachable: reachable.clone(),
                     state: state.clone(),
                 };
+                let link = self
+                    .host
+                    .tasks
+                    .track_critical("peer connection", link.run(frames));
                 tracing::info_span!("streams", connection = purpose)
-                    .in_scope(|| thread.spawn(link.run(frames)));
+                    .in_scope(|| thread.spawn(link));
                 Queue {
                     frames: queue,
                     state,
@@ -144,11 +150,12 @@ impl Switchboard {
         }
     }
 
-    pub fn peers(&self, id: StreamId, reader: Reader) -> StreamPeers {
+    pub fn peers(&self, id: StreamId, reader: Reader, tasks: Tasks) -> StreamPeers {
         StreamPeers {
             id,
             switchboard: self.clone(),
             reader,
+            tasks,
             lanes: BTreeMap::new(),
         }
     }
@@ -231,11 +238,9 @@ impl StreamPeers {
         );
         let queue = lane.queue.get_or_insert_with(|| {
             let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
-            self.switchboard.bulk_thread().spawn(take_turns(
-                frames,
-                self.switchboard.nodes.clone(),
-                node,
-            ));
+            let turns = take_turns(frames, self.switchboard.nodes.clone(), node);
+            let turns = self.tasks.track_critical("peer queue", turns);
+            self.switchboard.bulk_thread().spawn(turns);
             queue
         });
         queued.is_some_and(|queued| {

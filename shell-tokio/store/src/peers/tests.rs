@@ -73,7 +73,14 @@ fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> Peers {
     let reader = Reader::new(files, Arc::new(Cache::new(0)), answers);
     let file = in_file.map(|address| (NodeId(2), address)).into_iter();
     let file = file.chain([(own.node, "127.0.0.1:1".to_owned())]);
-    let mut peers = Peers::new(own, file.collect(), Arc::default(), reader, Arc::default());
+    let mut peers = Peers::new(
+        own,
+        file.collect(),
+        Arc::default(),
+        reader,
+        Arc::default(),
+        Default::default(),
+    );
     let member = Member::voter(NodeId(2), in_log.to_owned());
     peers.set(&Members::new(vec![member]));
     peers
