@@ -3,6 +3,7 @@
 mod isolation;
 mod placement;
 mod real_sources;
+mod sinks;
 
 use std::fs;
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use kingbus_api::cdc::{CdcReport, SinkReport};
 use kingbus_api::search::SearchKey;
 use kingbus_api::sink_settings::SinkSettings;
+use kingbus_base::backoff::Backoff;
 use kingbus_base::types::{Index, NodeId};
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::catalog::Catalog;
@@ -19,9 +20,7 @@ use kingbus_platform::os::timestamp;
 use kingbus_platform::secret::{Keys, Secret};
 use kingbus_sink::{Config, Outcome, Record};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tracing::Instrument as _;
 
 use self::kafka::Kafka;
 use self::webhook::Webhook;
@@ -30,13 +29,19 @@ use crate::changes::Streams;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Spaces out the starts of interrupted workers, each of which writes to the Raft log.
+const RESTART: Backoff = Backoff::new(500, 8_000);
+
 /// Keeps the reports of all sinks within one control message.
 const TEXT_CHARS_MAX: usize = 700;
 
 /// This node's state for one sink. It outlives the workers, so that counts and errors do.
 #[derive(Default)]
 struct Slot {
-    worker: Option<(JoinHandle<()>, watch::Sender<Option<Index>>)>,
+    /// Closed once the worker has ended.
+    worker: Option<watch::Sender<Option<Index>>>,
+    /// When the latest worker started, and with which settings.
+    started: Option<(Instant, SinkDefinition)>,
     activity: watch::Sender<Activity>,
     reported_records: u64,
     records_per_s: u64,
@@ -47,6 +52,8 @@ struct Activity {
     report: SinkReport,
     /// Set while the worker delivers.
     acknowledged: Option<Scn>,
+    /// Workers that were interrupted since the sink last made progress.
+    interruptions: u32,
 }
 
 enum Destination {
@@ -100,10 +107,15 @@ pub async fn run(streams: Streams) {
 impl Slot {
     fn supervise(&mut self, streams: &Streams, node: NodeId, name: &str, sink: &Sink) {
         let epoch = sink.should_run().then_some(sink.epoch);
-        self.worker.take_if(|(task, _)| task.is_finished());
+        self.worker.take_if(|wanted| wanted.is_closed());
         match &self.worker {
-            Some((_, wanted)) => drop(wanted.send_replace(epoch)),
-            None if sink.should_run() => {
+            Some(wanted) => drop(wanted.send_replace(epoch)),
+            None if !sink.should_run() => self.activity.send_modify(|activity| {
+                activity.report.error = None;
+                activity.interruptions = 0;
+            }),
+            None if self.is_backing_off(&sink.definition) => {}
+            None => {
                 let (sender, wanted) = watch::channel(epoch);
                 let worker = Worker {
                     streams: streams.clone(),
@@ -111,15 +123,22 @@ impl Slot {
                     wanted,
                     activity: self.activity.clone(),
                 };
-                self.worker = Some((
-                    tokio::spawn(worker.run(node, sink.clone()).in_current_span()),
-                    sender,
-                ));
+                // It outlives the slot, to hand the sink back.
+                streams.node.tasks.spawn(worker.run(node, sink.clone()));
+                self.worker = Some(sender);
+                self.started = Some((Instant::now(), sink.definition.clone()));
             }
-            None => self
-                .activity
-                .send_modify(|activity| activity.report.error = None),
         }
+    }
+
+    /// New settings are tried at once.
+    fn is_backing_off(&self, definition: &SinkDefinition) -> bool {
+        let Some((started, previous)) = &self.started else {
+            return false;
+        };
+        let interruptions = self.activity.borrow().interruptions;
+        let delay = Duration::from_millis(RESTART.delay_ms(interruptions));
+        interruptions > 0 && previous == definition && started.elapsed() < delay
     }
 
     /// Returns `None` while the sink is starting. `elapsed` is the time since the rate was last sampled.
@@ -133,6 +152,7 @@ impl Slot {
         let Activity {
             mut report,
             acknowledged,
+            ..
         } = self.activity.borrow().clone();
         (acknowledged.is_some() || report.error.is_some() || self.worker.is_none()).then_some(())?;
         if let Some(elapsed) = elapsed {

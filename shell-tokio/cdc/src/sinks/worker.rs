@@ -11,6 +11,7 @@ use kingbus_cdc::StreamOptions;
 use kingbus_cdc::resume::LinePosition;
 use kingbus_cdc::snapshot::SnapshotOptions;
 use kingbus_log::state::cdc::{CdcChange, Sink, SinkChange};
+use kingbus_platform::tasks::{Panicked, catch_panic};
 use kingbus_sink::{Config, Ending, Lease, Next, Outbox, Records, TRANSIT_MS_MAX};
 use kingbus_undo::scan::LineBuffer;
 use tokio::sync::watch;
@@ -73,6 +74,17 @@ impl From<Refusal> for End {
 
 impl Worker {
     pub(super) async fn run(self, node: NodeId, before: Sink) {
+        let name = self.name.clone();
+        let activity = self.activity.clone();
+        // The supervisor must not see the worker end before a panic is recorded.
+        let _running = self.wanted.clone();
+        if let Err(panicked) = catch_panic("sink", self.claim_and_hold(node, before)).await {
+            // As after a crash, the next worker waits for the lease to expire.
+            report_interruption(&name, &activity, panicked.to_string());
+        }
+    }
+
+    async fn claim_and_hold(self, node: NodeId, before: Sink) {
         let Some((sink, position)) = self.claim(node, &before).await else {
             return;
         };
@@ -93,7 +105,7 @@ impl Worker {
         let failure = match end {
             End::Superseded => None,
             End::Interrupted(text) => {
-                worker.report_error(text);
+                report_interruption(&worker.name, &worker.activity, text);
                 None
             }
             End::Failed(text) => {
@@ -168,10 +180,6 @@ impl Worker {
                 return;
             }
         }
-    }
-
-    fn report_error(&self, text: String) {
-        report_error(&self.name, &self.activity, text);
     }
 
     async fn open_stream(
@@ -268,6 +276,9 @@ impl Holder {
             self.lease.acknowledge(records.position().clone());
             result?;
             self.worker.activity.send_modify(|activity| {
+                if activity.acknowledged != Some(records.position().scn) {
+                    activity.interruptions = 0;
+                }
                 (activity.acknowledged, activity.report.error) =
                     (Some(records.position().scn), None);
                 activity.report.warning.clone_from(&records.warning);
@@ -297,7 +308,7 @@ impl Holder {
         match outbox.finish(outcome) {
             Next::Send => {}
             Next::Retry { error, after_ms } => {
-                self.worker.report_error(error);
+                report_error(&name, &activity, error);
                 self.wait(sleep(Duration::from_millis(after_ms)), false)
                     .await?;
             }
@@ -355,10 +366,11 @@ impl Holder {
     async fn tick(&mut self) {
         tokio::select! {
             biased;
-            Some(Ok(result)) = self.renewal.join_next() => match result {
-                Ok(()) => self.lease.renewed(),
-                Err(refusal) if is_final(&refusal) => self.end = Some(End::Superseded),
-                Err(refusal) => self.end = Some(End::Interrupted(refusal.text)),
+            Some(result) = self.renewal.join_next() => match result {
+                Ok(Ok(())) => self.lease.renewed(),
+                Ok(Err(refusal)) if is_final(&refusal) => self.end = Some(End::Superseded),
+                Ok(Err(refusal)) => self.end = Some(End::Interrupted(refusal.text)),
+                Err(_) => self.end = Some(End::Interrupted(Panicked("sink").to_string())),
             },
             () = sleep(TICK) => {}
         }
@@ -379,6 +391,14 @@ async fn change(streams: &Streams, name: &str, change: SinkChange) -> Result<(),
 /// Whether the log has rejected the change.
 fn is_final(refusal: &Refusal) -> bool {
     matches!(refusal.code, ErrorCode::Rejected | ErrorCode::NotFound)
+}
+
+fn report_interruption(name: &str, activity: &watch::Sender<Activity>, text: String) {
+    report_error(name, activity, text);
+    activity.send_modify(|activity| {
+        activity.acknowledged = None;
+        activity.interruptions = activity.interruptions.saturating_add(1);
+    });
 }
 
 fn report_error(name: &str, activity: &watch::Sender<Activity>, text: String) {
