@@ -28,6 +28,7 @@ use kingbus_platform::config::Config;
 use kingbus_platform::metrics::alert_labels::AlertLabels;
 use kingbus_platform::os::TcpListener;
 use kingbus_platform::secret::Keys;
+use kingbus_platform::tasks::Tasks;
 use kingbus_server::StoredAccounts;
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::host::{HostHandle, SharedMap};
@@ -86,6 +87,8 @@ pub struct Port {
     /// Provides the schema history.
     pub tracker: Arc<SchemaTracker>,
     pub row_index: RowIndex,
+    /// The tasks that end with the stream.
+    pub tasks: Tasks,
     /// The node's identity as seen by replicas.
     pub own: Arc<ReplicaIdentity>,
     pub host: Arc<HostHandle>,

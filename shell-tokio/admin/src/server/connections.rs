@@ -26,6 +26,7 @@ use kingbus_platform::os::{self, TcpListener, TcpStream};
 use kingbus_platform::tls::HANDSHAKE;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::auth::{AccessPolicy, is_open};
@@ -179,6 +180,7 @@ impl Connections {
         let requests = Arc::new(Semaphore::new(self.connections_max));
         let downloads = Arc::new(Semaphore::new(DOWNLOADS_MAX));
         let routes = routes.layer(middleware::from_fn(take_slot));
+        let mut connections = JoinSet::new();
         loop {
             let (stream, from) = listener.accept().await;
             let slot = ConnectionSlot(Arc::new(Connection {
@@ -189,7 +191,8 @@ impl Connections {
                 closing: Notify::new(),
             }));
             let (this, routes) = (self.clone(), routes.clone());
-            tokio::spawn(async move {
+            while connections.try_join_next().is_some() {}
+            connections.spawn(async move {
                 // A client that is too slow or has disconnected gets no error response. A request
                 // that is evicted from the lobby gets one, because it is polled first.
                 tokio::select! {

@@ -1,39 +1,40 @@
 //! Streams an HTTP response body as it is produced.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::io;
+use std::time::Duration;
 
+use axum::body::Body;
 use bytes::Bytes;
-use hyper::body::Frame;
+use futures_util::stream::try_unfold;
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
-/// A response body fed from a channel. A `None` item aborts the response.
-pub(crate) struct StreamingBody(pub(crate) mpsc::Receiver<Option<Bytes>>);
+/// Aborting a response drops its unsent data, so an error line gets this long to reach the client.
+const ABORT_DELAY: Duration = Duration::from_millis(225);
 
-/// The error that aborts an incomplete response.
-#[derive(Debug)]
-pub(crate) struct StreamAborted;
-
-impl std::fmt::Display for StreamAborted {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the stream ended prematurely")
-    }
+/// Returns a body that is complete only after a `None`. If the sender is dropped before that, the
+/// response is aborted, which every HTTP client sees as an error.
+pub(crate) fn streaming_body(buffers: mpsc::Receiver<Option<Bytes>>) -> Body {
+    Body::from_stream(try_unfold(buffers, |mut buffers| async {
+        let Some(next) = buffers.recv().await else {
+            sleep(ABORT_DELAY).await;
+            return Err(io::Error::other("the stream ended prematurely"));
+        };
+        Ok(next.map(|buffer| (buffer, buffers)))
+    }))
 }
 
-impl std::error::Error for StreamAborted {}
-
-impl hyper::body::Body for StreamingBody {
-    type Data = Bytes;
-    type Error = StreamAborted;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, StreamAborted>>> {
-        self.0.poll_recv(context).map(|buffer| match buffer {
-            Some(Some(buffer)) => Some(Ok(Frame::data(buffer))),
-            Some(None) => Some(Err(StreamAborted)),
-            None => None,
-        })
+#[cfg(test)]
+#[tokio::test]
+async fn response_is_aborted_if_its_producer_panics() {
+    for completes in [true, false] {
+        let (sender, buffers) = mpsc::channel(1);
+        tokio::spawn(async move {
+            sender.send(Some("a line".into())).await?;
+            assert!(completes, "the panic under test");
+            sender.send(None).await
+        });
+        let body = axum::body::to_bytes(streaming_body(buffers), usize::MAX).await;
+        assert_eq!(body.ok(), completes.then(|| "a line".into()));
     }
 }

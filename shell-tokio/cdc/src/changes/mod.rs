@@ -38,7 +38,8 @@ use crate::schema::tracker::SchemaTracker;
 /// Maximum number of line buffers in flight to one reader.
 const BUFFERS_MAX: usize = 2;
 
-/// A stream's lines, split anywhere. `None` follows an error line. Dropping it ends the stream.
+/// A stream's lines, split anywhere. `None` marks a complete stream: if the channel closes without it,
+/// the stream has failed, panicked or been cancelled. Dropping it ends the stream.
 pub type Output = mpsc::Receiver<Option<Bytes>>;
 
 /// What the streams of a running node share.
@@ -126,7 +127,7 @@ impl Streams {
             out: Vec::new(),
             flushed: Instant::now(),
         };
-        tokio::spawn(stream.run(dump));
+        node.tasks.spawn(stream.run(dump));
         Ok(output)
     }
 
@@ -207,14 +208,30 @@ impl Streams {
     }
 }
 
-/// Passes on each line of a stream until it ends.
+/// Passes on each line of a stream until it ends. Fails if the stream is incomplete.
 pub async fn read_lines(
     mut output: Output,
     mut line: impl FnMut(&[u8]) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
     let mut buffer = LineBuffer::default();
-    while let Some(Some(bytes)) = output.recv().await {
-        buffer.take(&bytes, &mut line)?;
+    loop {
+        match output.recv().await {
+            Some(Some(bytes)) => buffer.take(&bytes, &mut line)?,
+            Some(None) => return Ok(()),
+            None => return Err(Refusal::unavailable("the change stream ended prematurely")),
+        }
     }
-    Ok(())
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn stream_without_an_end_marker_is_an_error() {
+    for is_complete in [true, false] {
+        let (sender, output) = mpsc::channel(1);
+        if is_complete {
+            sender.send(None).await.expect("it is open");
+        }
+        drop(sender);
+        assert_eq!(read_lines(output, |_| Ok(())).await.is_ok(), is_complete);
+    }
 }

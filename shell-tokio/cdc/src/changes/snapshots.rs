@@ -29,6 +29,7 @@ pub(super) enum Update {
     /// A read is delayed for this reason.
     Waiting(String),
     Requests,
+    Panicked,
 }
 
 impl Snapshots {
@@ -102,7 +103,10 @@ impl Snapshots {
         tokio::select! {
             biased;
             () = requested => Update::Requests,
-            Some(Ok((reader, reply))) = self.reading.join_next() => {
+            Some(read) = self.reading.join_next() => {
+                let Ok((reader, reply)) = read else {
+                    return Update::Panicked;
+                };
                 self.reader = Some(reader);
                 Update::Read(reply)
             }

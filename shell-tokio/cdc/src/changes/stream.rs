@@ -17,6 +17,7 @@ use kingbus_base::types::Slice;
 use kingbus_cdc::Changes;
 use kingbus_cdc::resume::{self, HEARTBEAT_MS};
 use kingbus_mysql_port::local_dump::{Body, Ended, LocalDump, Piece};
+use kingbus_platform::tasks::Panicked;
 use kingbus_store::node::handle::NODE_UNRESPONSIVE;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -131,10 +132,7 @@ impl Stream {
             flushed = self.flush() => flushed,
         };
         drop(self);
-        if flushed.is_ok() && ended.is_err() {
-            // Aborting the response signals an error to every HTTP client. Anything still unsent by
-            // then is dropped.
-            sleep(HEARTBEAT / 4).await;
+        if flushed.is_ok() && ended.is_ok() {
             let _ = to.send(None).await;
         }
     }
@@ -178,6 +176,9 @@ impl Stream {
             match update {
                 Update::Read(reply) => self.changes.complete_read(reply),
                 Update::Waiting(text) => self.changes.put_snapshot_warning(&mut self.out, &text),
+                Update::Panicked => {
+                    return Err(Refusal::unavailable(Panicked("snapshot").to_string()));
+                }
                 Update::Requests => drop(self.snapshots.load_requests(&mut self.changes).await?),
             }
         }

@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use axum::body::Body;
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
@@ -15,12 +14,13 @@ use kingbus_archive_storage::Download;
 use kingbus_mysql_port::local_dump::{Ended, LocalFile};
 use kingbus_platform::metrics::gauge::CountGuard;
 use kingbus_platform::os::timestamp;
+use kingbus_platform::tasks::Tasks;
 use tokio::sync::mpsc;
 use tracing::warn;
 
 use crate::server::connections::ConnectionSlot;
 use crate::server::signature::FileContent;
-use crate::server::streaming::StreamingBody;
+use crate::server::streaming::streaming_body;
 use crate::{Port, error, refused};
 
 /// Maximum number of concurrent downloads.
@@ -132,7 +132,7 @@ pub(crate) async fn archived_bytes(
     let (bucket, file) =
         file.ok_or_else(|| error(StatusCode::NOT_FOUND, &format!("{name} is not archived")))?;
     File::Archived(Download::with_digest(bucket, file).map_err(unavailable)?)
-        .answer(name)
+        .answer(&port.tasks, name)
         .await
 }
 
@@ -148,7 +148,7 @@ pub(crate) async fn bytes(
     }
     stay.remove_deadline();
     File::Own(LocalFile::open(&port.dumps, "GET /v1/binlogs", &name).map_err(unavailable)?)
-        .answer(name)
+        .answer(&port.tasks, name)
         .await
 }
 
@@ -174,7 +174,7 @@ impl File {
     }
 
     /// Streams the file. An error after the first block aborts the response.
-    async fn answer(mut self, name: String) -> Result<FileContent, Response> {
+    async fn answer(mut self, tasks: &Tasks, name: String) -> Result<FileContent, Response> {
         let counted = CountGuard::new(&SENT);
         if SENT.load(Ordering::Relaxed) > SENT_MAX {
             let text = format!(
@@ -192,7 +192,7 @@ impl File {
             _ => unavailable(refusal),
         })?;
         let (to, buffers) = mpsc::channel(BUFFERS_MAX);
-        tokio::spawn(async move {
+        tasks.spawn(async move {
             let _counted = counted;
             while let Some(bytes) = next {
                 to.send(Some(bytes.into())).await?;
@@ -200,15 +200,15 @@ impl File {
                     Ok(next) => next,
                     Err(text) => {
                         warn!("the download of {name} was interrupted: {text}");
-                        return to.send(None).await;
+                        return Ok(());
                     }
                 };
             }
-            Ok(())
+            to.send(None).await
         });
         Ok(FileContent::new((
             [(header::CONTENT_TYPE, "application/octet-stream")],
-            Body::new(StreamingBody(buffers)),
+            streaming_body(buffers),
         )))
     }
 }

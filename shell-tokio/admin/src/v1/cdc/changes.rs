@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use axum::Extension;
-use axum::body::Body;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
@@ -26,7 +25,7 @@ use crate::Port;
 use crate::server::errors::Failure;
 use crate::server::limits::Caller;
 use crate::server::signature::JsonLines;
-use crate::server::streaming::StreamingBody;
+use crate::server::streaming::streaming_body;
 
 /// How long to wait for this node to catch up when a reader arrives from a node that was further
 /// ahead.
@@ -72,11 +71,7 @@ pub(crate) async fn changes(
         (HeaderName::from_static("x-accel-buffering"), "no"),
     ];
     let start = start.map(|position| [(START_HEADER, position.to_string())]);
-    Ok(JsonLines::new((
-        head,
-        start,
-        Body::new(StreamingBody(lines)),
-    )))
+    Ok(JsonLines::new((head, start, streaming_body(lines))))
 }
 
 /// Starts the stream, and returns the position after which it starts if it can be written down.

@@ -3,7 +3,6 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::{Extension, Json};
@@ -25,7 +24,7 @@ use crate::Port;
 use crate::server::errors::Failure;
 use crate::server::limits::Caller;
 use crate::server::signature::Text;
-use crate::server::streaming::StreamingBody;
+use crate::server::streaming::streaming_body;
 
 /// A larger undo needs the command, which keeps its rows in a file.
 const SQL_BYTES_MAX: usize = 4 << 20;
@@ -84,7 +83,7 @@ pub(crate) async fn rows(
 ) -> Result<Text, Failure> {
     let Query(query) = query?;
     let output = scan(&query, &port.streams_for(&caller).await?, &caller).await?;
-    Ok(Text::new(Body::new(StreamingBody(output))))
+    Ok(Text::new(streaming_body(output)))
 }
 
 pub(crate) async fn table(

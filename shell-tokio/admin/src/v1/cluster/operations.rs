@@ -12,6 +12,7 @@ use kingbus_admin_api::request::Endpoint;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::states::OperationState;
 use kingbus_platform::os::{self, timestamp};
+use kingbus_platform::tasks::{Tasks, catch_panic};
 use kingbus_store::node::audit;
 use tracing::{info, warn};
 
@@ -40,7 +41,12 @@ impl Default for Operations {
 
 impl Operations {
     /// Starts an operation in the background. Fails if too many are running.
-    pub(crate) fn begin<F>(self: &Arc<Self>, what: String, work: F) -> Result<Operation, String>
+    pub(crate) fn begin<F>(
+        self: &Arc<Self>,
+        tasks: &Tasks,
+        what: String,
+        work: F,
+    ) -> Result<Operation, String>
     where
         F: Future<Output = Result<String, Refusal>> + Send + 'static,
     {
@@ -68,8 +74,10 @@ impl Operations {
         };
         let (this, id) = (self.clone(), operation.id.clone());
         let work = audit::on_behalf_of(audit::actor(), work);
-        tokio::spawn(async move {
-            let result = work.await;
+        tasks.spawn(async move {
+            let result = catch_panic("operation", work)
+                .await
+                .unwrap_or_else(|panicked| Err(Refusal::rejected(panicked.to_string())));
             this.end(&id, result);
         });
         Ok(operation)
@@ -112,7 +120,7 @@ impl Port {
     where
         F: Future<Output = Result<String, Refusal>> + Send + 'static,
     {
-        let started = self.operations.begin(what, work).map(Started);
+        let started = self.operations.begin(&self.tasks, what, work).map(Started);
         started.map_err(|text| error(StatusCode::TOO_MANY_REQUESTS, &text))
     }
 }
@@ -166,8 +174,9 @@ mod tests {
     #[tokio::test]
     async fn operation_records_its_result() {
         let all = Arc::<Operations>::default();
+        let tasks = Tasks::default();
         let begin = |result: Result<String, Refusal>| {
-            let begun = all.begin("a thing".to_owned(), ready(result));
+            let begun = all.begin(&tasks, "a thing".to_owned(), ready(result));
             begun.expect("begun").id
         };
         let ids = [
@@ -195,14 +204,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn operation_that_panics_has_failed() {
+        let all = Arc::<Operations>::default();
+        let work = async { panic!("the panic under test") };
+        all.begin(&Tasks::default(), String::new(), work)
+            .expect("begun");
+        tokio::task::yield_now().await;
+        assert_eq!(all.all()[0].state, OperationState::Failed);
+    }
+
+    #[tokio::test]
     async fn so_many_are_remembered_and_none_that_runs_is_forgotten() {
         let all = Arc::<Operations>::default();
+        let tasks = Tasks::default();
         for _ in 0..REMEMBERED_MAX {
-            assert!(all.begin(String::new(), pending()).is_ok());
+            assert!(all.begin(&tasks, String::new(), pending()).is_ok());
         }
-        assert!(all.begin(String::new(), pending()).is_err());
+        assert!(all.begin(&tasks, String::new(), pending()).is_err());
         all.end(&all.all()[5].id.clone(), Ok(String::new()));
-        assert!(all.begin(String::new(), pending()).is_ok());
+        assert!(all.begin(&tasks, String::new(), pending()).is_ok());
         assert_eq!(all.all().len(), REMEMBERED_MAX);
     }
 }
