@@ -198,7 +198,8 @@ impl SnapshotReader {
             )));
         }
         let mut session =
-            QuerySession::open(server, &self.keys, &self.node.host.logins, None).await?;
+            QuerySession::open(&self.node, server, &self.keys, &self.node.host.logins, None)
+                .await?;
         for statement in SESSION {
             rows(&mut session, statement).await?;
         }

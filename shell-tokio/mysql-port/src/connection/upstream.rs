@@ -93,6 +93,7 @@ impl Connection<'_> {
             (None, Some(server)) => {
                 let login = line.session.upstream_login().clone();
                 let mut session = QuerySession::open(
+                    node,
                     server,
                     &self.port.keys,
                     &self.port.host.logins,

@@ -9,7 +9,9 @@ use std::time::Duration;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::failover_state::Server;
 use kingbus_platform::secret::Keys;
+use kingbus_platform::tasks::Tasks;
 use kingbus_server::{UpstreamLogin, password_probes};
 use kingbus_source::Reply;
 use kingbus_sql_client::logins::Logins;
@@ -17,12 +19,11 @@ use kingbus_sql_client::{Options, SqlClient, late};
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::mariadb;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
-/// One node takes at most this many of the server's connections. MySQL allows 151 by default.
+/// On each node, a stream takes at most this many of a server's connections. MySQL allows 151 by default.
 const SESSIONS_MAX: usize = 100;
-static SESSIONS: Semaphore = Semaphore::const_new(SESSIONS_MAX);
 
 /// For the login, and for statements that read no table.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,11 +36,13 @@ const EXECUTED: &str = "SELECT CAST(@@GLOBAL.gtid_executed AS BINARY) LIMIT 1";
 /// A connection to the query server.
 pub struct QuerySession {
     /// `None` only while it is dropped.
-    client: Option<(SqlClient, SemaphorePermit<'static>)>,
+    client: Option<(SqlClient, OwnedSemaphorePermit)>,
     pub server: SourceDefinition,
     pub uuid: String,
     keys: Keys,
     logins: Logins,
+    /// Those of the process, because a statement must also be killed when its stream closes.
+    tasks: Tasks,
     id: u64,
     /// Whether a statement may be running. A server does not notice a closed connection until that ends, and
     /// keeps its locks meanwhile.
@@ -48,16 +51,13 @@ pub struct QuerySession {
 
 impl QuerySession {
     pub async fn open(
+        node: &NodeHandle,
         server: SourceDefinition,
         keys: &Keys,
         logins: &Logins,
         like: Option<&UpstreamLogin>,
     ) -> Result<QuerySession, Refusal> {
-        let permit = SESSIONS.try_acquire().map_err(|_| {
-            unavailable(format!(
-                "this node already has {SESSIONS_MAX} connections to it"
-            ))
-        })?;
+        let permit = take_slot(node, server.server())?;
         let options = Options {
             like,
             ..Options::default()
@@ -80,6 +80,7 @@ impl QuerySession {
             uuid,
             keys: keys.clone(),
             logins: logins.clone(),
+            tasks: node.host.tasks.clone(),
             id: id.parse().unwrap_or(0),
             is_busy: false,
         })
@@ -164,10 +165,10 @@ impl DerefMut for QuerySession {
 impl Drop for QuerySession {
     fn drop(&mut self) {
         let interrupt = self.is_busy.then(|| self.interrupt());
-        if let Some(((client, permit), runtime)) =
-            self.client.take().zip(Handle::try_current().ok())
+        if let Some((client, permit)) = self.client.take()
+            && Handle::try_current().is_ok()
         {
-            runtime.spawn(async move {
+            self.tasks.spawn(async move {
                 client.close().await;
                 if let Some(interrupt) = interrupt {
                     // Otherwise the statement runs to completion.
@@ -177,6 +178,19 @@ impl Drop for QuerySession {
             });
         }
     }
+}
+
+fn take_slot(node: &NodeHandle, server: Server) -> Result<OwnedSemaphorePermit, Refusal> {
+    let mut servers = node.query_sessions.lock();
+    servers.retain(|_, slots| slots.available_permits() < SESSIONS_MAX);
+    let slots = servers
+        .entry(server)
+        .or_insert_with(|| Semaphore::new(SESSIONS_MAX).into());
+    slots.clone().try_acquire_owned().map_err(|_| {
+        unavailable(format!(
+            "this node already has {SESSIONS_MAX} connections to it"
+        ))
+    })
 }
 
 async fn identify(client: &mut SqlClient) -> Result<Vec<String>, String> {
@@ -209,4 +223,19 @@ async fn in_time<T>(call: impl Future<Output = Result<T, String>>) -> Result<T, 
         .await
         .unwrap_or_else(|_| Err(late(RESPONSE_TIMEOUT)))
         .map_err(unavailable)
+}
+
+#[test]
+fn sessions_are_limited_per_stream_and_server() {
+    let [full, other] = [(); 2].map(|()| NodeHandle::new(kingbus_store::node::inbox::queues().0));
+    let take = |node, port| {
+        let host = "db".to_owned();
+        take_slot(node, Server { host, port }).ok()
+    };
+    let mut held: Vec<_> = (0..=SESSIONS_MAX).map_while(|_| take(&full, 1)).collect();
+    assert_eq!(held.len(), SESSIONS_MAX);
+    assert!(take(&full, 2).is_some());
+    assert!(take(&other, 1).is_some());
+    held.pop();
+    assert!(take(&full, 1).is_some());
 }

@@ -58,7 +58,7 @@ async fn check(
         .ok_or_else(not_configured)?;
     let mut session = match kept.take().filter(|session| session.server == server) {
         Some(session) => session,
-        None => QuerySession::open(server, keys, &node.host.logins, None).await?,
+        None => QuerySession::open(node, server, keys, &node.host.logins, None).await?,
     };
     let executed = session.executed(node).await?;
     *kept = Some(session);

@@ -20,7 +20,7 @@ use kingbus_log::members::MemberChange;
 use kingbus_log::state::catalog::{Catalog, SourceDefinition, SourceUpdate};
 use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::consumers::ConsumerChange;
-use kingbus_log::state::failover_state::FailoverChange;
+use kingbus_log::state::failover_state::{FailoverChange, Server};
 use kingbus_log::state::index::{BinlogFile, Row};
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 use kingbus_log::state::streams::RegistryChange;
@@ -30,12 +30,12 @@ use kingbus_platform::config::rejoined::RejoinedId;
 use kingbus_platform::metrics::history::History;
 use kingbus_platform::tasks::Tasks;
 use kingbus_protocol::accounts::AccountChange;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::TaskTracker;
 
 use crate::node::audit::PendingAction;
-use crate::node::host::HostHandle;
+use crate::node::host::{HostHandle, SharedMap};
 use crate::node::inbox::Inbox;
 use crate::node::journal::Journal;
 use crate::node::sampler::StatusCache;
@@ -95,6 +95,8 @@ pub struct NodeHandle {
     pub tasks: Tasks,
     /// The source connections, including one that another node is taking over.
     pub source_connections: TaskTracker,
+    /// Limits the stream's connections to each query server.
+    pub query_sessions: SharedMap<Server, Arc<Semaphore>>,
     uncommitted_bounds: [AtomicUsize; 2],
     copy_status: Mutex<Option<CopyStatus>>,
 }
@@ -116,6 +118,7 @@ impl NodeHandle {
             host: Arc::default(),
             tasks: Tasks::default(),
             source_connections: TaskTracker::new(),
+            query_sessions: SharedMap::default(),
             uncommitted_bounds: [Share::MIN.uncommitted_bytes; 2].map(AtomicUsize::new),
             copy_status: Mutex::default(),
         }

@@ -24,12 +24,14 @@ pub(crate) async fn put(
     port: Port,
     body: JsonBody<NewQueryServer>,
 ) -> Result<Json<QueryServerSet>, Failure> {
-    let mut catalog = port.node().await?.catalog().await?;
+    let node = port.node().await?;
+    let mut catalog = node.catalog().await?;
     catalog.cdc.query_server = Some(define(body.parse_redacted()?, &catalog, &port.keys)?);
     let server = catalog
         .query_server()
         .ok_or("No source is configured. Run `kingbus source set` first.")?;
-    let mut session = QuerySession::open(server, &port.keys, &Logins::default(), None).await?;
+    let mut session =
+        QuerySession::open(&node, server, &port.keys, &Logins::default(), None).await?;
     let warning = session.password_warning().await?;
     let change = CdcChange::SetQueryServer(catalog.cdc.query_server);
     let Json(done) = port.change_cdc(change).await?;

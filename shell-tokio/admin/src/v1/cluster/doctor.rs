@@ -52,7 +52,8 @@ pub(crate) async fn doctor(
     // An alert reports a query server that cannot be reached.
     let password_warning = async {
         let server = catalog.query_server()?;
-        let session = QuerySession::open(server, &port.keys, &identity.logins, None).await;
+        let node = port.node().await.ok()?;
+        let session = QuerySession::open(&node, server, &port.keys, &identity.logins, None).await;
         session.ok()?.password_warning().await.ok()?
     };
     let candidates = join_all(candidates.collect::<Vec<_>>());
