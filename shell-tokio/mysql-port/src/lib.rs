@@ -8,8 +8,8 @@ mod connection;
 mod feed;
 pub mod local_dump;
 mod login_throttle;
+mod origin;
 mod outbox;
-mod pending_logins;
 pub mod query;
 mod serve_archived;
 mod shared_packets;
@@ -28,6 +28,7 @@ use kingbus_archive_storage::Archive;
 use kingbus_base::budget::Budget;
 use kingbus_base::types::ReplicaId;
 use kingbus_node::io::{ReplicaEffect, Serving};
+use kingbus_platform::lobby::{Lobby, Ticket};
 use kingbus_platform::metrics::counters::CLIENTS;
 use kingbus_platform::metrics::gauge::CountGuard;
 use kingbus_platform::os::{self, TcpListener, TcpStream};
@@ -50,9 +51,13 @@ use self::clients::{ClientEntry, Clients};
 use self::feed::Feeds;
 use self::local_dump::LocalDumps;
 use self::login_throttle::{LoginThrottle, Refused};
-use self::pending_logins::{PendingLogin, PendingLogins};
+use self::origin::Origin;
 use self::shared_packets::Shared;
 use self::threads::{Accepted, Threads};
+
+/// Unauthenticated connections allowed in addition to the free connection slots. The process
+/// reserves file descriptors for them: see [`open_files`](kingbus_platform::os::open_files).
+const PENDING_LOGINS_MAX: usize = 128;
 
 /// Maximum number of SHOW BINARY LOGS statements that run at once.
 const LISTINGS_MAX: usize = 4;
@@ -130,7 +135,7 @@ pub struct Port {
     /// Limits concurrent listings of the binlog files, each of which can take many megabytes.
     listings: Arc<Semaphore>,
     /// Connections that have not logged in yet.
-    pending_logins: Arc<PendingLogins>,
+    pending_logins: Lobby,
     /// Throttles and logs failed logins.
     denials: Arc<LoginThrottle>,
     /// Whether clients are currently served.
@@ -180,7 +185,7 @@ impl Port {
             places: Arc::new(Semaphore::new(connections_max)),
             budget,
             listings: Arc::new(Semaphore::new(LISTINGS_MAX)),
-            pending_logins: Arc::default(),
+            pending_logins: Lobby::default(),
             denials: Arc::default(),
             serving: ServingState::not("this node is starting"),
             reader,
@@ -245,7 +250,7 @@ impl Port {
     }
 
     /// Admits an unauthenticated connection. Returns `None` if there are too many.
-    fn enter(&self, address: SocketAddr) -> Option<PendingLogin> {
+    fn enter(&self, address: SocketAddr) -> Option<Ticket> {
         let places_free = self.places.available_permits();
         if places_free == 0 {
             let text = "replicas.connections_max is reached";
@@ -254,7 +259,9 @@ impl Port {
                 .refused(address, Refused::Connection, text, now);
             return None;
         }
-        let pending_login = self.pending_logins.enter(address, places_free);
+        let Origin(from) = Origin::of(address);
+        let capacity = PENDING_LOGINS_MAX + places_free;
+        let pending_login = self.pending_logins.try_enter(from, capacity);
         if pending_login.is_none() {
             let text = "too many unauthenticated connections";
             let now = Instant::now();
@@ -268,7 +275,7 @@ impl Port {
         &self,
         stream: TcpStream,
         address: SocketAddr,
-        (place, pending_login): (ClientEntry, PendingLogin),
+        (place, pending_login): (ClientEntry, Ticket),
         shared: Shared,
     ) {
         if let Err(error) = prepare(&stream) {

@@ -11,7 +11,7 @@ use kingbus_platform::metrics::counters::REFUSED;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::pending_logins::Origin;
+use super::origin::Origin;
 
 /// Number of failed logins per address that are answered without a delay.
 const AT_ONCE_MAX: u32 = 5;

@@ -6,13 +6,13 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use kingbus_platform::lobby::Ticket;
 use kingbus_platform::os::{self, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tracing::info;
 
 use super::Port;
-use super::pending_logins::PendingLogin;
 use super::shared_packets::Shared;
 
 /// Enough to saturate any network. Each thread also uses a few file descriptors.
@@ -25,7 +25,7 @@ pub(crate) struct Accepted {
     pub(crate) address: SocketAddr,
     pub(crate) number: u32,
     /// Held until the client logs in or disconnects.
-    pub(crate) pending_login: PendingLogin,
+    pub(crate) pending_login: Ticket,
 }
 
 /// The pool of client threads.
@@ -130,7 +130,9 @@ mod tests {
             let address = listener.local_addr().expect("an address");
             let mut client = TcpStream::connect(address).await.expect("a connection");
             let (stream, address) = listener.accept().await.expect("a connection");
-            let pending_login = pending_logins.enter(address, 1000).expect("one of few");
+            let pending_login = pending_logins
+                .try_enter(address.ip(), 1000)
+                .expect("one of few");
             threads.serve(Accepted {
                 port: port.clone(),
                 stream,

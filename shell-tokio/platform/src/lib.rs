@@ -2,6 +2,7 @@
 //! configuration.
 
 pub mod config;
+pub mod lobby;
 pub mod metrics;
 pub mod os;
 pub mod secret;

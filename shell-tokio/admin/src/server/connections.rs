@@ -22,6 +22,7 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use kingbus_api::refusal::ErrorCode;
+use kingbus_platform::lobby::{Lobby, Ticket};
 use kingbus_platform::os::{self, TcpListener, TcpStream};
 use kingbus_platform::tls::HANDSHAKE;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -31,12 +32,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::auth::{AccessPolicy, is_open};
 use super::limits::{Slot, too_many};
-use super::lobby::{Lobby, Ticket};
 
 /// Maximum number of concurrent requests. Further ones wait in the lobby.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
 
-/// Maximum number of connections in the lobby.
+/// Maximum number of connections in the lobby. Idle ones are evicted, so they cannot delay a probe.
 const LOBBY_MAX: usize = 128;
 
 /// Maximum number of downloads and searches without a deadline. Further ones keep theirs.
@@ -176,7 +176,7 @@ impl Connections {
     /// an extension.
     pub async fn serve(self, listener: TcpListener, routes: Router) {
         let mut listener = os::http(listener);
-        let lobby = Lobby::new(self.lobby_max);
+        let lobby = Lobby::default();
         let requests = Arc::new(Semaphore::new(self.connections_max));
         let downloads = Arc::new(Semaphore::new(DOWNLOADS_MAX));
         let routes = routes.layer(middleware::from_fn(take_slot));
@@ -184,7 +184,7 @@ impl Connections {
         loop {
             let (stream, from) = listener.accept().await;
             let slot = ConnectionSlot(Arc::new(Connection {
-                ticket: lobby.enter(from.ip()).await,
+                ticket: lobby.enter_after_grace(from.ip(), self.lobby_max).await,
                 held: Mutex::new(Held::Nothing),
                 requests: requests.clone(),
                 downloads: downloads.clone(),

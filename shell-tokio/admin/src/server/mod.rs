@@ -6,7 +6,6 @@ pub(crate) mod cross_site;
 pub(crate) mod dispatch;
 pub(crate) mod errors;
 pub mod limits;
-mod lobby;
 pub mod signature;
 pub(crate) mod streaming;
 pub mod tokens;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kingbus_api::streams::DEFAULT;
 use kingbus_host::Absence;
+use kingbus_platform::lobby::Ticket;
 use kingbus_platform::tls;
 use kingbus_server::{Input, Route};
 use tokio::sync::OwnedSemaphorePermit;
@@ -13,13 +14,12 @@ use tracing::info;
 
 use super::super::client_writer::ClientWriter;
 use super::super::login_throttle::Refused;
-use super::super::pending_logins::PendingLogin;
 use super::super::split_stream;
 use super::{CloseReason, Connection, LOGIN_MAX};
 
 /// The connection limit that a connection counts against, until dropped.
 pub(super) enum ConnectionSlot {
-    PendingLogin(#[expect(dead_code, reason = "only held")] PendingLogin),
+    PendingLogin(#[expect(dead_code, reason = "only held")] Ticket),
     LoggedIn(#[expect(dead_code, reason = "only held")] OwnedSemaphorePermit),
 }
 

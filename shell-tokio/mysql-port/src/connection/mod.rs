@@ -17,6 +17,7 @@ use kingbus_api::dump::DumpRequest;
 use kingbus_base::types::{Coordinate, ReplicaId};
 use kingbus_node::config::REPLICA_DRAINED_BYTES;
 use kingbus_node::io::ReplicaEffect;
+use kingbus_platform::lobby::Ticket;
 use kingbus_platform::metrics::gauge::CountGuard;
 use kingbus_platform::os::{self, TcpStream};
 use kingbus_server::{
@@ -35,7 +36,6 @@ use super::client_writer::{self, ClientWriter, DIRECT_SEND_CLIENTS_MAX, EffectRe
 use super::clients::ClientEntry;
 use super::feed::Feed;
 use super::outbox::{self, Outbox};
-use super::pending_logins::PendingLogin;
 use super::shared_packets::Shared;
 use super::split_stream::{FromClient, ToClient};
 use super::{Port, Registry};
@@ -129,7 +129,7 @@ impl<'a> Connection<'a> {
         port: &'a Port,
         stream: TcpStream,
         address: SocketAddr,
-        (place, pending_login): (ClientEntry, PendingLogin),
+        (place, pending_login): (ClientEntry, Ticket),
         shared: Shared,
         key: Option<Arc<ServerKey>>,
     ) -> Self {

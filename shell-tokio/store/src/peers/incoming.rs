@@ -11,6 +11,7 @@ use kingbus_base::types::{NodeId, StreamId};
 use kingbus_log::members::configured;
 use kingbus_node::envelope::Envelope;
 use kingbus_node::io::PeerInput;
+use kingbus_platform::lobby::{Lobby, Ticket};
 use kingbus_platform::os::{self, TcpListener, TcpStream};
 use kingbus_platform::tls::{HANDSHAKE, Stream};
 use tokio::io::BufReader;
@@ -23,12 +24,15 @@ use super::advertised_addresses::AdvertisedAddresses;
 use super::handshake::{self, Credentials};
 use super::meters::Gauge;
 use super::outgoing::why;
-use super::pending_handshakes::PendingHandshakes;
 use super::streams::{BULK, CONTROL, REPORT, Switchboard};
 use super::{HANDSHAKE_TIMEOUT, frame};
 
 /// Maximum number of authenticated connections.
 const CONNECTIONS_MAX: usize = 128;
+
+/// Maximum number of unauthenticated connections. The oldest is evicted, since a real node
+/// authenticates within milliseconds.
+const LOBBY_MAX: usize = 32;
 
 /// Delay between accepts. The node's own thread does the handshakes, and unauthenticated clients
 /// could otherwise flood it.
@@ -41,7 +45,6 @@ struct ListenerState {
     own: Credentials,
     heard: Arc<AdvertisedAddresses>,
     switchboard: Switchboard,
-    unknown: PendingHandshakes,
     places: Arc<Semaphore>,
 }
 
@@ -57,10 +60,9 @@ pub async fn listen(
         own,
         heard,
         switchboard,
-        unknown: PendingHandshakes::default(),
         places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     });
-    let mut number = 0;
+    let lobby = Lobby::default();
     loop {
         let (stream, address) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -70,21 +72,13 @@ pub async fn listen(
                 continue;
             }
         };
-        number += 1;
-        let (one, listening) = (number, all.clone());
-        let (placed, place) = oneshot::channel();
-        let connection = tokio::spawn(async move {
-            if place.await.is_ok()
-                && let Err(text) = listening.serve(stream, address, one).await
-            {
+        let ticket = lobby.enter_evicting(address.ip(), LOBBY_MAX);
+        let listening = all.clone();
+        all.switchboard.host.tasks.spawn(async move {
+            if let Err(text) = listening.serve(stream, address, ticket).await {
                 info!("peer connection from {address} closed: {text}");
             }
-            listening.unknown.leave(one);
         });
-        all.unknown
-            .register(number, address.ip(), connection.abort_handle());
-        // The send fails only if the connection was aborted.
-        let _ = placed.send(());
         sleep(ACCEPT_PAUSE).await;
     }
 }
@@ -94,13 +88,17 @@ impl ListenerState {
         &self,
         stream: TcpStream,
         address: SocketAddr,
-        number: u64,
+        ticket: Ticket,
     ) -> Result<(), String> {
-        let known = timeout(HANDSHAKE_TIMEOUT, self.authenticate(stream)).await;
+        let known = tokio::select! {
+            biased;
+            () = ticket.evicted() => return Ok(()),
+            known = timeout(HANDSHAKE_TIMEOUT, self.authenticate(stream)) => known,
+        };
         let (stream, peer) = known.map_err(|_| "the handshake timed out".to_owned())??;
         let place = self.places.try_acquire();
         let _place = place.map_err(|_| "too many peer connections".to_owned())?;
-        self.unknown.leave(number);
+        drop(ticket);
         let received = self.receive(stream, peer, address).await;
         received.map_err(|error| format!("node {peer}: {}", why(&error)))
     }

@@ -12,7 +12,6 @@ mod handshake;
 mod incoming;
 mod meters;
 mod outgoing;
-mod pending_handshakes;
 mod streams;
 
 use std::collections::BTreeMap;
