@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use kingbus_platform::secret::hex;
 use sha2::{Digest, Sha256};
 
 /// An output file that is removed on drop unless it was finished.
@@ -80,5 +79,5 @@ impl Drop for NewFile {
 pub(crate) fn sha256(file: &Path, len: u64) -> io::Result<String> {
     let mut digest = Sha256::new();
     io::copy(&mut File::open(file)?.take(len), &mut digest)?;
-    Ok(hex(&digest.finalize()))
+    Ok(hex::encode(digest.finalize()))
 }

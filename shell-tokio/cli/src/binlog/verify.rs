@@ -9,7 +9,6 @@ use kingbus_api::input::size;
 use kingbus_archive::FileScanner;
 use kingbus_archive_storage::Bucket;
 use kingbus_platform::config::Config;
-use kingbus_platform::secret::hex;
 use sha2::{Digest, Sha256};
 
 use super::archive::{self, block_on};
@@ -120,5 +119,5 @@ fn check(
         .finish(&said)
         .and_then(|()| survey.follows(&file.before));
     right.map_err(|text| file.with_name(&text))?;
-    Ok((!grows && survey.is_whole()).then(|| hex(&digest.finalize())))
+    Ok((!grows && survey.is_whole()).then(|| hex::encode(digest.finalize())))
 }

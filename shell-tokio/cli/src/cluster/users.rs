@@ -6,7 +6,6 @@ use clap::Subcommand;
 use kingbus_admin_api::cluster::{NewPassword, NewUser, User};
 use kingbus_base::text::printable;
 use kingbus_platform::os;
-use kingbus_platform::secret::hex;
 use serde_json::json;
 
 use crate::client::node_args::NodeArgs;
@@ -133,7 +132,7 @@ fn password(file: Option<&PathBuf>) -> Result<(String, Option<String>), String> 
     if let Some(given) = secret(file, "--password-file", PASSWORD_VARIABLE)? {
         return Ok((given.reveal().to_owned(), None));
     }
-    let generated = hex(&os::random::<[u8; 16]>());
+    let generated = hex::encode(os::random::<[u8; 16]>());
     Ok((generated.clone(), Some(generated)))
 }
 

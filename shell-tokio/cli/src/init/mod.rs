@@ -231,6 +231,5 @@ impl Outcome {
 
 /// Generates a random hexadecimal secret.
 fn new_secret<const BYTES: usize>() -> Secret {
-    let digits = (0..BYTES).map(|_| format!("{:02x}", os::random::<u8>()));
-    Secret::new(digits.collect::<String>())
+    Secret::new(hex::encode(os::random::<[u8; BYTES]>()))
 }

@@ -17,7 +17,7 @@ use kingbus_api::input::position::Position;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::os;
-use kingbus_platform::secret::{Keys, Secret, hex};
+use kingbus_platform::secret::{Keys, Secret};
 use kingbus_restore::{Progress, Restore, Server, Settings};
 use kingbus_sql_client::logins::Logins;
 use kingbus_sql_client::{Options, SqlClient};
@@ -80,7 +80,7 @@ struct PointArgs {
 impl RestoreArgs {
     pub(crate) fn run(&self) -> Result<(), String> {
         let client = self.node.client()?;
-        let keys = Keys::new(&Secret::new(hex(&os::random::<[u8; 32]>())));
+        let keys = Keys::new(&Secret::new(hex::encode(os::random::<[u8; 32]>())));
         let server = self.server.definition(&keys)?;
         // Searches and prompts can take long, so each phase has a connection of its own.
         let (executed, local) = session(&server, &keys, &client, |server, local| {

@@ -10,7 +10,7 @@ use kingbus_api::inspection::TableFacts;
 use kingbus_base::text::printable;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::os;
-use kingbus_platform::secret::{Keys, Secret, hex};
+use kingbus_platform::secret::{Keys, Secret};
 use kingbus_schema::Name;
 use kingbus_sql_client::logins::Logins;
 use kingbus_sql_client::{Options, SqlClient};
@@ -64,7 +64,7 @@ struct Witness {
 
 impl Server {
     pub(super) fn connect(server: NewSource) -> Result<Server, String> {
-        let keys = Keys::new(&Secret::new(hex(&os::random::<[u8; 32]>())));
+        let keys = Keys::new(&Secret::new(hex::encode(os::random::<[u8; 32]>())));
         let server = server.apply(None, &keys)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
