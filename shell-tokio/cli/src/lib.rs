@@ -234,7 +234,12 @@ impl Cli {
                 kingbus_daemon::run(&config)
             }
             Command::Completions { shell } => {
-                output::response(help::completions(shell).into(), |script: String| script)
+                let script = help::completions(shell);
+                if self.json {
+                    output::json_only(&script.into())
+                } else {
+                    output::show(&script)
+                }
             }
             Command::Status(status) => return status.run(),
             Command::Doctor(node) => return doctor::run(&node),

@@ -46,7 +46,7 @@ impl DumpArgs {
             let found = text
                 .as_ref()
                 .map_or(Ok(None), |text| bound(&client, text, side));
-            found.map_err(|refusal| Refusal::new(refusal.code, format!("{option}: {refusal}")))
+            found.map_err(|error| format!("{option}: {error}"))
         };
         let from = bound("--from", &self.from, Side::From)?;
         let until = bound("--until", &self.until, Side::Until)?.map(|(until, _)| until);
@@ -106,19 +106,15 @@ enum Side {
 
 /// Parses a bound, and also returns whether it is a time before the first transaction. Returns `None`
 /// if the range is open on this side.
-fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)>, Refusal> {
-    let position = parse_position(client, text);
-    let position = position.map_err(|text| Refusal::new(ErrorCode::InvalidRequest, text))?;
+fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)>, String> {
+    let position = parse_position(client, text)?;
     let at = |file, position| Bound::Place(Coordinate { file, position });
     let bound = match (position, side) {
         (Position::Earliest, Side::From) | (Position::Latest, Side::Until) => return Ok(None),
-        (Position::Gtids(gtids), _) => Bound::Gtids(resolve(
-            &gtids,
-            &fetch_status(client)
-                .map_err(Refusal::unavailable)?
-                .status
-                .executed,
-        )?),
+        (Position::Gtids(gtids), _) => {
+            let executed = fetch_status(client)?.status.executed;
+            Bound::Gtids(resolve(&gtids, &executed).map_err(|error| Refusal::from(error).text)?)
+        }
         (Position::Gtid(gtid), Side::Until) => Bound::Gtids(GtidSet::of(gtid)),
         (Position::File { name, offset }, Side::From) => at(name, offset.unwrap_or(0)),
         (Position::File { name, offset }, Side::Until) => at(name, offset.unwrap_or(u64::MAX)),
@@ -130,12 +126,12 @@ fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)
                 note_ambiguity(&found);
                 return Ok(Some((at(found.file, found.position), found.is_first)));
             }
-            (Err(refusal), Position::Time(us))
-                if side == Side::Until && refusal.code == ErrorCode::NotReceived =>
+            (Err(error), Position::Time(us))
+                if side == Side::Until && error.code() == ErrorCode::NotReceived =>
             {
                 Bound::Gtids(target::before(client, &Position::Time(us.min(now_us())))?.executed)
             }
-            (Err(refusal), _) => return Err(refusal),
+            (Err(error), _) => return Err(error.into()),
         },
     };
     if side == Side::Until {
@@ -145,11 +141,11 @@ fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)
 }
 
 /// Fails if the binlog ends before the bound, unless the source has nothing more.
-fn check_received(client: &Client, until: &Bound) -> Result<(), Refusal> {
+fn check_received(client: &Client, until: &Bound) -> Result<(), String> {
     let shortfall = || {
-        let status = fetch_status(client).map_err(Refusal::unavailable)?.status;
+        let status = fetch_status(client)?.status;
         let end = status.binlog;
-        Ok::<_, Refusal>(match until {
+        Ok::<_, String>(match until {
             Bound::Gtids(gtids) => Some(gtids.minus(&status.executed))
                 .filter(|missing| !missing.is_empty())
                 .map(|missing| format!("the binlog does not contain {missing}")),
@@ -162,7 +158,7 @@ fn check_received(client: &Client, until: &Bound) -> Result<(), Refusal> {
         return Ok(());
     };
     target::before(client, &Position::Time(now_us()))
-        .map_err(|refusal| Refusal::new(refusal.code, format!("{text}. {refusal}")))?;
+        .map_err(|error| format!("{text}. {error}"))?;
     if let Some(text) = shortfall()? {
         note(&format!("warning: {text}, and the source has nothing more"));
     }

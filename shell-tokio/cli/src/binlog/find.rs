@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use clap::Args;
-use kingbus_admin_api::binlog::Place;
+use kingbus_admin_api::binlog::{Place, Wanted};
+use kingbus_admin_api::endpoints;
 use kingbus_api::input::position::Position;
-use kingbus_api::refusal::Refusal;
 use kingbus_archive::{Match, TextSearch};
 use kingbus_binlog::gtid::Gtid;
 use kingbus_binlog::scn::Scn;
@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::remote_files::RemoteFile;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, encoded, note};
+use crate::client::{Client, ClientError, note};
 use crate::status::fetch_status;
 use crate::terminal::output::{is_json, pretty, say, show};
 use crate::terminal::progress::Progress;
@@ -210,17 +210,18 @@ pub(crate) fn parse_position(client: &Client, text: &str) -> Result<Position, St
 }
 
 /// Looks up the transaction at a position.
-pub(crate) fn locate(client: &Client, position: &Position) -> Result<Place, Refusal> {
+pub(crate) fn locate(client: &Client, position: &Position) -> Result<Place, ClientError> {
     // Older nodes do not know the parameter `at`.
-    let (parameter, value) = match position {
-        Position::Scn(scn) => ("scn", scn.to_string()),
-        Position::Gtid(_) => ("gtid", position_text(position)),
-        Position::Time(_) => ("time", position_text(position)),
+    let mut wanted = Wanted::default();
+    match position {
+        Position::Scn(scn) => wanted.scn = Some(scn.0),
+        Position::Gtid(_) => wanted.gtid = Some(position_text(position)),
+        Position::Time(_) => wanted.time = Some(position_text(position)),
         Position::Earliest | Position::Latest | Position::Gtids(_) | Position::File { .. } => {
-            ("at", position_text(position))
+            wanted.at = Some(position_text(position));
         }
-    };
-    client.get(&format!("/v1/transaction?{parameter}={}", encoded(&value)))
+    }
+    client.get(&endpoints::TRANSACTION.query(&wanted))
 }
 
 /// Writes a position for a request.

@@ -2,11 +2,14 @@
 
 use clap::Subcommand;
 use kingbus_admin_api::binlog::Binlog;
-use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_admin_api::cluster::Operation;
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::request::Request;
+use kingbus_api::refusal::Refusal;
 use kingbus_api::states::OperationState;
 
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, Method, encoded};
+use crate::client::{Client, ClientError};
 use crate::status::text::table;
 use crate::terminal::output::response;
 
@@ -20,7 +23,7 @@ impl BinlogsCommand {
     pub(crate) fn run(self) -> Result<(), String> {
         let BinlogsCommand::List(node) = self;
         response(
-            node.client()?.ask(Method::Get, "/v1/binlogs")?,
+            node.client()?.call(&endpoints::BINLOGS)?,
             |all: Vec<Binlog>| {
                 let rows = all.into_iter().map(|one| {
                     let committed = one.last_commit.unwrap_or_default();
@@ -38,48 +41,37 @@ impl BinlogsCommand {
 }
 
 /// Starts an operation and waits for it to finish. Returns its result text, or its error.
-pub fn run_operation(
-    client: &Client,
-    path: &str,
-    body: serde_json::Value,
-) -> Result<String, String> {
-    watch_operation(client, path, body, &|| {})
+pub fn run_operation(client: &Client, start: &Request<Operation>) -> Result<String, String> {
+    watch_operation(client, start, &|| {})
 }
 
 /// Like [`run_operation`], and calls `progress` for as long as it waits.
 pub fn watch_operation(
     client: &Client,
-    path: &str,
-    body: serde_json::Value,
+    start: &Request<Operation>,
     progress: &dyn Fn(),
 ) -> Result<String, String> {
     crate::terminal::interrupt::say_on_interrupt(
         "The operation continues on the node. `kingbus events` will show its result.",
     );
-    let start = Method::Post(body);
-    Ok(client
-        .with_leader(|| wait_for_operation(client, &client.call_once(&start, path)?, progress))?)
+    Ok(client.with_leader(|| wait_for_operation(client, start, progress))?)
 }
 
 fn wait_for_operation(
     client: &Client,
-    begun: &serde_json::Value,
+    start: &Request<Operation>,
     progress: &dyn Fn(),
-) -> Result<String, Refusal> {
-    let id = begun["id"]
-        .as_str()
-        .ok_or_else(|| Refusal::rejected("the node returned no operation ID"))?;
-    let path = format!("/v1/operations/{}", encoded(id));
+) -> Result<String, ClientError> {
+    let poll = endpoints::OPERATION.of(client.call_once(start)?.parse()?.id);
     loop {
         std::thread::sleep(std::time::Duration::from_millis(200));
-        let now = client.call_once(&Method::Get, &path)?;
-        let text = now["text"].as_str().unwrap_or_default().to_owned();
-        match now["state"].as_str().map(OperationState::from_name) {
-            Some(OperationState::Running) => progress(),
-            Some(OperationState::Done) => return Ok(text),
-            Some(OperationState::Failed | OperationState::Unknown) | None => {
-                let code = now["code"].as_str().map(ErrorCode::from_name);
-                return Err(Refusal::received(code, text));
+        let now = client.call_once(&poll)?.parse()?;
+        let text = now.text.unwrap_or_default();
+        match now.state {
+            OperationState::Running => progress(),
+            OperationState::Done => return Ok(text),
+            OperationState::Failed | OperationState::Unknown => {
+                return Err(ClientError::Refused(Refusal::received(now.code, text)));
             }
         }
     }

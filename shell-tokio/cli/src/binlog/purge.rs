@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 
 use clap::Args;
-use kingbus_admin_api::binlog::Binlog;
+use kingbus_admin_api::binlog::NewPurge;
+use kingbus_admin_api::endpoints;
 use kingbus_api::input::position::Position;
 use kingbus_api::purge_preview::{self, StoredFile};
 use kingbus_api::refusal::ErrorCode;
@@ -15,7 +16,7 @@ use serde_json::json;
 
 use super::find::{locate, parse_position};
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, Method, note};
+use crate::client::{Client, note};
 use crate::status::fetch_status;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::done;
@@ -45,7 +46,7 @@ impl PurgeArgs {
             Ok(describe(&files, count, &status, readers))
         };
         if self.confirm.proceed("Purge on all nodes?", effect)? {
-            client.ask(Method::Post(json!({ "to": to })), "/purge")?;
+            client.call(&endpoints::PURGE.body(&NewPurge { to: to.clone() }))?;
             let text = format!("Purged the binlog before {to}. Each node now deletes its files.");
             done(&text, json!({ "first_file": to }))?;
         }
@@ -76,21 +77,21 @@ impl PurgeArgs {
             (Ok(place), _) if place.scn.number() >= status.first_scn.number() => Ok(place.file),
             // It is only in the archive, so everything before it is purged already.
             (Ok(place), _) => Ok(status.first_file.unwrap_or(place.file)),
-            (Err(refusal), Position::Time(_)) if refusal.code == ErrorCode::NotReceived => {
+            (Err(error), Position::Time(_)) if error.code() == ErrorCode::NotReceived => {
                 note(&format!(
                     "warning: `{text}` is after the last transaction, so it covers every binlog file \
                      except the current one"
                 ));
                 Ok(status.binlog.file)
             }
-            (Err(refusal), _) => Err(format!("--before: {refusal}")),
+            (Err(error), _) => Err(format!("--before: {error}")),
         }
     }
 }
 
 /// Lists the node's binlog files, oldest first.
 pub(crate) fn stored_files(client: &Client) -> Result<Vec<StoredFile>, String> {
-    let files: Vec<Binlog> = client.get("/v1/binlogs")?;
+    let files = client.get(&endpoints::BINLOGS)?;
     let files = files.into_iter().map(|file| StoredFile {
         last_commit_us: file
             .last_commit

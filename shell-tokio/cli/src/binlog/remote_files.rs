@@ -5,11 +5,11 @@ use std::io::Read;
 use std::path::Path;
 
 use kingbus_admin_api::binlog::{ArchivedFile, Binlog};
-use kingbus_api::status::Status;
+use kingbus_admin_api::endpoints;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::number;
 
-use crate::client::{Client, encoded};
+use crate::client::Client;
 
 /// One copy of a binlog file, on the node or in the archive.
 pub(crate) struct RemoteFile {
@@ -26,9 +26,9 @@ pub(crate) struct RemoteFile {
 impl RemoteFile {
     /// Lists the node's files. The last one is still growing.
     pub(crate) fn own(client: &Client) -> Result<Vec<RemoteFile>, String> {
-        let files: Vec<Binlog> = client.get("/v1/binlogs")?;
+        let files = client.get(&endpoints::BINLOGS)?;
         // A purge between the two requests may cover files in the list.
-        let mut had = client.get::<Status>("/status")?.purged;
+        let mut had = client.get(&endpoints::STATUS)?.status.purged;
         files.iter().for_each(|file| had.subtract(&file.gtids));
         let all = files.into_iter().map(
             |Binlog {
@@ -51,7 +51,7 @@ impl RemoteFile {
 
     /// Lists the archived files.
     pub(crate) fn archived(client: &Client) -> Result<Vec<RemoteFile>, String> {
-        let files: Vec<ArchivedFile> = client.get("/v1/archive/files")?;
+        let files = client.get(&endpoints::ARCHIVED_FILES)?;
         let all = files.into_iter().map(
             |ArchivedFile {
                  name,
@@ -93,12 +93,12 @@ impl RemoteFile {
         client: &Client,
         each: impl FnMut(&[u8]) -> Result<(), String>,
     ) -> Result<(), String> {
-        let directory = if self.sha256.is_some() {
-            "/v1/archive/files"
+        let endpoint = if self.sha256.is_some() {
+            endpoints::ARCHIVED_FILE
         } else {
-            "/v1/binlogs"
+            endpoints::BINLOG_FILE
         };
-        let read = client.download(&format!("{directory}/{}", encoded(&self.name)), each);
+        let read = client.download(&endpoint.of(&self.name), each);
         read.map_err(|text| self.with_name(&text))
     }
 

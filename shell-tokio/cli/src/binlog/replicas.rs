@@ -2,14 +2,14 @@
 
 use clap::Subcommand;
 use kingbus_admin_api::binlog::{Replica, all_replicas};
+use kingbus_admin_api::endpoints;
 use kingbus_api::status::{DisconnectedReplica, Status};
 use kingbus_base::types::Coordinate;
 use kingbus_platform::config::units::span;
 
-use crate::client::Method;
 use crate::client::node_args::NodeArgs;
 use crate::status::text::table;
-use crate::terminal::output::{is_json, message, response};
+use crate::terminal::output::{is_json, json_only, message, response};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ReplicasCommand {
@@ -29,15 +29,16 @@ impl ReplicasCommand {
     pub(crate) fn run(self) -> Result<(), String> {
         match self {
             ReplicasCommand::List(node) => {
+                let client = node.client()?;
+                if is_json() {
+                    return json_only(&client.call(&endpoints::REPLICAS)?.value);
+                }
                 // The text form uses `/status`, which version 0.1 nodes also support.
-                let path = if is_json() { "/v1/replicas" } else { "/status" };
-                response(node.client()?.ask(Method::Get, path)?, |status| {
-                    text(&status)
-                })
+                response(client.call(&endpoints::STATUS)?, |node| text(&node.status))
             }
             ReplicasCommand::Forget { node, server_id } => {
                 node.client()?
-                    .ask(Method::Delete, &format!("/v1/replicas/{server_id}"))?;
+                    .call(&endpoints::FORGET_REPLICA.of(server_id))?;
                 message(&format!("Forgot the replica with server ID {server_id}."))
             }
         }

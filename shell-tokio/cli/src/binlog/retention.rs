@@ -1,6 +1,8 @@
 //! Implements `kingbus retention`.
 
 use clap::{Args, Subcommand};
+use kingbus_admin_api::binlog::NewRetention;
+use kingbus_admin_api::endpoints;
 use kingbus_api::purge_preview;
 use kingbus_api::retention::{Limits, LimitsChange};
 use kingbus_api::status::Status;
@@ -8,16 +10,11 @@ use kingbus_platform::os;
 use serde_json::json;
 
 use super::purge;
+use crate::client::Client;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, Method};
 use crate::status::{fetch_status, text};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{done, is_json, message, pretty, say};
-
-const PATH: &str = "/v1/retention";
-
-/// The limits in the node's configuration file.
-const CONFIGURED_PATH: &str = "/v1/retention/configured";
 
 /// Subcommands of `kingbus retention`.
 #[derive(Debug, Subcommand)]
@@ -70,7 +67,7 @@ impl RetentionCommand {
             RetentionCommand::Show(node) => {
                 let client = node.client()?;
                 if is_json() {
-                    return say(&pretty(&client.ask(Method::Get, PATH)?));
+                    return say(&pretty(&client.call(&endpoints::RETENTION)?.value));
                 }
                 say(&(text::retention(&fetch_status(&client)?.status) + "\n"))
             }
@@ -97,8 +94,15 @@ fn set(client: &Client, args: LimitArgs, confirm: &ConfirmArgs) -> Result<(), St
     let limits =
         limits.map_err(|(field, error)| format!("--{}: {error}", field.replace('_', "-")))?;
     if confirm.proceed("Change the retention?", || effect(client, &status, &limits))? {
+        let body = NewRetention {
+            bytes: limits.bytes,
+            seconds: limits.seconds,
+            free_bytes: limits.free_bytes,
+            held_bytes: Some(limits.held_bytes),
+            held_seconds: Some(limits.held_seconds),
+        };
         // PUT stores exactly the limits that were shown, and older nodes have no PATCH.
-        client.ask(Method::Put(json!(limits)), PATH)?;
+        client.call(&endpoints::SET_RETENTION.body(&body))?;
         done(&format!("Retention on all nodes: {limits}"), json!(limits))?;
     }
     Ok(())
@@ -106,9 +110,9 @@ fn set(client: &Client, args: LimitArgs, confirm: &ConfirmArgs) -> Result<(), St
 
 fn unset(client: &Client, confirm: &ConfirmArgs) -> Result<(), String> {
     let effect = || {
-        let configured: Limits = client.get(CONFIGURED_PATH).map_err(|refusal| {
+        let configured= client.get(&endpoints::CONFIGURED_RETENTION).map_err(|error| {
             format!(
-                "cannot read the node's configured limits: {refusal}. Use --yes to skip the preview"
+                "cannot read the node's configured limits: {error}. Use --yes to skip the preview"
             )
         })?;
         let status = fetch_status(client)?.status;
@@ -122,7 +126,7 @@ fn unset(client: &Client, confirm: &ConfirmArgs) -> Result<(), String> {
         Ok(text)
     };
     if confirm.proceed("Revert to the configured retention?", effect)? {
-        client.ask(Method::Delete, PATH)?;
+        client.call(&endpoints::UNSET_RETENTION)?;
         message("Retention now follows the leader's configuration file.")?;
     }
     Ok(())

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use kingbus_admin_api::binlog::ArchiveStatus;
+use kingbus_admin_api::endpoints;
 use kingbus_api::input::size;
 use kingbus_archive::FileScanner;
 use kingbus_archive_storage::Bucket;
@@ -78,7 +78,7 @@ impl VerifyArgs {
             archived = RemoteFile::archived(&client)
                 .map_err(|text| wrong.push(text))
                 .unwrap_or_default();
-            wrong.extend(client.get::<ArchiveStatus>("/v1/archive")?.flaws);
+            wrong.extend(client.get(&endpoints::ARCHIVE)?.flaws);
         }
         let mut progress = Progress::new(
             own.iter().chain(&archived).map(|file| file.bytes).sum(),

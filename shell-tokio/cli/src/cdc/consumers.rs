@@ -1,6 +1,8 @@
 //! Implements `kingbus consumers`.
 
 use clap::Subcommand;
+use kingbus_admin_api::cdc::{NewPlace, NewSnapshot};
+use kingbus_admin_api::endpoints;
 use kingbus_api::input::position::Position;
 use kingbus_api::status::ConsumerStatus;
 use kingbus_platform::config::units::span;
@@ -9,11 +11,8 @@ use serde_json::json;
 
 use crate::binlog::find::locate;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Method, encoded};
 use crate::status::text::table;
 use crate::terminal::output::{done, message, response};
-
-const PATH: &str = "/v1/consumers";
 
 #[derive(Debug, Subcommand)]
 pub enum ConsumersCommand {
@@ -62,7 +61,7 @@ impl ConsumersCommand {
     pub fn run(self) -> Result<(), String> {
         match self {
             ConsumersCommand::List(node) => response(
-                node.client()?.ask(Method::Get, PATH)?,
+                node.client()?.call(&endpoints::CONSUMERS)?,
                 |all: Vec<ConsumerStatus>| {
                     let rows = all.into_iter().map(|one| {
                         let updated = one
@@ -83,7 +82,6 @@ impl ConsumersCommand {
                 },
             ),
             ConsumersCommand::Set { node, name, scn } => {
-                let path = format!("{PATH}/{}", encoded(&name));
                 let client = node.client()?;
                 let scn = match Position::parse(&scn, &timestamp::clock())? {
                     Position::Scn(scn) => scn.0,
@@ -94,7 +92,10 @@ impl ConsumersCommand {
                         locate(&client, &next)?.scn.0.saturating_sub(1)
                     }
                 };
-                client.ask(Method::Put(json!({ "scn": scn })), &path)?;
+                client.call(&endpoints::SET_CONSUMER.of(&name).body(&NewPlace {
+                    scn: Some(scn),
+                    position: None,
+                }))?;
                 done(
                     &format!("Consumer '{name}' is at SCN {scn}."),
                     json!({ "consumer": name, "scn": scn }),
@@ -108,23 +109,18 @@ impl ConsumersCommand {
                 to,
                 cancel,
             } => {
-                let (method, text) = match cancel {
-                    true => (
-                        Method::Delete,
-                        "Cancelled the snapshots. Their tables may be incomplete.",
-                    ),
-                    false => (
-                        Method::Post(json!({ "tables": tables, "from": from, "to": to })),
-                        "Requested the snapshot. `kingbus consumers` shows its progress.",
-                    ),
-                };
-                node.client()?
-                    .ask(method, &format!("{PATH}/{}/snapshot", encoded(&name)))?;
-                message(text)
+                let client = node.client()?;
+                if cancel {
+                    client.call(&endpoints::CANCEL_SNAPSHOTS.of(name))?;
+                    return message("Cancelled the snapshots. Their tables may be incomplete.");
+                }
+                let tables = tables.expect("it is required without --cancel");
+                let body = NewSnapshot { tables, from, to };
+                client.call(&endpoints::REQUEST_SNAPSHOT.of(name).body(&body))?;
+                message("Requested the snapshot. `kingbus consumers` shows its progress.")
             }
             ConsumersCommand::Remove { node, name } => {
-                let path = format!("{PATH}/{}", encoded(&name));
-                node.client()?.ask(Method::Delete, &path)?;
+                node.client()?.call(&endpoints::REMOVE_CONSUMER.of(&name))?;
                 message(&format!("Removed consumer '{name}'."))
             }
         }

@@ -1,17 +1,16 @@
 //! Implements `kingbus history` and `kingbus row-index`.
 
 use clap::{Args, Subcommand};
-use kingbus_admin_api::inspection::RowIndexStatus;
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::inspection::{HistoryQuery, IndexedTables, RowIndexStatus};
+use kingbus_admin_api::request::Request;
 use kingbus_api::inspection::{RowChange, RowHistory, RowState, Values};
 use kingbus_base::text::printable;
 use kingbus_platform::config::units::bytes;
-use serde_json::json;
 
 use crate::client::node_args::NodeArgs;
-use crate::client::{Method, note, with_query};
+use crate::client::note;
 use crate::terminal::output::{is_json, message, response, show};
-
-const INDEX: &str = "/v1/row-index";
 
 /// A longer value of a change is cut, except with `--json`.
 const VALUE_CHARS_MAX: usize = 200;
@@ -58,22 +57,20 @@ pub enum RowIndexCommand {
 
 impl HistoryArgs {
     pub(crate) fn run(self) -> Result<(), String> {
-        let query = [
-            ("table", Some(self.table)),
-            ("key", Some(self.key)),
-            ("since", self.since),
-            ("until", self.until),
-            ("as_of", self.as_of),
-            ("scan", Some(self.scan.to_string())),
-        ];
+        let request: Request<RowHistory> = endpoints::ROW_HISTORY.query(&HistoryQuery {
+            table: self.table,
+            key: self.key,
+            since: self.since,
+            until: self.until,
+            as_of: self.as_of,
+            scan: self.scan,
+        });
         // A generic JSON value would round long numbers.
         let mut body = Vec::new();
-        self.node
-            .client()?
-            .download(&with_query("/v1/row-history", &query), |bytes| {
-                body.extend_from_slice(bytes);
-                Ok(())
-            })?;
+        self.node.client()?.download(&request, |bytes| {
+            body.extend_from_slice(bytes);
+            Ok(())
+        })?;
         let history: RowHistory = serde_json::from_slice(&body)
             .map_err(|error| format!("cannot parse the response: {error}"))?;
         if history.truncated {
@@ -150,7 +147,7 @@ impl RowIndexCommand {
     pub fn run(self) -> Result<(), String> {
         match self {
             RowIndexCommand::Show(node) => response(
-                node.client()?.ask(Method::Get, INDEX)?,
+                node.client()?.call(&endpoints::ROW_INDEX)?,
                 |index: RowIndexStatus| {
                     let Some(tables) = index.tables else {
                         return "No table is indexed.\n".to_owned();
@@ -166,13 +163,13 @@ impl RowIndexCommand {
             ),
             RowIndexCommand::Set { node, tables } => {
                 node.client()?
-                    .ask(Method::Put(json!({ "tables": tables })), INDEX)?;
+                    .call(&endpoints::SET_ROW_INDEX.body(&IndexedTables { tables }))?;
                 message(
                     "The nodes build the index in the background. `kingbus row-index` shows the progress.",
                 )
             }
             RowIndexCommand::Unset(node) => {
-                node.client()?.ask(Method::Delete, INDEX)?;
+                node.client()?.call(&endpoints::UNSET_ROW_INDEX)?;
                 message("Removed the row index.")
             }
         }

@@ -3,18 +3,17 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use kingbus_admin_api::cdc::NewQueryServer;
+use kingbus_admin_api::endpoints;
 use kingbus_api::cdc::{QueryServerHealth, QueryServerStatus};
 use kingbus_base::text::printable;
 use kingbus_platform::config::units::span;
-use serde_json::json;
 
 use crate::client::node_args::NodeArgs;
-use crate::client::{Method, note};
+use crate::client::note;
 use crate::option_files::{optional_text, secret};
 use crate::source::tls_args::TlsArgs;
 use crate::terminal::output::{message, response};
-
-const PATH: &str = "/v1/query-server";
 
 #[derive(Debug, Subcommand)]
 pub enum QueryServerCommand {
@@ -56,7 +55,7 @@ impl QueryServerCommand {
     pub fn run(self) -> Result<(), String> {
         match self {
             QueryServerCommand::Show(node) => response(
-                node.client()?.ask(Method::Get, PATH)?,
+                node.client()?.call(&endpoints::QUERY_SERVER)?,
                 |server: Option<_>| {
                     server
                         .as_ref()
@@ -66,7 +65,7 @@ impl QueryServerCommand {
             ),
             QueryServerCommand::Set(set) => set.run(),
             QueryServerCommand::Unset(node) => {
-                node.client()?.ask(Method::Delete, PATH)?;
+                node.client()?.call(&endpoints::UNSET_QUERY_SERVER)?;
                 message("Removed the query server.")
             }
         }
@@ -84,21 +83,24 @@ impl SetArgs {
             "a password is required. Use --password-file FILE, or set KINGBUS_QUERY_PASSWORD",
         )?;
         let tls = self.tls.settings()?;
-        let body = json!({
-            "source": self.source,
-            "host": self.host,
-            "port": self.port,
-            "user": self.user,
-            "password": password.reveal(),
-            "ssl_mode": tls.ssl_mode,
-            "ssl_ca": tls.ssl_ca,
-            "ssl_cert": tls.ssl_cert,
-            "ssl_key": tls.ssl_key,
-            "public_key": optional_text(&self.public_key, "--public-key")?,
-            "get_public_key": tls.get_public_key,
-        });
-        let answer = self.node.client()?.ask(Method::Put(body), PATH)?;
-        if let Some(warning) = answer["warning"].as_str() {
+        let body = NewQueryServer {
+            source: self.source,
+            host: self.host.clone(),
+            port: self.port,
+            user: self.user.clone(),
+            password: password.reveal().to_owned(),
+            ssl_mode: tls.ssl_mode,
+            ssl_ca: tls.ssl_ca,
+            ssl_cert: tls.ssl_cert,
+            ssl_key: tls.ssl_key,
+            public_key: optional_text(&self.public_key, "--public-key")?,
+            get_public_key: tls.get_public_key,
+        };
+        let answer = self
+            .node
+            .client()?
+            .call(&endpoints::SET_QUERY_SERVER.body(&body))?;
+        if let Some(warning) = &answer.parse()?.warning {
             note(&format!("warning: {}", printable(warning)));
         }
         message("Set the query server. `kingbus query-server` shows its health and lag.")

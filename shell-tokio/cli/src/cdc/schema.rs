@@ -1,16 +1,14 @@
 //! Implements `kingbus schema`.
 
 use clap::Subcommand;
+use kingbus_admin_api::cdc::WantedTables;
+use kingbus_admin_api::endpoints;
 use kingbus_api::schema::{ColumnDescription, KnownTable, NameOrigin, SchemaStatus};
-use serde_json::json;
 
 use crate::binlog::listings;
-use crate::client::Method;
 use crate::client::node_args::NodeArgs;
 use crate::status::text::table;
 use crate::terminal::output::{message, response};
-
-const PATH: &str = "/v1/schema";
 
 #[derive(Debug, Subcommand)]
 pub enum SchemaCommand {
@@ -28,12 +26,17 @@ impl SchemaCommand {
     /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         match self {
-            SchemaCommand::Show(node) => response(node.client()?.ask(Method::Get, PATH)?, tables),
-            SchemaCommand::Snapshot(node) => {
-                message(&listings::run_operation(&node.client()?, PATH, json!({}))?)
-            }
+            SchemaCommand::Show(node) => response(
+                node.client()?
+                    .call(&endpoints::SCHEMA.query(&WantedTables { tables: None }))?,
+                tables,
+            ),
+            SchemaCommand::Snapshot(node) => message(&listings::run_operation(
+                &node.client()?,
+                &endpoints::SNAPSHOT_SCHEMA,
+            )?),
             SchemaCommand::Remove(node) => {
-                node.client()?.ask(Method::Delete, PATH)?;
+                node.client()?.call(&endpoints::REMOVE_SCHEMA)?;
                 message(
                     "Removed the schema history. Column names come only from the binlog until the next \
                      `kingbus schema snapshot`.",

@@ -3,21 +3,22 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
-use kingbus_admin_api::cdc::SinkDetails;
+use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset};
+use kingbus_admin_api::request::{Endpoint, Id};
+use kingbus_admin_api::{Done, endpoints};
 use kingbus_api::cdc::SinkStatus;
+use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::text::printable;
 use kingbus_platform::config::units::span;
-use serde::Serialize;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::client::node_args::NodeArgs;
-use crate::client::{Method, encoded};
+use crate::client::{Json, is_unset};
 use crate::option_files::{optional_text, secret};
 use crate::status::text::table;
 use crate::terminal::confirm::ConfirmArgs;
-use crate::terminal::output::{done, message, parse, response};
-
-const PATH: &str = "/v1/sinks";
+use crate::terminal::output::{done, message, response};
 
 #[derive(Debug, Subcommand)]
 pub enum SinkCommand {
@@ -73,7 +74,7 @@ pub struct Named {
     name: String,
 }
 
-#[derive(Debug, Args, Serialize)]
+#[derive(Debug, Args)]
 pub struct StartArgs {
     /// Deliver the changes after this position [default: latest for a new sink]
     #[arg(long, value_name = "POSITION")]
@@ -83,7 +84,7 @@ pub struct StartArgs {
     snapshot: bool,
 }
 
-#[derive(Debug, Args, Serialize)]
+#[derive(Debug, Args)]
 pub struct SettingsArgs {
     /// Kafka brokers
     #[arg(long, value_name = "HOST:PORT,...")]
@@ -111,26 +112,21 @@ pub struct SettingsArgs {
     snapshot_rate: Option<u64>,
     /// File with the CA certificates of the destination [default: the system's]
     #[arg(long, value_name = "FILE")]
-    #[serde(skip)]
     ssl_ca: Option<PathBuf>,
     /// File with a client certificate
     #[arg(long, value_name = "FILE")]
-    #[serde(skip)]
     ssl_cert: Option<PathBuf>,
     /// File with its private key
     #[arg(long, value_name = "FILE")]
-    #[serde(skip)]
     ssl_key: Option<PathBuf>,
     /// File with the key that signs a webhook's requests; or set KINGBUS_SINK_SECRET [default: generated]
     #[arg(long, value_name = "FILE")]
-    #[serde(skip)]
     secret_file: Option<PathBuf>,
     #[command(flatten)]
-    #[serde(flatten)]
     of_kafka: KafkaArgs,
 }
 
-#[derive(Debug, Args, Serialize)]
+#[derive(Debug, Args)]
 #[command(next_help_heading = "Kafka")]
 struct KafkaArgs {
     /// Debezium's topic.prefix [default: the sink's name]
@@ -174,54 +170,60 @@ struct KafkaArgs {
     user: Option<String>,
     /// File containing the SASL password; or set KINGBUS_SINK_PASSWORD with --user
     #[arg(long, value_name = "FILE")]
-    #[serde(skip)]
     password_file: Option<PathBuf>,
 }
 
 impl SinkCommand {
     pub fn run(self) -> Result<(), String> {
         match self {
-            SinkCommand::List(node) => response(node.client()?.ask(Method::Get, PATH)?, list),
-            SinkCommand::Show(sink) => response(sink.ask(Method::Get, "")?, details),
+            SinkCommand::List(node) => response(node.client()?.call(&endpoints::SINKS)?, list),
+            SinkCommand::Show(sink) => response(sink.details()?, details),
             SinkCommand::Add {
                 sink: Named { node, name },
                 start,
                 settings,
             } => {
-                let mut body = json!(start);
-                (body["name"], body["settings"]) = (json!(name), settings.body()?);
-                let added = node.client()?.ask(Method::Post(body), PATH)?;
-                let secret = added["settings"]["secret"]
-                    .as_str()
+                let body = NewSink {
+                    name: name.clone(),
+                    after: start.after,
+                    snapshot: start.snapshot,
+                    settings: settings.body()?,
+                };
+                let added = node.client()?.call(&endpoints::ADD_SINK.body(&body))?;
+                let secret = generated_secret(&added.value)
                     .map(|key| format!("Signing secret, shown only now: {key}"));
                 let text =
                     format!("Added sink '{name}'. Check it with `kingbus sink show {name}`.\n");
-                done(&(text + &secret.unwrap_or_default()), added)
+                done(&(text + &secret.unwrap_or_default()), added.value)
             }
-            SinkCommand::Set { sink, settings } => match settings.body()? {
-                Value::Object(all) if all.values().all(Value::is_null) => {
-                    Err("Nothing to change. Give an option.".to_owned())
+            SinkCommand::Set { sink, settings } => {
+                let body = settings.body()?;
+                if is_unset(&body) {
+                    return Err("Nothing to change. Give an option.".to_owned());
                 }
-                body => sink.change(Method::Patch(body), "", "Changed"),
-            },
-            SinkCommand::Pause(sink) => sink.change(Method::Post(json!({})), "/pause", "Paused"),
-            SinkCommand::Resume(sink) => sink.change(Method::Post(json!({})), "/resume", "Resumed"),
+                sink.change(endpoints::CHANGE_SINK.body(&body), "Changed")
+            }
+            SinkCommand::Pause(sink) => sink.change(endpoints::PAUSE_SINK, "Paused"),
+            SinkCommand::Resume(sink) => sink.change(endpoints::RESUME_SINK, "Resumed"),
             SinkCommand::Reset {
                 sink,
-                start,
+                start: StartArgs { after, snapshot },
                 confirm,
             } => match confirm.proceed("Reset it?", || {
                 sink.standing(
                     "A later position skips changes. An earlier one, or a snapshot, repeats them.",
                 )
             })? {
-                true => sink.change(Method::Post(json!(start)), "/reset", "Reset"),
+                true => sink.change(
+                    endpoints::RESET_SINK.body(&SinkReset { after, snapshot }),
+                    "Reset",
+                ),
                 false => Ok(()),
             },
             SinkCommand::Remove { sink, confirm } => match confirm
                 .proceed("Remove it?", || sink.standing("Its position will be lost."))?
             {
-                true => sink.change(Method::Delete, "", "Removed"),
+                true => sink.change(endpoints::REMOVE_SINK, "Removed"),
                 false => Ok(()),
             },
         }
@@ -229,21 +231,19 @@ impl SinkCommand {
 }
 
 impl Named {
-    fn ask(&self, method: Method, action: &str) -> Result<Value, String> {
-        self.node
-            .client()?
-            .ask(method, &format!("{PATH}/{}{action}", encoded(&self.name)))
+    fn details(&self) -> Result<Json<SinkDetails>, String> {
+        Ok(self.node.client()?.call(&endpoints::SINK.of(&self.name))?)
     }
 
-    fn change(&self, method: Method, action: &str, verb: &str) -> Result<(), String> {
-        self.ask(method, action)?;
+    fn change(&self, endpoint: Endpoint<Id, (), (), Done>, verb: &str) -> Result<(), String> {
+        self.node.client()?.call(&endpoint.of(&self.name))?;
         message(&format!("{verb} sink '{}'.", self.name))
     }
 
     fn standing(&self, consequence: &str) -> Result<String, String> {
         let SinkDetails {
             position, status, ..
-        } = parse(self.ask(Method::Get, "")?)?;
+        } = self.details()?.parse()?;
         Ok(format!(
             "Sink '{}' is at {position} and lags by {} transaction(s). {consequence}\n",
             self.name, status.lag_transactions
@@ -252,45 +252,67 @@ impl Named {
 }
 
 impl SettingsArgs {
-    fn body(&self) -> Result<Value, String> {
-        let mut body = json!(self);
-        for (field, file) in [
-            ("ssl_ca", &self.ssl_ca),
-            ("ssl_cert", &self.ssl_cert),
-            ("ssl_key", &self.ssl_key),
-        ] {
-            body[field] = json!(optional_text(
-                file,
-                &format!("--{}", field.replace('_', "-"))
-            )?);
-        }
-        // A variable that was exported for another sink must not apply on the side.
-        let KafkaArgs {
-            password_file,
-            user,
-            ..
-        } = &self.of_kafka;
-        for (field, file, owner) in [
-            ("password", password_file, user),
-            ("secret", &self.secret_file, &self.url),
-        ] {
-            let given = secret(
-                file.as_ref(),
-                &format!("--{field}-file"),
-                &format!("KINGBUS_SINK_{}", field.to_uppercase()),
-            )?;
-            body[field] = match owner.as_deref() {
-                Some("") => json!(""),
-                owner => json!(
-                    given
-                        .filter(|_| file.is_some() || owner.is_some())
-                        .as_ref()
-                        .map(|one| one.reveal())
-                ),
-            };
-        }
-        Ok(body)
+    fn body(self) -> Result<SinkSettings, String> {
+        let kafka = self.of_kafka;
+        Ok(SinkSettings {
+            ssl_ca: optional_text(&self.ssl_ca, "--ssl-ca")?,
+            ssl_cert: optional_text(&self.ssl_cert, "--ssl-cert")?,
+            ssl_key: optional_text(&self.ssl_key, "--ssl-key")?,
+            password: credential("password", kafka.password_file, kafka.user.as_deref())?,
+            secret: credential("secret", self.secret_file, self.url.as_deref())?,
+            kafka: self.kafka,
+            url: self.url,
+            tables: self.tables,
+            exclude_columns: self.exclude_columns,
+            format: self.format,
+            schema: self.schema,
+            decimals: self.decimals,
+            snapshot_rate: self.snapshot_rate,
+            topic_prefix: kafka.topic_prefix,
+            topic: kafka.topic,
+            ddl_topic: kafka.ddl_topic,
+            dead_letter_topic: kafka.dead_letter_topic,
+            create_topics: kafka.create_topics,
+            partitions: kafka.partitions,
+            replication_factor: kafka.replication_factor,
+            tombstones: kafka.tombstones,
+            compression: kafka.compression,
+            max_record_size: kafka.max_record_size,
+            tls: kafka.tls,
+            sasl_mechanism: kafka.sasl_mechanism,
+            user: kafka.user,
+        })
     }
+}
+
+/// Reads the password of a user, or the secret of a URL. An empty `owner` removes it.
+fn credential(
+    name: &str,
+    file: Option<PathBuf>,
+    owner: Option<&str>,
+) -> Result<Option<String>, String> {
+    let variable = format!("KINGBUS_SINK_{}", name.to_uppercase());
+    let given = secret(file.as_ref(), &format!("--{name}-file"), &variable)?;
+    if owner == Some("") {
+        return Ok(Some(String::new()));
+    }
+    // A variable that was exported for another sink must not apply on the side.
+    let given = given.filter(|_| file.is_some() || owner.is_some());
+    Ok(given.map(|secret| secret.reveal().to_owned()))
+}
+
+/// Reads only the secret of a [`SinkDetails`]. It is sent once, and [`SinkSettings`] would reject the
+/// settings of a newer node.
+fn generated_secret(added: &Value) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Details {
+        settings: Settings,
+    }
+    #[derive(Deserialize)]
+    struct Settings {
+        secret: Option<String>,
+    }
+    Details::deserialize(added).ok()?.settings.secret
 }
 
 /// Describes a sink in one line.
@@ -379,4 +401,10 @@ fn details(
         lines(state),
         lines(json!(settings))
     )
+}
+
+#[test]
+fn secret_is_shown_despite_unknown_settings() {
+    let added = json!({ "settings": { "secret": "key", "from_a_newer_node": 1 } });
+    assert_eq!(generated_secret(&added).as_deref(), Some("key"));
 }

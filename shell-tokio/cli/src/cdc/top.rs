@@ -1,11 +1,12 @@
 //! Implements `kingbus top`.
 
 use clap::Args;
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::inspection::TopQuery;
 use kingbus_api::inspection::{TableChanges, Top, TopTransaction};
 use kingbus_base::text::printable;
 
 use crate::client::node_args::NodeArgs;
-use crate::client::{Method, with_query};
 use crate::status::text::table;
 use crate::terminal::output::response;
 
@@ -32,18 +33,13 @@ pub(crate) struct TopArgs {
 
 impl TopArgs {
     pub(crate) fn run(self) -> Result<(), String> {
-        let query = [
-            ("since", self.since),
-            ("until", self.until),
-            ("tables", self.tables),
-            ("limit", Some(self.limit.to_string())),
-        ];
-        response(
-            self.node
-                .client()?
-                .ask(Method::Follow, &with_query("/v1/top", &query))?,
-            text,
-        )
+        let request = endpoints::TOP.query(&TopQuery {
+            since: self.since,
+            until: self.until,
+            tables: self.tables,
+            limit: Some(self.limit),
+        });
+        response(self.node.client()?.scan(&request)?, text)
     }
 }
 

@@ -3,9 +3,10 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_admin_api::endpoints;
+use kingbus_api::refusal::ErrorCode;
 
-use super::{Client, Method};
+use super::{Client, ClientError};
 use crate::terminal::progress;
 
 /// How long a command waits for a leader. An election takes about a second.
@@ -22,10 +23,11 @@ impl Client {
     /// out may have, so it is never repeated.
     pub(crate) fn with_leader<T>(
         &self,
-        attempt: impl Fn() -> Result<T, Refusal>,
-    ) -> Result<T, Refusal> {
-        let needs_leader =
-            |refusal: &Refusal| matches!(refusal.code, ErrorCode::NoLeader | ErrorCode::NotLeader);
+        attempt: impl Fn() -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let needs_leader = |error: &ClientError| {
+            matches!(error.code(), ErrorCode::NoLeader | ErrorCode::NotLeader)
+        };
         let mut result = attempt();
         let (deadline, mut pause) = (Instant::now() + self.leader_timeout, PAUSE_MIN);
         while result.as_ref().is_err_and(needs_leader) && Instant::now() < deadline {
@@ -38,19 +40,18 @@ impl Client {
                 result = attempt();
             }
         }
-        result.map_err(|mut refusal| {
-            if refusal.code == ErrorCode::NoLeader {
-                refusal.text = format!(
-                    "no leader accepted the request within {} s. Check for quorum with `kingbus status`",
-                    self.leader_timeout.as_secs()
-                );
-            }
-            refusal
+        result.map_err(|error| match error.code() {
+            ErrorCode::NoLeader => ClientError::NoLeader {
+                waited: self.leader_timeout,
+            },
+            _ => error,
         })
     }
 
     fn reports_no_leader(&self) -> bool {
-        let status = self.call_once(&Method::Get, "/status");
-        status.is_ok_and(|status| status["leader"].is_null())
+        let status = self
+            .call_once(&endpoints::STATUS)
+            .and_then(|json| json.parse());
+        status.is_ok_and(|node| node.status.leader.is_none())
     }
 }

@@ -1,31 +1,40 @@
 //! The HTTP client that the command line uses to talk to a node's admin port.
 
 mod election;
+mod error;
 pub(crate) mod local_node;
 pub(crate) mod node_args;
 
 use std::error::Error as StdError;
 use std::io::{self, Write};
+use std::marker::PhantomData;
 use std::sync::Once;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_admin_api::headers::{EVENT_STREAM, UNUSED_DEFAULT, USER_HEADER, host_name};
+use kingbus_admin_api::headers::{
+    EVENT_STREAM, LAST_EVENT_ID, UNUSED_DEFAULT, USER_HEADER, host_name,
+};
+use kingbus_admin_api::request::{Raw, Request};
 use kingbus_admin_api::streams::in_stream;
-use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_admin_api::{ErrorBody, endpoints};
+use kingbus_api::refusal::Refusal;
 use kingbus_platform::os::http_error;
 use kingbus_platform::secret::Secret;
 use kingbus_platform::tls::{self, Authority};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Error, Request, Response, Url};
+use reqwest::{Certificate, Error, Response, Url};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, Error as TlsError};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::net::lookup_host;
 use tokio::runtime::Runtime;
+
+pub(crate) use self::error::ClientError;
 
 /// Request timeout. Changing the source has to wait for a quorum.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -87,19 +96,26 @@ impl Resolve for FixedResolver {
     }
 }
 
-/// The HTTP method of a request, which also determines its timeout.
-pub(crate) enum Method {
-    Get,
-    /// A GET that may take a long time.
-    Search,
-    /// A streaming GET without a timeout.
-    Follow,
-    /// A GET of server-sent events, after the one with this ID.
-    Events(Option<String>),
-    Put(Value),
-    Patch(Value),
-    Post(Value),
-    Delete,
+/// How a request waits for its response.
+#[derive(Clone, Copy)]
+enum Wait<'a> {
+    AtMost(Duration),
+    WhileResponsive,
+    /// Like `WhileResponsive`, for the server-sent events after the one with this ID.
+    Events(Option<&'a str>),
+}
+
+/// A response that should be an `R`.
+pub(crate) struct Json<R> {
+    /// The response as it was sent, including the fields that only a newer node knows.
+    pub(crate) value: Value,
+    kind: PhantomData<R>,
+}
+
+impl<R: DeserializeOwned> Json<R> {
+    pub(crate) fn parse(&self) -> Result<R, ClientError> {
+        R::deserialize(&self.value).map_err(ClientError::Incompatible)
+    }
 }
 
 impl Client {
@@ -163,32 +179,29 @@ impl Client {
         Client { stream, ..self }
     }
 
-    /// Sends a request. Returns the JSON response, or an error message with a suggested fix.
-    pub(crate) fn ask(&self, method: Method, path: &str) -> Result<Value, String> {
-        Ok(self.call(method, path)?)
-    }
-
-    /// Like [`Client::ask`], for callers that act on the error code.
-    pub(crate) fn call(&self, method: Method, path: &str) -> Result<Value, Refusal> {
-        self.with_leader(|| self.call_once(&method, path))
+    /// Sends a request, and repeats it if it has to wait for an election.
+    pub(crate) fn call<R>(&self, request: &Request<R>) -> Result<Json<R>, ClientError> {
+        self.with_leader(|| self.call_once(request))
     }
 
     /// Like [`Client::call`], but does not wait for an election.
-    pub(crate) fn call_once(&self, method: &Method, path: &str) -> Result<Value, Refusal> {
-        let answer = self.request(method, path).map_err(Refusal::unavailable)?;
-        self.read(answer)
+    pub(crate) fn call_once<R>(&self, request: &Request<R>) -> Result<Json<R>, ClientError> {
+        self.read(self.request(request, Wait::AtMost(TIMEOUT))?)
+    }
+
+    /// Like [`Client::call`], but without a timeout.
+    pub(crate) fn scan<R>(&self, request: &Request<R>) -> Result<Json<R>, ClientError> {
+        self.with_leader(|| self.read(self.request(request, Wait::WhileResponsive)?))
     }
 
     /// Opens a stream of server-sent events.
-    pub(crate) fn events(&self, path: &str, last_id: Option<&str>) -> Result<Response, Refusal> {
-        let response = self
-            .request(
-                &Method::Events(
-                    last_id.map(|id| id.split_whitespace().collect::<Vec<_>>().join(" ")),
-                ),
-                path,
-            )
-            .map_err(Refusal::unavailable)?;
+    pub(crate) fn events(
+        &self,
+        request: &Request<Raw>,
+        last_id: Option<&str>,
+    ) -> Result<Response, ClientError> {
+        let last_id = last_id.map(|id| id.split_whitespace().collect::<Vec<_>>().join(" "));
+        let response = self.request(request, Wait::Events(last_id.as_deref()))?;
         if response
             .headers()
             .get(CONTENT_TYPE)
@@ -196,21 +209,21 @@ impl Client {
         {
             return Ok(response);
         }
-        self.read(response)?;
-        Err(Refusal::unavailable(format!(
-            "{} is not a kingbus admin port",
-            self.address
-        )))
+        self.read::<Raw>(response)?;
+        Err(ClientError::NotAdminPort {
+            address: self.address.clone(),
+        })
     }
 
     /// Waits for the next bytes of that stream. Returns `None` at its end.
-    pub(crate) fn next_events(&self, response: &mut Response) -> Result<Option<Bytes>, Refusal> {
-        self.while_responsive(response.url().clone(), response.chunk())
-            .map_err(|error| {
-                let (address, error) = (&self.address, http_error::describe(&error));
-                Refusal::unavailable(format!(
-                    "the stream from {address} was interrupted: {error}"
-                ))
+    pub(crate) fn next_events(
+        &self,
+        response: &mut Response,
+    ) -> Result<Option<Bytes>, ClientError> {
+        self.next_chunk(response)
+            .map_err(|error| ClientError::StreamInterrupted {
+                address: self.address.clone(),
+                reason: http_error::describe(&error),
             })
     }
 
@@ -224,7 +237,7 @@ impl Client {
         let probing = async {
             loop {
                 tokio::time::sleep(PROBE_INTERVAL).await;
-                url.set_path("/livez");
+                url.set_path(&endpoints::LIVEZ.target());
                 url.set_query(None);
                 self.http
                     .get(url.clone())
@@ -247,28 +260,24 @@ impl Client {
         &self.address
     }
 
-    /// Sends a GET and deserializes the response.
-    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Refusal> {
-        let read = serde_json::from_value(self.call(Method::Search, path)?);
-        read.map_err(|error| {
-            Refusal::rejected(format!(
-                "cannot parse the response; the node may run \
-            another version: {error}"
-            ))
-        })
+    /// Sends a request that may have to read the archive, and parses the response.
+    pub(crate) fn get<R: DeserializeOwned>(&self, request: &Request<R>) -> Result<R, ClientError> {
+        let attempt = || self.read(self.request(request, Wait::AtMost(SEARCH_TIMEOUT))?);
+        self.with_leader(attempt)?.parse()
     }
 
     /// Downloads a file, passing each block to `each` as it arrives.
-    pub(crate) fn download(
+    pub(crate) fn download<R>(
         &self,
-        path: &str,
+        request: &Request<R>,
         mut each: impl FnMut(&[u8]) -> Result<(), String>,
     ) -> Result<(), String> {
-        let mut answer = self.request(&Method::Follow, path)?;
+        let mut answer = self.request(request, Wait::WhileResponsive)?;
         if answer.status().as_u16() != 200 {
-            return Ok(self.read(answer).map(drop)?);
+            return Ok(self.read::<R>(answer).map(drop)?);
         }
-        let ended = |error| {
+        let ended = |error: Error| {
+            let error = http_error::describe(&error);
             format!(
                 "the download from {} was interrupted ({error}); see that node's \
             server log",
@@ -282,34 +291,33 @@ impl Client {
     }
 
     /// Waits for the next part of a response body. Returns `None` at its end.
-    fn next_chunk(&self, answer: &mut Response) -> Result<Option<Bytes>, String> {
-        let chunk = self.while_responsive(answer.url().clone(), answer.chunk());
-        chunk.map_err(|error| http_error::describe(&error))
+    fn next_chunk(&self, answer: &mut Response) -> Result<Option<Bytes>, Error> {
+        self.while_responsive(answer.url().clone(), answer.chunk())
     }
 
-    fn request(&self, method: &Method, path: &str) -> Result<Response, String> {
+    fn request<R>(&self, request: &Request<R>, wait: Wait<'_>) -> Result<Response, ClientError> {
         let token = self
             .token
             .as_ref()
             .map(|token| HeaderValue::from_bytes(format!("Bearer {}", token.reveal()).as_bytes()))
             .transpose()
-            .map_err(|_| "the admin token contains a newline or another control character")?;
-        let path = self
-            .stream
-            .as_ref()
-            .map_or(path.to_owned(), |name| in_stream(name, path));
+            .map_err(|_| ClientError::InvalidToken)?;
+        let path = match &self.stream {
+            Some(name) => in_stream(name, &request.target()),
+            None => request.target(),
+        };
         let plain = format!("http://{}{path}", self.address);
         let encrypted = format!("https://{}{path}", self.tls_name);
         let answer = match self.encryption {
-            Encryption::Never => self.send(method, &plain, token),
-            Encryption::Always => self.send(method, &encrypted, token),
-            Encryption::IfPossible => match self.send(method, &encrypted, token.clone()) {
+            Encryption::Never => self.send(request, wait, &plain, token),
+            Encryption::Always => self.send(request, wait, &encrypted, token),
+            Encryption::IfPossible => match self.send(request, wait, &encrypted, token.clone()) {
                 Err(error) if matches!(tls_error(&error), Some(TlsError::InvalidMessage(_))) => {
                     note(&format!(
                         "warning: {} does not support TLS (kingbus 0.1), so this request is sent unencrypted",
                         self.address
                     ));
-                    self.send(method, &plain, token)
+                    self.send(request, wait, &plain, token)
                 }
                 answer => answer,
             },
@@ -326,78 +334,69 @@ impl Client {
         answer.map_err(|error| self.reason(&error))
     }
 
-    fn read(&self, mut answer: Response) -> Result<Value, Refusal> {
-        let broken = |error| {
-            Refusal::unavailable(format!("invalid response from {}: {error}", self.address))
+    fn read<R>(&self, mut answer: Response) -> Result<Json<R>, ClientError> {
+        let address = self.address.clone();
+        let invalid = |reason| ClientError::InvalidResponse {
+            address: self.address.clone(),
+            reason,
         };
+        let broken = |error: Error| invalid(http_error::describe(&error));
         let mut body = Vec::new();
         while let Some(chunk) = self.next_chunk(&mut answer).map_err(broken)? {
             body.extend_from_slice(&chunk);
             if body.len() > ANSWER_BYTES_MAX {
-                return Err(broken(format!(
+                return Err(invalid(format!(
                     "it is larger than {ANSWER_BYTES_MAX} bytes"
                 )));
             }
         }
-        let text = String::from_utf8_lossy(&body);
-        let value: Value = serde_json::from_str(&text).map_err(|_| {
-            let (address, status) = (&self.address, answer.status());
-            Refusal::unavailable(match status.is_server_error() {
-                true => format!("{address} responded with HTTP status {status}"),
-                false => format!("{address} is not a kingbus admin port"),
-            })
-        })?;
-        match (answer.status().as_u16(), value["error"].as_str()) {
-            (200 | 202, _) => Ok(value),
-            (401, _) if self.token.is_some() => {
-                let text = format!(
-                    "{} rejected the token. Check that it is that node's admin.token",
-                    self.address
-                );
-                Err(Refusal::new(ErrorCode::Unauthorized, text))
+        let status = answer.status();
+        let value = match serde_json::from_str(&String::from_utf8_lossy(&body)) {
+            Ok(value) => value,
+            Err(_) if status.is_server_error() => {
+                return Err(ClientError::ServerError { address, status });
             }
-            (401, _) => {
+            Err(_) => return Err(ClientError::NotAdminPort { address }),
+        };
+        match status.as_u16() {
+            200 | 202 => Ok(Json {
+                value,
+                kind: PhantomData,
+            }),
+            401 if self.token.is_some() => Err(ClientError::TokenRejected { address }),
+            401 => {
                 let token_error = self.token_error.as_ref();
-                let token_error = token_error.map_or(String::new(), |text| format!(" ({text})"));
-                let text = format!(
-                    "{} requires a token. Pass its admin.token with --token-file FILE or \
-                     KINGBUS_ADMIN_TOKEN{token_error}",
-                    self.address
-                );
-                Err(Refusal::new(ErrorCode::Unauthorized, text))
+                let hint = token_error.map_or(String::new(), |text| format!(" ({text})"));
+                Err(ClientError::TokenRequired { address, hint })
             }
-            (_, Some(text)) => {
-                let code = value["code"].as_str().map(ErrorCode::from_name);
-                Err(Refusal::received(code, text.to_owned()))
-            }
-            (code, None) => Err(Refusal::unavailable(format!(
-                "{} responded with HTTP status {code}",
-                self.address
-            ))),
+            status => match serde_json::from_value(value) {
+                Ok(ErrorBody { code, error }) => {
+                    Err(ClientError::Refused(Refusal::received(code, error)))
+                }
+                Err(_) => Err(ClientError::UnexpectedStatus { address, status }),
+            },
         }
     }
 
-    fn send(
+    fn send<R>(
         &self,
-        method: &Method,
+        typed: &Request<R>,
+        wait: Wait<'_>,
         url: &str,
         token: Option<HeaderValue>,
     ) -> Result<Response, Error> {
-        let mut request = match method {
-            Method::Get => self.http.get(url).timeout(TIMEOUT),
-            Method::Search => self.http.get(url).timeout(SEARCH_TIMEOUT),
-            Method::Follow => self.http.get(url),
-            Method::Events(last_id) => last_id.iter().fold(
-                self.http.get(url).header(ACCEPT, EVENT_STREAM),
-                |request, id| request.header("last-event-id", id),
-            ),
-            Method::Delete => self.http.delete(url).timeout(TIMEOUT),
-            Method::Put(_) => self.http.put(url).timeout(TIMEOUT),
-            Method::Patch(_) => self.http.patch(url).timeout(TIMEOUT),
-            Method::Post(_) => self.http.post(url).timeout(TIMEOUT),
+        let method = typed.method().parse().expect("the method is routed");
+        let mut request = self.http.request(method, url);
+        request = match wait {
+            Wait::AtMost(timeout) => request.timeout(timeout),
+            Wait::WhileResponsive => request,
+            Wait::Events(_) => request.header(ACCEPT, EVENT_STREAM),
         };
-        if let Method::Put(body) | Method::Patch(body) | Method::Post(body) = method {
-            request = request.header(CONTENT_TYPE, JSON).body(body.to_string());
+        if let Wait::Events(Some(id)) = wait {
+            request = request.header(LAST_EVENT_ID, id);
+        }
+        if let Some(body) = typed.json() {
+            request = request.header(CONTENT_TYPE, JSON).body(body);
         }
         if let Some(token) = token {
             request = request.header(AUTHORIZATION, token);
@@ -411,31 +410,24 @@ impl Client {
         let (url, sending) = (request.url().clone(), async {
             self.http.execute(request).await
         });
-        match matches!(method, Method::Events(_) | Method::Follow) {
-            true => self.while_responsive(url, sending),
-            false => self.runtime.block_on(sending),
+        match wait {
+            Wait::WhileResponsive | Wait::Events(_) => self.while_responsive(url, sending),
+            Wait::AtMost(_) => self.runtime.block_on(sending),
         }
     }
 
     /// Explains why a request failed and how to fix it.
-    fn reason(&self, error: &Error) -> String {
-        let address = &self.address;
+    fn reason(&self, error: &Error) -> ClientError {
+        let address = self.address.clone();
         let wrong = match tls_error(error) {
             Some(TlsError::InvalidCertificate(wrong)) => wrong,
-            Some(TlsError::InvalidMessage(_)) => {
-                return format!(
-                    "{address} does not support TLS. Use http:// for a kingbus 0.1 node"
-                );
-            }
+            Some(TlsError::InvalidMessage(_)) => return ClientError::NoTls { address },
             Some(_) | None => {
-                let error = http_error::describe(error);
-                return format!(
-                    "cannot reach kingbus at {address}: {error}. Check that `kingbus serve` is running, or \
-                     give its admin address with --admin or KINGBUS_ADMIN"
-                );
+                let reason = http_error::describe(error);
+                return ClientError::Unreachable { address, reason };
             }
         };
-        let text = match wrong {
+        let reason = match wrong {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
                 "its certificate was not issued by the CA in --ca. Use ca.pem from a node's data \
                  directory, or the CA that issued admin.ssl_cert"
@@ -447,7 +439,7 @@ impl Client {
             ),
             other => tls::certificate_reason(other),
         };
-        format!("cannot verify {address}, so no request was sent: {text}")
+        ClientError::Unverified { address, reason }
     }
 }
 
@@ -462,7 +454,7 @@ fn login_name() -> Option<HeaderValue> {
 
 /// Moves the port of a host name from the URL to the `Host` header. In the URL it would override
 /// the port of [`FixedResolver`]. IP addresses are not resolved, so they keep theirs.
-fn use_resolved_port(request: &mut Request) {
+fn use_resolved_port(request: &mut reqwest::Request) {
     if request.url().domain().is_none() {
         return;
     }
@@ -484,22 +476,9 @@ fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a TlsError> {
     }
 }
 
-/// Percent-encodes a path segment or query value.
-pub fn encoded(name: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
-    let each = name.bytes().map(|byte| match is_plain(byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    });
-    each.collect()
-}
-
-/// Appends the parameters that have a value.
-pub(crate) fn with_query(path: &str, parameters: &[(&str, Option<impl AsRef<str>>)]) -> String {
-    let given = parameters
-        .iter()
-        .filter_map(|(name, value)| Some(format!("{name}={}", encoded(value.as_ref()?.as_ref()))));
-    format!("{path}?{}", given.collect::<Vec<_>>().join("&"))
+/// Whether a request body sets no field.
+pub(crate) fn is_unset<B: Default + Serialize>(body: &B) -> bool {
+    json!(body) == json!(B::default())
 }
 
 /// Prints a note to standard error.

@@ -11,18 +11,13 @@ use axum::{Extension, Json, Router};
 use futures_util::{StreamExt, stream};
 use kingbus_admin::server::auth::AccessPolicy;
 use kingbus_admin::server::connections::{ConnectionInfo, Connections};
+use kingbus_api::refusal::ErrorCode;
 use kingbus_platform::config::Config;
 use kingbus_platform::secret::Keys;
 use serde_json::json;
 use tokio::net::TcpListener;
 
 use super::*;
-
-#[test]
-fn names_are_one_part_of_a_path() {
-    assert_eq!(encoded("dc2_r-1.x"), "dc2_r-1.x");
-    assert_eq!(encoded("a/b ü?"), "a%2Fb%20%C3%BC%3F");
-}
 
 fn authority(secret: &str) -> Authority {
     Authority::for_each_secret(&Keys::new(&Secret::new(secret))).remove(0)
@@ -40,7 +35,8 @@ fn asked_as(
     ca: Option<&str>,
 ) -> Result<Value, String> {
     let (name, at) = (name.to_owned(), at.to_owned());
-    Client::new(name, at, encryption, ca, None, None)?.ask(Method::Get, "/")
+    let client = Client::new(name, at, encryption, ca, None, None)?;
+    Ok(client.call(&endpoints::SOURCE)?.value)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,7 +47,7 @@ async fn external_certificate_must_match_the_given_name() {
     let params = rcgen::CertificateParams::new(["kb.example".to_owned()]).expect("a name");
     let pem = params.self_signed(&key).expect("complete").pem();
     let tls = tls::acceptor(&pem, &Secret::new(key.serialize_pem()), None).expect("usable");
-    let routes = Router::new().route("/", get(|| async { Json(1) }));
+    let routes = Router::new().route("/source", get(|| async { Json(1) }));
     let (_, policy) = tokio::sync::watch::channel(AccessPolicy::open(tls).into());
     tokio::spawn(Connections::new(policy).serve(listener, routes));
     let asks = move || {
@@ -71,7 +67,7 @@ async fn node_is_verified_against_its_ca() {
     let at = listener.local_addr().expect("an address").to_string();
     let shown =
         |Extension(arrival): Extension<ConnectionInfo>| async move { Json(arrival.encrypted) };
-    let routes = Router::new().route("/", get(shown));
+    let routes = Router::new().route("/source", get(shown));
     let text = "data = '/d'\n[replicas]\nlisten = '0.0.0.0:1'\nuser = 'u'\npassword = 'p'";
     let config = Config::parse("k.toml".as_ref(), text, &|_| None).expect("accepted");
     let (_, policy) =
@@ -105,7 +101,7 @@ async fn node_is_verified_against_its_ca() {
 async fn client_falls_back_to_plain_http_unless_tls_is_required() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let at = listener.local_addr().expect("an address").to_string();
-    let routes = Router::new().route("/", get(|| async { Json(1) }));
+    let routes = Router::new().route("/source", get(|| async { Json(1) }));
     tokio::spawn(async { axum::serve(listener, routes).await });
     let asks = move || {
         assert_eq!(asked(&at, Encryption::IfPossible, None), Ok(json!(1)));
@@ -127,7 +123,7 @@ async fn bodies_are_streamed_and_redirects_are_not_followed() {
     };
     let routes = Router::new()
         .route(
-            "/",
+            "/source",
             get(|| async {
                 (
                     StatusCode::TEMPORARY_REDIRECT,
@@ -137,19 +133,30 @@ async fn bodies_are_streamed_and_redirects_are_not_followed() {
             }),
         )
         .route("/other", get(|| async { Json(1) }))
-        .route("/endless", get(endless));
+        .route("/readyz", get(endless));
     tokio::spawn(async { axum::serve(listener, routes).await });
     let asks = move || {
         let refused = asked(&at, Encryption::Never, None).expect_err("a redirect");
         assert_eq!(refused, format!("{at} responded with HTTP status 307"));
         let client = Client::new(at.clone(), at, Encryption::Never, None, None, None);
         let stop = |chunk: &[u8]| Err(String::from_utf8_lossy(chunk).into_owned());
-        let received = client.expect("a client").download("/endless", stop);
+        let received = client.expect("a client").download(&endpoints::READYZ, stop);
         assert_eq!(received, Err("first".to_owned()));
     };
     tokio::task::spawn_blocking(asks)
         .await
         .expect("as it should be");
+}
+
+/// The fields of a status that every version reports.
+fn status(leader: Option<u64>) -> Value {
+    json!({
+        "node": 1, "role": "follower", "leader": leader, "term": 1, "commit": 0, "applied": 0, "last": 0,
+        "serving": false, "executed": "", "purged": "", "first": 0, "members": [], "replicas": [],
+        "binlog": { "file": "", "position": 0 },
+        "source": { "state": "none", "semi_sync": false },
+        "disk": { "state": "ok", "segment": 0 },
+    })
 }
 
 /// A node that refuses its first `refusals` requests with `code`.
@@ -172,10 +179,25 @@ async fn refusing_node(
         }
     };
     let routes = Router::new()
-        .route("/", post(change))
-        .route("/status", get(Json(json!({ "leader": leader }))));
+        .route("/handover", post(change))
+        .route("/status", get(Json(status(leader))));
     tokio::spawn(async { axum::serve(listener, routes).await });
     (at, attempts)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn error_of_an_older_node_needs_no_code() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let at = listener.local_addr().expect("an address").to_string();
+    let error = Json(json!({ "error": "node 2 is a voter already" }));
+    let routes = Router::new().route("/handover", post((StatusCode::SERVICE_UNAVAILABLE, error)));
+    tokio::spawn(async { axum::serve(listener, routes).await });
+    let call = move || {
+        let client = Client::new(at.clone(), at, Encryption::Never, None, None, None);
+        client.expect("a client").call(&endpoints::HANDOVER).err()
+    };
+    let error = tokio::task::spawn_blocking(call).await.expect("no panic");
+    assert_eq!(error.expect("refused").code(), ErrorCode::AlreadyVoter);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -204,10 +226,10 @@ async fn only_a_request_without_effect_is_repeated_after_an_election() {
                 leader_timeout,
                 ..client.expect("a client")
             };
-            client.call(Method::Post(json!({})), "/")
+            client.call(&endpoints::HANDOVER)
         };
         let result = tokio::task::spawn_blocking(change).await.expect("no panic");
-        let result = result.map(drop).map_err(|refusal| refusal.code);
+        let result = result.map(drop).map_err(|error| error.code());
         assert_eq!(
             (result, attempts.load(Ordering::SeqCst)),
             expected,

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use kingbus_admin_api::endpoints;
 use kingbus_api::doctor::{Diagnosis, Verdict};
 use kingbus_base::text::printable;
 use serde_json::json;
@@ -21,8 +22,8 @@ const INDENT: usize = 26;
 pub(crate) fn run(node: &NodeArgs) -> Result<u8, String> {
     let response = node
         .client()
-        .and_then(|client| Ok(client.get("/v1/doctor")?));
-    let all: Vec<Diagnosis> = match response {
+        .and_then(|client| Ok(client.get(&endpoints::DOCTOR)?));
+    let all = match response {
         Ok(all) => all,
         Err(error) => {
             note(&format!("kingbus: {error}"));

@@ -5,6 +5,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use clap::Args;
+use kingbus_admin_api::cluster::EventsQuery;
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::request::Request;
 use kingbus_api::alert::Severity;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::timeline::{EVENTS_MAX, TimelineEvent};
@@ -12,7 +15,7 @@ use kingbus_base::text::printable;
 use serde_json::json;
 
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, encoded, note};
+use crate::client::{Client, note};
 use crate::terminal::output::{is_json, pretty, say, show};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,7 +50,7 @@ impl EventsArgs {
         let client = self.node.client()?;
         let default = if self.since.is_some() { EVENTS_MAX } else { 50 };
         let limit = self.limit.unwrap_or(default);
-        let all: Vec<TimelineEvent> = client.get(&self.path(limit.max(FOLLOW_WINDOW)))?;
+        let all = client.get(&self.request(limit.max(FOLLOW_WINDOW)))?;
         let newest = &all[all.len().saturating_sub(limit)..];
         if is_json() && !self.follow {
             return show(&pretty(&json!(newest)));
@@ -65,31 +68,29 @@ impl EventsArgs {
         let mut is_down = false;
         loop {
             sleep(POLL_INTERVAL);
-            match client.get::<Vec<TimelineEvent>>(&self.path(FOLLOW_WINDOW)) {
+            match client.get(&self.request(FOLLOW_WINDOW)) {
                 Ok(all) => {
                     let new = all.iter().filter(|one| !seen.contains(&(one.node, one.id)));
                     say(&new.map(line).collect::<String>())?;
                     (seen, is_down) = (ids(&all), false);
                 }
                 // The node may be restarting.
-                Err(refusal) if refusal.code == ErrorCode::Unavailable => {
+                Err(error) if error.code() == ErrorCode::Unavailable => {
                     if !std::mem::replace(&mut is_down, true) {
-                        note(&refusal.text);
+                        note(&error.to_string());
                     }
                 }
-                Err(refusal) => return Err(refusal.text),
+                Err(error) => return Err(error.into()),
             }
         }
     }
 
-    fn path(&self, limit: usize) -> String {
-        let mut path = format!("/v1/events?limit={limit}");
-        for (name, value) in [("since", &self.since), ("kind", &self.kind)] {
-            if let Some(value) = value {
-                path += &format!("&{name}={}", encoded(value));
-            }
-        }
-        path
+    fn request(&self, limit: usize) -> Request<Vec<TimelineEvent>> {
+        endpoints::EVENTS.query(&EventsQuery {
+            since: self.since.clone(),
+            kind: self.kind.clone(),
+            limit: Some(limit),
+        })
     }
 }
 

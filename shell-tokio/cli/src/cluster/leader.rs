@@ -3,10 +3,12 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use kingbus_admin_api::cluster::LeaderTransfer;
+use kingbus_admin_api::endpoints;
 use serde_json::json;
 
+use crate::client::Client;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, Method};
 use crate::status::fetch_status;
 use crate::terminal::output::done;
 
@@ -46,7 +48,9 @@ impl LeaderCommand {
                 }
                 let leader = match id {
                     Some(id) => client
-                        .ask(Method::Post(json!({ "to": id })), "/v1/leader/transfer")
+                        .call(
+                            &endpoints::TRANSFER_LEADERSHIP.body(&LeaderTransfer { to: Some(id) }),
+                        )
                         .map(|_| id)?,
                     None => transfer_to_any(&client)?,
                 };
@@ -62,7 +66,7 @@ impl LeaderCommand {
 /// Returns the new leader. Uses the endpoint that older nodes have too, as a rolling upgrade needs.
 fn transfer_to_any(client: &Client) -> Result<u64, String> {
     let old = fetch_status(client)?.status.leader;
-    client.ask(Method::Post(json!({})), "/handover")?;
+    client.call(&endpoints::HANDOVER)?;
     let deadline = Instant::now() + NEW_LEADER_TIMEOUT;
     while Instant::now() < deadline {
         match fetch_status(client)?.status.leader {

@@ -5,19 +5,20 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use kingbus_admin_api::cluster::Change;
+use kingbus_admin_api::endpoints;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::MemberRole;
 use kingbus_api::status::{MemberStatus, Status};
 use kingbus_base::version::Version;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::members_preview::removal;
 use super::stream;
 use crate::client::node_args::{ClusterArgs, NodeArgs};
-use crate::client::{Client, Method, note};
+use crate::client::{Client, ClientError, Json, note};
 use crate::status::{fetch_status, text};
 use crate::terminal::confirm::ConfirmArgs;
-use crate::terminal::output::{done, is_json, message, parse, pretty, show};
+use crate::terminal::output::{done, is_json, message, pretty, show};
 
 /// Polling interval while a node catches up.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -123,9 +124,9 @@ impl MembersCommand {
                 let client = node.client()?;
                 return show(&match is_json() {
                     true => pretty(&with_health(
-                        client.ask(Method::Get, "/members")?,
+                        client.call(&endpoints::MEMBERS)?,
                         &fetch_status(&client)?.status,
-                    )),
+                    )?),
                     false => text::nodes(&fetch_status(&client)?.status),
                 });
             }
@@ -141,9 +142,7 @@ impl MembersCommand {
                 return message(&format!("Node {id} is drained."));
             }
             MembersCommand::Undrain { cluster, id } => {
-                cluster
-                    .client()?
-                    .ask(Method::Delete, &format!("/v1/nodes/{id}/drain"))?;
+                cluster.client()?.call(&endpoints::UNDRAIN.of(id))?;
                 return message(&format!("Node {id} can take streams again."));
             }
             MembersCommand::Rejoin { node } => return rejoin(&node.client()?),
@@ -205,13 +204,14 @@ fn add(node: u64, address: String, voter: bool) -> Change {
     }
 }
 
-fn change(client: &Client, changes: Vec<Change>) -> Result<(), Refusal> {
-    let body = serde_json::to_value(changes).expect("changes are always encodable");
-    client.call(Method::Post(body), "/members").map(drop)
+fn change(client: &Client, changes: Vec<Change>) -> Result<(), ClientError> {
+    client
+        .call(&endpoints::CHANGE_MEMBERS.body(&changes))
+        .map(drop)
 }
 
 fn members(client: &Client) -> Result<Vec<MemberStatus>, String> {
-    parse(client.ask(Method::Get, "/members")?)
+    Ok(client.call(&endpoints::MEMBERS)?.parse()?)
 }
 
 fn find(members: &[MemberStatus], id: u64) -> Option<&MemberStatus> {
@@ -225,10 +225,10 @@ fn is_to_vote(member: &MemberStatus) -> bool {
 /// Adds a node and waits until it is a voter. Resumes an interrupted attempt.
 fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
     let before = members(client)?;
-    let cluster_version = client.ask(Method::Get, "/status")?["speaks"].as_u64();
+    let cluster_version = fetch_status(client)?.status.cluster_version;
     let by_itself = match find(&before, id) {
         Some(member) => is_to_vote(member),
-        None => cluster_version >= Some(Version::SECOND.0.into()),
+        None => cluster_version >= Version::SECOND.0,
     };
     add_missing(client, &before, id, add(id, address, by_itself))?;
     if !by_itself {
@@ -287,12 +287,12 @@ fn replace(
 
 /// Requests a rejoin and waits for the node's new ID. The node does the rest automatically.
 fn rejoin(client: &Client) -> Result<(), String> {
-    let (old, begun) = (client.get::<Status>("/status")?.node, Instant::now());
-    client.ask(Method::Post(json!({})), "/v1/rejoin")?;
+    let (old, begun) = (client.get(&endpoints::STATUS)?.status.node, Instant::now());
+    client.call(&endpoints::REJOIN)?;
     while begun.elapsed() < REJOIN_TIMEOUT {
         sleep(PAUSE);
         // The node does not respond while it restarts.
-        if let Ok(Status { node, .. }) = client.get("/status")
+        if let Ok(Status { node, .. }) = client.get(&endpoints::STATUS).map(|now| now.status)
             && node != old
         {
             let text = format!(
@@ -353,14 +353,14 @@ fn when_caught_up(
         }
         match change(client, changes) {
             Ok(()) => return Ok(()),
-            Err(Refusal {
+            Err(ClientError::Refused(Refusal {
                 code: ErrorCode::InProgress | ErrorCode::AlreadyVoter,
                 ..
-            }) if overtaken < CONFLICT_RETRIES_MAX => {
+            })) if overtaken < CONFLICT_RETRIES_MAX => {
                 overtaken += 1;
             }
             // The node has not caught up, or has not been seen yet.
-            Err(Refusal { code, text })
+            Err(ClientError::Refused(Refusal { code, text }))
                 if code == ErrorCode::NotCaughtUp
                     || (code == ErrorCode::WouldLoseQuorum
                         && begun.elapsed() < FIRST_REPORT_TIMEOUT) =>
@@ -371,25 +371,23 @@ fn when_caught_up(
                 }
                 told = text;
             }
-            Err(refusal) => return Err(refusal.text),
+            Err(error) => return Err(error.into()),
         }
         sleep(PAUSE);
     }
 }
 
 /// Adds to each member what the table shows besides the membership.
-fn with_health(
-    mut members: serde_json::Value,
-    status: &kingbus_api::status::Status,
-) -> serde_json::Value {
-    for member in members.as_array_mut().into_iter().flatten() {
-        let node = status.nodes.iter().find(|node| member["node"] == node.node);
+fn with_health(mut json: Json<Vec<MemberStatus>>, status: &Status) -> Result<Value, ClientError> {
+    let members = json.parse()?;
+    let objects = json.value.as_array_mut().into_iter().flatten();
+    for (member, fields) in members.iter().zip(objects.filter_map(Value::as_object_mut)) {
+        let node = status.nodes.iter().find(|node| node.node == member.node);
         let current = node.filter(|node| !status.is_unreachable(node.node));
         let report = current.and_then(|node| node.report.as_ref());
-        member["reachable"] = report.is_some().into();
-        member["lag_entries"] = report
-            .map(|report| status.commit.saturating_sub(report.applied))
-            .into();
+        let lag = report.map(|report| status.commit.saturating_sub(report.applied));
+        fields.insert("reachable".to_owned(), report.is_some().into());
+        fields.insert("lag_entries".to_owned(), lag.into());
     }
-    members
+    Ok(json.value)
 }

@@ -4,7 +4,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use kingbus_admin_api::streams::in_stream;
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::streams::{NewStream, StreamMove, StreamRebuild, StreamSettings};
 use kingbus_api::alert::Severity;
 use kingbus_api::input::{is_unlimited, size};
 use kingbus_api::states::SourceState;
@@ -19,13 +20,11 @@ use serde_json::json;
 
 use super::stream_text::{self, joined};
 use crate::client::node_args::ClusterArgs;
-use crate::client::{Client, Method, note};
+use crate::client::{Client, note};
 use crate::source::SourceArgs;
 use crate::status::standby_warning;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{done, message, response};
-
-const STREAMS: &str = "/v1/streams";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -126,7 +125,7 @@ impl StreamCommand {
     pub fn run(self) -> Result<(), String> {
         match self {
             StreamCommand::List(cluster) => response(
-                cluster.client()?.ask(Method::Get, STREAMS)?,
+                cluster.client()?.call(&endpoints::STREAMS)?,
                 |all: Overview| stream_text::streams(&all.streams),
             ),
             StreamCommand::Create {
@@ -142,21 +141,27 @@ impl StreamCommand {
                 if listen_port.is_none() && quota.is_none() {
                     return Err("Nothing to change. Give --listen-port or --quota.".to_owned());
                 }
-                stream.ask(
-                    Method::Patch(json!({ "port": listen_port, "quota_bytes": quota })),
-                    "",
-                )?;
+                let settings = StreamSettings {
+                    port: listen_port,
+                    quota_bytes: quota,
+                };
+                let request = endpoints::CHANGE_STREAM.of(&stream.name).body(&settings);
+                stream.cluster.client()?.call(&request)?;
                 message(&format!("Changed the stream '{}'.", stream.name))
             }
             StreamCommand::Move { stream, place } => {
-                let client = stream.ask(
-                    Method::Post(json!({ "nodes": place.nodes, "copies": place.copies })),
-                    "/move",
-                )?;
+                let client = stream.cluster.client()?;
+                let body = StreamMove {
+                    nodes: place.nodes,
+                    copies: place.copies,
+                };
+                client.call(&endpoints::MOVE_STREAM.of(&stream.name).body(&body))?;
                 stream.await_placement(&client, place.no_wait)
             }
             StreamCommand::Rebuild { stream, node } => {
-                let client = stream.ask(Method::Post(json!({ "node": node })), "/rebuild")?;
+                let client = stream.cluster.client()?;
+                let body = StreamRebuild { node };
+                client.call(&endpoints::REBUILD_STREAM.of(&stream.name).body(&body))?;
                 stream.await_placement(&client, false)
             }
             StreamCommand::Delete { stream, confirm } => stream.delete(&confirm),
@@ -165,12 +170,6 @@ impl StreamCommand {
 }
 
 impl Target {
-    fn ask(&self, method: Method, suffix: &str) -> Result<Client, String> {
-        let client = self.cluster.client()?;
-        client.ask(method, &format!("{STREAMS}/{}{suffix}", self.name))?;
-        Ok(client)
-    }
-
     fn find<'a>(&self, all: &'a Overview) -> Result<&'a StreamOverview, String> {
         all.stream(&self.name).ok_or_else(|| {
             format!(
@@ -187,14 +186,18 @@ impl Target {
         source: &SourceArgs,
     ) -> Result<(), String> {
         let (name, client, source) = (&self.name, self.cluster.client()?, source.optional_body()?);
-        let body = json!({
-            "name": name, "source": source, "nodes": place.nodes, "copies": place.copies,
-            "port": settings.listen_port, "quota_bytes": settings.quota,
-        });
-        client.ask(Method::Post(body), STREAMS)?;
+        let body = NewStream {
+            name: name.clone(),
+            source,
+            nodes: place.nodes.clone(),
+            copies: place.copies,
+            port: settings.listen_port,
+            quota_bytes: settings.quota,
+        };
+        client.call(&endpoints::CREATE_STREAM.body(&body))?;
         let deadline = Instant::now() + CREATE_TIMEOUT;
         loop {
-            let all: Overview = client.get(STREAMS)?;
+            let all = client.get(&endpoints::STREAMS)?;
             let stream = self.find(&all)?;
             let failure = all
                 .alerts
@@ -212,7 +215,7 @@ impl Target {
                     }
                     format!("Replicating from the source. Replicas log in as USER@{name}.")
                 }
-                (Some(_), _) if source.is_none() && stream.state != StreamState::Creating => {
+                (Some(_), _) if body.source.is_none() && stream.state != StreamState::Creating => {
                     format!("Configure its source with `kingbus source set --stream {name}`.")
                 }
                 (Some(_), Some(failure)) if failure.streams[0] == *name => {
@@ -279,7 +282,7 @@ impl Target {
                     .to_owned(),
             );
         }
-        let all = client.get(STREAMS)?;
+        let all = client.get(&endpoints::STREAMS)?;
         let stream = self.find(&all)?;
         let mut effect = format!(
             "This would delete the stream '{name}' from {}: {} of binlog, \
@@ -289,7 +292,9 @@ impl Target {
             units::bytes(stream.retained_bytes),
             stream.replicas
         );
-        if let Ok(Status { consumers, .. }) = client.get(&in_stream(name, "/v1/status"))
+        let of_stream = self.cluster.client()?.in_stream(Some(name.clone()));
+        if let Ok(Status { consumers, .. }) =
+            of_stream.get(&endpoints::STATUS).map(|node| node.status)
             && !consumers.is_empty()
         {
             let names: Vec<_> = consumers.iter().map(|consumer| &consumer.name).collect();
@@ -308,7 +313,7 @@ impl Target {
             stream.id
         );
         if confirm.insist("Delete the stream?", &effect)? {
-            self.ask(Method::Delete, "")?;
+            client.call(&endpoints::DELETE_STREAM.of(name))?;
             message(&format!("Deleted the stream '{name}'."))?;
         }
         Ok(())
@@ -326,7 +331,7 @@ pub(crate) fn count_on(all: &Overview, id: u64) -> u64 {
 
 /// Drains a node, and waits until it has no streams.
 pub(crate) fn drain(client: &Client, id: u64) -> Result<(), String> {
-    client.ask(Method::Put(json!({})), &format!("/v1/nodes/{id}/drain"))?;
+    client.call(&endpoints::DRAIN.of(id))?;
     let left = |all: &Overview| Some(count_on(all, id)).filter(|count| *count > 0);
     wait(client, |all| {
         Ok(left(all).map(|count| format!("Streams left on node {id}: {count}")))
@@ -341,7 +346,7 @@ fn wait(
 ) -> Result<Overview, String> {
     let mut reminder = Instant::now();
     loop {
-        let all: Overview = client.get(STREAMS)?;
+        let all = client.get(&endpoints::STREAMS)?;
         let Some(mut text) = pending(&all)? else {
             return Ok(all);
         };

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use kingbus_admin_api::cluster::{NewPassword, NewUser, User};
+use kingbus_admin_api::endpoints;
 use kingbus_base::text::printable;
 use kingbus_platform::os;
 use serde_json::json;
 
 use crate::client::node_args::NodeArgs;
-use crate::client::{Method, encoded};
 use crate::option_files::secret;
 use crate::status::text::table;
 use crate::terminal::output::{done, message, response};
@@ -75,9 +75,7 @@ impl UsersCommand {
     /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         match self {
-            UsersCommand::List(node) => {
-                response(node.client()?.ask(Method::Get, "/v1/users")?, list)
-            }
+            UsersCommand::List(node) => response(node.client()?.call(&endpoints::USERS)?, list),
             UsersCommand::Add {
                 node,
                 name,
@@ -94,7 +92,7 @@ impl UsersCommand {
                     rights: Some(privileges),
                     require,
                 };
-                node.client()?.ask(Method::Post(json!(user)), "/v1/users")?;
+                node.client()?.call(&endpoints::ADD_USER.body(&user))?;
                 report("Created", &user.name, generated)
             }
             UsersCommand::SetPassword {
@@ -111,13 +109,12 @@ impl UsersCommand {
                     keep_old,
                     discard_old,
                 };
-                let path = format!("/v1/users/{}", encoded(&name));
-                node.client()?.ask(Method::Post(json!(new)), &path)?;
+                node.client()?
+                    .call(&endpoints::SET_PASSWORD.of(&name).body(&new))?;
                 report("Updated", &name, generated.flatten())
             }
             UsersCommand::Remove { node, name } => {
-                let path = format!("/v1/users/{}", encoded(&name));
-                node.client()?.ask(Method::Delete, &path)?;
+                node.client()?.call(&endpoints::REMOVE_USER.of(&name))?;
                 message(&format!(
                     "Removed user '{}'. Its open connections continue; end them with KILL on each node.",
                     printable(&name)

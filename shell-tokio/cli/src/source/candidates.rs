@@ -3,16 +3,15 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::source::NewCandidate;
 use kingbus_api::failover::{CheckCode, FailoverStatus};
-use serde_json::{Value, json};
 
 use super::{SourceArgs, failover_text};
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, Method, encoded};
+use crate::client::{Client, Json};
 use crate::terminal::confirm::store_settings;
-use crate::terminal::output::{message, parse, response};
-
-const PATH: &str = "/v1/source/candidates";
+use crate::terminal::output::{message, response};
 
 /// How long a listing waits for the first check of a new candidate.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(7);
@@ -72,16 +71,18 @@ impl CandidatesCommand {
                 force,
             }) => {
                 source.host = server.or(source.host);
-                let mut body = json!({ "server": source.body()? });
-                if let Some(priority) = priority {
-                    body["priority"] = priority.into();
-                }
-                store_settings(&node.client()?, &Method::Post(body), PATH, force)?;
+                let body = NewCandidate {
+                    server: source.body()?,
+                    priority,
+                };
+                store_settings(&node.client()?, force, |precheck| {
+                    endpoints::ADD_CANDIDATE.query(precheck).body(&body)
+                })?;
                 message("Saved the candidate. Check it with `kingbus candidates`.")
             }
             CandidatesCommand::Remove(RemoveArgs { node, server }) => {
                 node.client()?
-                    .ask(Method::Delete, &format!("{PATH}/{}", encoded(&server)))?;
+                    .call(&endpoints::REMOVE_CANDIDATE.of(server))?;
                 message("Removed the candidate.")
             }
         }
@@ -89,11 +90,11 @@ impl CandidatesCommand {
 }
 
 /// Returns the failover status once every server has been checked.
-pub(crate) fn checked_status(client: &Client) -> Result<Value, String> {
+pub(crate) fn checked_status(client: &Client) -> Result<Json<FailoverStatus>, String> {
     let start = Instant::now();
     loop {
-        let value = client.ask(Method::Get, PATH)?;
-        let is_pending = parse(value.clone()).is_ok_and(|status: FailoverStatus| {
+        let value = client.call(&endpoints::CANDIDATES)?;
+        let is_pending = value.parse().is_ok_and(|status| {
             let candidates = status.candidates.iter().flat_map(|one| &one.blockers);
             candidates
                 .chain(&status.source_blockers)

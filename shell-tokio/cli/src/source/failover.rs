@@ -5,17 +5,19 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use kingbus_api::failover::{FailoverStatus, Fence};
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::source::{NewFailover, NewSwitch};
+use kingbus_api::failover::Fence;
 use kingbus_api::input::duration;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::candidates::checked_status;
 use super::failover_text;
 use crate::binlog::listings;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, Method, note};
+use crate::client::{Client, note};
 use crate::terminal::interrupt::say_on_interrupt;
-use crate::terminal::output::{detail, done, message, parse, response};
+use crate::terminal::output::{detail, done, message, response};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FailoverCommand {
@@ -83,8 +85,7 @@ impl FailoverCommand {
             } => set_policy(&node, Some(&after), &promotion),
             FailoverCommand::Disable(node) => set_policy(&node, None, &PromotionArgs::default()),
             FailoverCommand::SkipHook(node) => {
-                node.client()?
-                    .ask(Method::Post(json!({})), "/v1/source/skip-hook")?;
+                node.client()?.call(&endpoints::SKIP_HOOK)?;
                 message("Skipped the hook.")
             }
         }
@@ -103,10 +104,13 @@ pub(crate) fn set_policy(
             _ => Err(format!("--after: `{text}` must be at least 1s")),
         }
     });
-    let body = json!({ "after_ms": after_ms.transpose()?, "promotes": promotion.promote });
-    let body = with_flags(body, &[("attach_old_source", promotion.attach_old_source)]);
+    let body = NewFailover {
+        after_ms: after_ms.transpose()?,
+        promotes: promotion.promote,
+        attach_old_source: promotion.attach_old_source,
+    };
     let client = node.client()?;
-    client.ask(Method::Put(body), "/v1/source/failover")?;
+    client.call(&endpoints::SET_FAILOVER.body(&body))?;
     if after.is_some()
         && promotion.promote
         && let Some(warning) = fence_warning(&client)
@@ -129,7 +133,7 @@ fn fence_warning(client: &Client) -> Option<String> {
     const NEXT_CHECK: Duration = Duration::from_millis(3_500);
     let start = Instant::now();
     loop {
-        let status: FailoverStatus = client.get("/v1/source/candidates").ok()?;
+        let status = client.get(&endpoints::CANDIDATES).ok()?;
         if status.candidates.is_empty() {
             let text = "there is no candidate yet. Add one, and check the fence with `kingbus candidates`. \
                         Without a fence, a failover would lose the writes of a source that is cut off.";
@@ -150,16 +154,16 @@ fn fence_warning(client: &Client) -> Option<String> {
 impl SwitchoverArgs {
     pub(crate) fn run(&self) -> Result<(), String> {
         let client = self.node.client()?;
-        let flags = [
-            ("force", self.force),
-            ("attach_old_source", self.attach_old_source),
-            ("dry_run", self.dry_run),
-            ("cancel", self.cancel),
-        ];
-        let body = with_flags(json!({ "to": self.to }), &flags);
+        let request = endpoints::SWITCHOVER.body(&NewSwitch {
+            to: self.to.clone(),
+            force: self.force,
+            attach_old_source: self.attach_old_source,
+            dry_run: self.dry_run,
+            cancel: self.cancel,
+        });
         let mut steps = String::new();
         if self.dry_run {
-            let status = parse(checked_status(&client)?)?;
+            let status = checked_status(&client)?.parse()?;
             detail(&(failover_text::candidates(&status) + "\n"))?;
             steps = failover_text::plan(&status, self.to.clone(), self.attach_old_source);
         }
@@ -170,7 +174,7 @@ impl SwitchoverArgs {
         }
         let shown = Cell::new(String::new());
         let show_step = || {
-            let status = client.get::<FailoverStatus>("/v1/source/candidates").ok();
+            let status = client.get(&endpoints::CANDIDATES).ok();
             if let Some(operation) = status.and_then(|status| status.operation) {
                 let line = format!("Switching to {}: {}", operation.to, operation.step);
                 if shown.replace(line.clone()) != line && !self.cancel {
@@ -178,16 +182,7 @@ impl SwitchoverArgs {
                 }
             }
         };
-        let text =
-            listings::watch_operation(&client, "/v1/source/switch", body, &show_step)? + &steps;
+        let text = listings::watch_operation(&client, &request, &show_step)? + &steps;
         done(&text, json!({ "dry_run": self.dry_run }))
     }
-}
-
-/// Adds the flags that are set to a request. An older node would reject the fields even if false.
-fn with_flags(mut body: Value, flags: &[(&str, bool)]) -> Value {
-    for (name, _) in flags.iter().filter(|(_, is_set)| *is_set) {
-        body[*name] = true.into();
-    }
-    body
 }

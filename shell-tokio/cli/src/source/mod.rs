@@ -9,25 +9,22 @@ pub(crate) mod tls_args;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::{SourceSettings, leaders_source};
 use kingbus_api::states::Commits;
+use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::parse_start;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::candidates::{AddArgs, CandidatesCommand, RemoveArgs};
 use self::failover::{FailoverCommand, PromotionArgs, SwitchoverArgs};
 use super::binlog::listings;
 use super::client::node_args::NodeArgs;
-use super::client::{Client, Method, note};
-use super::option_files::{secret, text_of};
+use super::client::{Client, is_unset, note};
+use super::option_files::{optional_text, secret};
 use super::status::{self, text};
 use super::terminal::confirm::store_settings;
 use super::terminal::output::{detail, is_json, message, pretty, say};
-
-/// The fields that identify an account on a server.
-const ACCOUNT: [&str; 3] = ["host", "port", "user"];
-
-const SETTINGS: &str = "/v1/source/settings";
 
 #[derive(Debug, Subcommand)]
 pub enum SourceCommand {
@@ -150,8 +147,7 @@ impl SourceCommand {
                 let client = node.client()?;
                 message(&listings::run_operation(
                     &client,
-                    "/v1/source/test",
-                    source.body()?,
+                    &endpoints::TEST_SOURCE.body(&source.body()?),
                 )?)
             }
             SourceCommand::Set {
@@ -160,22 +156,26 @@ impl SourceCommand {
                 force,
             } => {
                 let client = node.client()?;
-                let (body, before) = (source.body()?, client.ask(Method::Get, SETTINGS).ok());
+                let body = source.body()?;
+                let before = client.call(&endpoints::SOURCE_SETTINGS).ok();
                 let blocks_commits = source.no_semi_sync && commits_wait(&client);
-                let needs_key = body["ssl_mode"] == "disabled"
-                    && body["public_key"].is_null()
-                    && body["get_public_key"] != true;
-                match &body {
-                    _ if source.is_complete() => {
-                        store_settings(&client, &Method::Put(body), "/source", force)?
-                    }
-                    Value::Object(named) if named.is_empty() => {
-                        let text =
-                            "Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD.";
-                        return Err(text.to_owned());
-                    }
-                    _ => store_settings(&client, &Method::Patch(body), "/v1/source", force)?,
-                };
+                let needs_key = body.ssl_mode.as_deref() == Some("disabled")
+                    && body.public_key.is_none()
+                    && body.get_public_key != Some(true);
+                if is_unset(&body) {
+                    return Err(
+                        "Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD."
+                            .to_owned(),
+                    );
+                }
+                store_settings(&client, force, |precheck| {
+                    let endpoint = if source.is_complete() {
+                        endpoints::SET_SOURCE
+                    } else {
+                        endpoints::CHANGE_SOURCE
+                    };
+                    endpoint.query(precheck).body(&body)
+                })?;
                 warn_of_blocked_commits(blocks_commits);
                 if needs_key {
                     note(
@@ -184,15 +184,17 @@ impl SourceCommand {
                     );
                 }
                 detail("Saved the source's settings.\n")?;
-                if let (Some(before), Ok(after)) = (before, client.ask(Method::Get, SETTINGS)) {
-                    detail(&changes(&before, &after))?;
+                if let (Some(before), Ok(after)) =
+                    (before, client.call(&endpoints::SOURCE_SETTINGS))
+                {
+                    detail(&changes(&before.value, &after.value))?;
                 }
                 message(&status::wait_until_streaming(&client))
             }
             SourceCommand::Unset(node) => {
                 let client = node.client()?;
                 let blocks_commits = commits_wait(&client);
-                client.ask(Method::Delete, "/source")?;
+                client.call(&endpoints::UNSET_SOURCE)?;
                 warn_of_blocked_commits(blocks_commits);
                 message("Removed the source.")
             }
@@ -210,22 +212,24 @@ impl SourceCommand {
             SourceCommand::Pause(node) => {
                 let client = node.client()?;
                 let blocks_commits = commits_wait(&client);
-                client.ask(Method::Post(json!({})), "/v1/source/pause")?;
+                client.call(&endpoints::PAUSE_SOURCE)?;
                 warn_of_blocked_commits(blocks_commits);
                 message("Paused replication until `kingbus source resume`.")
             }
             SourceCommand::Resume(node) => {
                 let client = node.client()?;
-                client.ask(Method::Post(json!({})), "/v1/source/resume")?;
+                client.call(&endpoints::RESUME_SOURCE)?;
                 message("Resumed replication. Check it with `kingbus status`.")
             }
             SourceCommand::Show(node) => {
                 let client = node.client()?;
                 if is_json() {
-                    return say(&pretty(&client.ask(Method::Get, "/source")?));
+                    return say(&pretty(&client.call(&endpoints::SOURCE)?.value));
                 }
                 let answer = status::fetch_status(&client)?;
-                let settings = client.get(SETTINGS).map(|all| describe(&all));
+                let settings = client
+                    .get(&endpoints::SOURCE_SETTINGS)
+                    .map(|all| describe(&all));
                 say(&(text::source(&answer.status) + "\n" + &settings.unwrap_or_default()))
             }
         }
@@ -303,23 +307,21 @@ impl SourceArgs {
     }
 
     /// Builds the source of a new stream, if any of its options is given.
-    pub(crate) fn optional_body(&self) -> Result<Option<Value>, String> {
-        let body = self.body()?;
-        let is_given = self.password_file.is_some()
-            || body
-                .as_object()
-                .is_some_and(|named| named.keys().any(|key| key != "password"));
+    pub(crate) fn optional_body(&self) -> Result<Option<NewSource>, String> {
+        let mut body = self.body()?;
+        let password = body.password.take();
+        let is_given = self.password_file.is_some() || !is_unset(&body);
         match is_given && !self.is_complete() {
             true => Err(
                 "A source needs --host and --user. The stream's own port is --listen-port."
                     .to_owned(),
             ),
-            false => Ok(is_given.then_some(body)),
+            false => Ok(is_given.then_some(NewSource { password, ..body })),
         }
     }
 
     /// Builds a request with the given options only.
-    pub(crate) fn body(&self) -> Result<Value, String> {
+    pub(crate) fn body(&self) -> Result<NewSource, String> {
         if let Some(start) = &self.start {
             parse_start(start).map_err(|text| format!("--start: {text}"))?;
         }
@@ -331,46 +333,38 @@ impl SourceArgs {
             ));
         }
         let flag = |on: bool, off: bool| (on || off).then_some(on);
-        let mut body = json!({
-            "host": self.host,
-            "port": self.port,
-            "user": self.user,
-            "start": self.start,
-            "semi_sync": flag(self.semi_sync, self.no_semi_sync),
-            "compression_algorithms": self.compression_algorithms,
-            "zstd_compression_level": self.zstd_compression_level,
-            "ssl_mode": self.ssl_mode,
-            "ssl_cert": self.no_ssl_cert.then_some(""),
-            "public_key": self.no_public_key.then_some(""),
-            "get_public_key": flag(self.get_public_key, self.no_public_key),
-        });
-        if let Value::Object(fields) = &mut body {
-            fields.retain(|_, value| !value.is_null());
-        }
-        for (field, option, file) in [
-            ("ssl_ca", "--ssl-ca", &self.ssl_ca),
-            ("ssl_cert", "--ssl-cert", &self.ssl_cert),
-            ("ssl_key", "--ssl-key", &self.ssl_key),
-            ("public_key", "--public-key", &self.public_key),
-        ] {
-            if let Some(file) = file {
-                body[field] = json!(text_of(file, option)?);
-            }
-        }
+        let options = NewSource {
+            start: self.start.clone(),
+            semi_sync: flag(self.semi_sync, self.no_semi_sync),
+            compression_algorithms: self.compression_algorithms.clone(),
+            zstd_compression_level: self.zstd_compression_level,
+            ssl_mode: self.ssl_mode.clone(),
+            ssl_ca: optional_text(&self.ssl_ca, "--ssl-ca")?,
+            ssl_cert: optional_text(&self.ssl_cert, "--ssl-cert")?
+                .or(self.no_ssl_cert.then(String::new)),
+            ssl_key: optional_text(&self.ssl_key, "--ssl-key")?,
+            public_key: optional_text(&self.public_key, "--public-key")?
+                .or(self.no_public_key.then(String::new)),
+            get_public_key: flag(self.get_public_key, self.no_public_key),
+            ..NewSource::default()
+        };
         // A variable that was exported for an earlier command must not change the password on the side.
-        let names_other = body
-            .as_object()
-            .is_some_and(|named| named.keys().any(|key| !ACCOUNT.contains(&&**key)));
-        let is_meant = self.password_file.is_some() || self.user.is_some() || !names_other;
-        if let Some(password) = password.filter(|_| is_meant) {
-            body["password"] = password.reveal().into();
-        }
-        Ok(body)
+        let is_meant = self.password_file.is_some() || self.user.is_some() || is_unset(&options);
+        let password = password.filter(|_| is_meant);
+        Ok(NewSource {
+            host: self.host.clone(),
+            port: self.port,
+            user: self.user.clone(),
+            password: password.map(|password| password.reveal().to_owned()),
+            ..options
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

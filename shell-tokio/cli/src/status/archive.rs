@@ -1,12 +1,13 @@
 //! Formats the archive's line in `kingbus status`.
 
 use kingbus_admin_api::binlog::ArchiveStatus;
+use kingbus_admin_api::endpoints;
 
 use crate::client::Client;
 
 /// Returns the line, or nothing if the node has no archive or cannot report on it.
 pub(crate) fn line(client: &Client) -> String {
-    let status = client.get::<ArchiveStatus>("/v1/archive");
+    let status = client.get(&endpoints::ARCHIVE);
     status.ok().and_then(describe).unwrap_or_default()
 }
 

@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use kingbus_admin_api::cluster::NodeStatus;
+use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::{leaders_source, source_after};
 use kingbus_api::alert::Severity;
-use kingbus_api::doctor::Diagnosis;
 use kingbus_api::standby;
 use kingbus_api::states::SourceState;
 use serde_json::json;
 
 use super::client::node_args::NodeArgs;
-use super::client::{Client, Method, note};
+use super::client::{Client, note};
 use super::cluster::stream_text;
-use super::terminal::output::{in_own_stream, is_json, json_only, parse, pretty, response, say};
+use super::terminal::output::{in_own_stream, is_json, json_only, pretty, response, say};
 
 /// Refresh interval of `--watch`.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -61,23 +61,26 @@ impl StatusArgs {
             None => text::status(status, colours) + &archive::line(&client),
         };
         if !self.watch {
-            let status = client.ask(Method::Get, "/status")?;
+            let status = client.call(&endpoints::STATUS)?;
             return response(status, |status| describe(&status)).map(|()| 0);
         }
         loop {
             // Keep watching: an unresponsive node may come back.
-            let status = client.ask(Method::Get, "/status");
+            let status = client.call(&endpoints::STATUS);
             if is_json() {
-                say(&format!(
-                    "{}\n",
-                    status.unwrap_or_else(|error| json!({ "error": error }))
-                ))?;
+                let value = match status {
+                    Ok(json) => json.value,
+                    Err(error) => json!({ "error": error.to_string() }),
+                };
+                say(&format!("{value}\n"))?;
             } else {
-                let text = status.and_then(parse).map(|status| describe(&status));
+                let text = status
+                    .and_then(|json| json.parse())
+                    .map(|status| describe(&status));
                 let wipe = if colours { WIPE } else { "\n" };
                 say(&format!(
                     "{wipe}{}",
-                    text.unwrap_or_else(|error| error + "\n")
+                    text.unwrap_or_else(|error| format!("{error}\n"))
                 ))?;
             }
             sleep(PAUSE);
@@ -159,7 +162,7 @@ pub(crate) fn standby_warning(client: &Client) -> Option<String> {
     if !acknowledges {
         return None;
     }
-    let results: Vec<Diagnosis> = client.get("/v1/doctor").unwrap_or_default();
+    let results = client.get(&endpoints::DOCTOR).unwrap_or_default();
     let has_standby = results.iter().any(|result| result.check == standby::CHECK);
     has_standby.then(|| format!("warning: {} {}", standby::RISK, standby::REMEDY))
 }
@@ -169,7 +172,9 @@ pub(crate) fn health(client: &Client) -> Result<(), String> {
     let NodeStatus {
         status, overview, ..
     } = fetch_status(client)?;
-    if status.serving || overview.is_some() && client.download("/readyz", |_| Ok(())).is_ok() {
+    if status.serving
+        || overview.is_some() && client.download(&endpoints::READYZ, |_| Ok(())).is_ok()
+    {
         return json_only(&json!({ "serving": true }));
     }
     let because = status.not_serving_because;
@@ -178,5 +183,5 @@ pub(crate) fn health(client: &Client) -> Result<(), String> {
 }
 
 pub fn fetch_status(client: &Client) -> Result<NodeStatus, String> {
-    parse(client.ask(Method::Get, "/status")?)
+    Ok(client.call(&endpoints::STATUS)?.parse()?)
 }

@@ -1,11 +1,14 @@
 //! Shows the effect of a destructive command, and asks for confirmation on a terminal.
 
 use clap::Args;
+use kingbus_admin_api::Done;
+use kingbus_admin_api::request::Request;
+use kingbus_admin_api::source::Precheck;
 use kingbus_api::refusal::ErrorCode;
 use serde_json::json;
 
 use super::output::{detail, done};
-use crate::client::{Client, Method};
+use crate::client::Client;
 use crate::init::terminal::{Terminal, note};
 
 /// Flags of destructive commands.
@@ -64,25 +67,26 @@ impl ConfirmArgs {
 /// Stores a server's connection settings. If they do not work yet, it asks first or warns.
 pub(crate) fn store_settings(
     client: &Client,
-    method: &Method,
-    path: &str,
     force: bool,
+    request: impl Fn(&Precheck) -> Request<Done>,
 ) -> Result<(), String> {
-    let send = |flag: &str| {
-        client.with_leader(|| client.call_once(method, &format!("{path}?{flag}=true")))
+    let send = |force: bool| {
+        client.call(&request(&Precheck {
+            force,
+            strict: !force,
+        }))
     };
-    match send(if force { "force" } else { "strict" }) {
-        Err(refusal) if refusal.code == ErrorCode::Unavailable && !force => {
+    match send(force) {
+        Err(error) if error.code() == ErrorCode::Unavailable && !force => {
             let confirm = ConfirmArgs {
                 dry_run: false,
                 yes: false,
             };
             note(&format!(
-                "warning: these settings do not work yet: {}\n",
-                refusal.text
+                "warning: these settings do not work yet: {error}\n"
             ));
             confirm.proceed("Store them anyway?", || Ok(String::new()))?;
-            send("force")?
+            send(true)?
         }
         sent => sent?,
     };

@@ -8,6 +8,8 @@ use kingbus_api::streams::with_stream_option;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::client::Json;
+
 /// Whether `--json` was given.
 static JSON: AtomicBool = AtomicBool::new(false);
 
@@ -71,20 +73,13 @@ pub(crate) fn verified(success: &str, problems: &[String]) -> Result<(), String>
 
 /// Prints a node's response: unchanged with `--json`, and otherwise formatted by `text`.
 pub(crate) fn response<T: DeserializeOwned>(
-    value: Value,
+    json: Json<T>,
     text: impl FnOnce(T) -> String,
 ) -> Result<(), String> {
     match is_json() {
-        true => show(&pretty(&value)),
-        false => show(&in_own_stream(&text(parse(value)?))),
+        true => show(&pretty(&json.value)),
+        false => show(&in_own_stream(&text(json.parse()?))),
     }
-}
-
-/// Deserializes a node's response.
-pub(crate) fn parse<T: DeserializeOwned>(value: Value) -> Result<T, String> {
-    serde_json::from_value(value).map_err(|error| {
-        format!("cannot parse the response; the node may run another version: {error}")
-    })
 }
 
 /// Prints text that precedes the result. With `--json` it goes to standard error.

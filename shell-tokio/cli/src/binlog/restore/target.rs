@@ -1,8 +1,9 @@
 //! Asks a node for the target of a restore, and for the binlog that leads to it.
 
-use kingbus_admin_api::binlog::RestorePoint;
+use kingbus_admin_api::binlog::{RestorePoint, WantedPoint};
+use kingbus_admin_api::endpoints;
 use kingbus_api::input::position::Position;
-use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::refusal::ErrorCode;
 use kingbus_archive::FileScanner;
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_restore::Target;
@@ -10,24 +11,23 @@ use kingbus_source::Release;
 
 use crate::binlog::find::{locate, position_text};
 use crate::binlog::remote_files::RemoteFile;
-use crate::client::{Client, encoded};
+use crate::client::{Client, ClientError};
 use crate::status::fetch_status;
 
 /// Returns the point just before a position.
-pub(crate) fn before(client: &Client, position: &Position) -> Result<RestorePoint, Refusal> {
-    point(client, "before", position)
+pub(crate) fn before(client: &Client, position: &Position) -> Result<RestorePoint, ClientError> {
+    client.get(&endpoints::RESTORE_POINT.query(&WantedPoint {
+        before: Some(position_text(position)),
+        through: None,
+    }))
 }
 
 /// Returns the point just after a transaction.
-pub(super) fn through(client: &Client, position: &Position) -> Result<RestorePoint, Refusal> {
-    point(client, "through", position)
-}
-
-fn point(client: &Client, side: &str, position: &Position) -> Result<RestorePoint, Refusal> {
-    client.get(&format!(
-        "/v1/restore-point?{side}={}",
-        encoded(&position_text(position))
-    ))
+pub(super) fn through(client: &Client, position: &Position) -> Result<RestorePoint, ClientError> {
+    client.get(&endpoints::RESTORE_POINT.query(&WantedPoint {
+        before: None,
+        through: Some(position_text(position)),
+    }))
 }
 
 /// Lists the files with transactions that a server is missing, oldest first. The archive is asked
@@ -64,10 +64,10 @@ pub(super) fn target(
     for gtid in firsts {
         match locate(client, &Position::Gtid(gtid)) {
             Ok(first) => server_ids.push(first.server_id),
-            Err(refusal) if refusal.code == ErrorCode::Purged => {
+            Err(error) if error.code() == ErrorCode::Purged => {
                 available.subtract(&GtidSet::of(gtid))
             }
-            Err(refusal) => return Err(refusal.into()),
+            Err(error) => return Err(error.into()),
         }
     }
     server_ids.sort_unstable();

@@ -10,17 +10,19 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use kingbus_admin_api::cdc::{NewPlace, WantedChanges};
+use kingbus_admin_api::endpoints;
 use kingbus_admin_api::headers::START_HEADER;
+use kingbus_admin_api::request::{Raw, Request};
 use kingbus_api::input::duration;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::text::printable;
 use kingbus_rows::Format;
-use serde_json::json;
 
 use self::printer::Printer;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, Method, encoded, note, with_query};
+use crate::client::{Client, ClientError, note};
 use crate::terminal::progress;
 
 /// How long several nodes are tried, unless `--retry` is given.
@@ -122,28 +124,26 @@ impl ChangesArgs {
         }
     }
 
-    fn path(&self, after: Option<&str>, consumer: Option<&str>) -> String {
+    fn request(&self, after: Option<&str>, consumer: Option<&str>) -> Request<Raw> {
         let format = self.format.as_deref();
         let is_foreign = format.is_some_and(|name| name.parse() != Ok(Format::Kingbus));
         let lines = self.lines.as_deref().or(is_foreign.then_some("rows"));
-        let rate = self.snapshot_rate.map(|rate| rate.to_string());
-        let given = [
-            ("after", after),
-            ("consumer", consumer),
-            ("until", self.until.as_deref()),
-            ("tables", self.tables.as_deref()),
-            ("exclude_columns", self.exclude_columns.as_deref()),
-            ("errors", self.skip_errors.then_some("skip")),
-            ("format", format),
+        endpoints::CHANGES.query(&WantedChanges {
+            after: after.map(str::to_owned),
+            consumer: consumer.map(str::to_owned),
+            until: self.until.clone(),
+            tables: self.tables.clone(),
+            exclude_columns: self.exclude_columns.clone(),
+            errors: self.skip_errors.then(|| "skip".to_owned()),
+            format: self.format.clone(),
             // Older nodes refuse this parameter.
-            ("lines", lines.filter(|lines| *lines != "all")),
-            ("keys", self.keys.then_some("true")),
-            ("schema", self.schema.then_some("true")),
-            ("xa", self.xa.as_deref()),
-            ("snapshot", self.snapshot.then_some("true")),
-            ("snapshot_rate", rate.as_deref()),
-        ];
-        with_query("/v1/changes", &given)
+            lines: lines.filter(|lines| *lines != "all").map(str::to_owned),
+            keys: self.keys,
+            schema: self.schema,
+            xa: self.xa.clone(),
+            snapshot: self.snapshot,
+            snapshot_rate: self.snapshot_rate,
+        })
     }
 }
 
@@ -156,6 +156,12 @@ enum Failure {
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Failure {
         Failure::Node(refusal)
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Failure {
+        Failure::Node(Refusal::new(error.code(), error.to_string()))
     }
 }
 
@@ -217,9 +223,9 @@ impl Consumer<'_> {
             args.consumer.as_deref(),
         );
         // The header replaces the stored position, but not the consumer's snapshot requests.
-        let of_consumer = |last_id| node.events(&args.path(None, consumer), last_id);
+        let of_consumer = |last_id| node.events(&args.request(None, consumer), last_id);
         let mut response = match consumer {
-            None => node.events(&args.path(after, None), None)?,
+            None => node.events(&args.request(after, None), None)?,
             Some(name) if resumed.is_some() || after.is_some() && is_new(node, name)? => {
                 of_consumer(after)?
             }
@@ -288,17 +294,20 @@ impl Consumer<'_> {
             self.stdout.sync_data()?;
         }
         let body = match position.progress {
-            Some(_) => json!({ "position": position.to_string() }),
-            None => json!({ "scn": position.scn }),
+            Some(_) => NewPlace {
+                scn: None,
+                position: Some(position.to_string()),
+            },
+            None => NewPlace {
+                scn: Some(position.scn.0),
+                position: None,
+            },
         };
-        let saved = node.call(
-            Method::Put(body),
-            &format!("/v1/consumers/{}", encoded(name)),
-        );
-        saved.map_err(|Refusal { code, text }| {
+        let saved = node.call(&endpoints::SET_CONSUMER.of(name).body(&body));
+        saved.map_err(|error| {
             Refusal::new(
-                code,
-                format!("cannot save the position of consumer {name}: {text}"),
+                error.code(),
+                format!("cannot save the position of consumer {name}: {error}"),
             )
         })?;
         self.saved = Some((position, Instant::now()));
@@ -308,12 +317,14 @@ impl Consumer<'_> {
 
 /// Whether a consumer has no position yet. A reader's token cannot list consumers, so this asks for an empty
 /// stream.
-fn is_new(node: &Client, consumer: &str) -> Result<bool, Refusal> {
-    match node.events(
-        &format!("/v1/changes?consumer={}&until=0", encoded(consumer)),
-        None,
-    ) {
-        Err(refusal) if refusal.code == ErrorCode::NotFound => Ok(true),
+fn is_new(node: &Client, consumer: &str) -> Result<bool, ClientError> {
+    let request = endpoints::CHANGES.query(&WantedChanges {
+        consumer: Some(consumer.to_owned()),
+        until: Some("0".to_owned()),
+        ..WantedChanges::default()
+    });
+    match node.events(&request, None) {
+        Err(error) if error.code() == ErrorCode::NotFound => Ok(true),
         opened => opened.map(|_| false),
     }
 }

@@ -9,7 +9,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::Args;
-use kingbus_api::inspection::TableFacts;
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::inspection::{TableQuery, UndoQuery};
+use kingbus_admin_api::request::{Raw, Request};
 use kingbus_api::refusal::Refusal;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_platform::config::new_source::NewSource;
@@ -20,7 +22,7 @@ use serde_json::json;
 use self::apply::{Journal, Server};
 use self::spool::Spool;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, note, with_query};
+use crate::client::{Client, note};
 use crate::option_files::{prompt, secret};
 use crate::source::tls_args::TlsArgs;
 use crate::terminal::confirm::ConfirmArgs;
@@ -108,7 +110,7 @@ impl UndoArgs {
             };
         };
         target.lock()?;
-        let request = Fingerprint::of(&self.path(None));
+        let request = Fingerprint::of(&self.request(None).target());
         let file = self
             .server
             .state_file
@@ -149,23 +151,22 @@ impl UndoArgs {
     }
 
     /// `range` replaces a range of times, which would otherwise move and take in the undo's own changes.
-    fn path(&self, range: Option<(u64, u64)>) -> String {
+    fn request(&self, range: Option<(u64, u64)>) -> Request<Raw> {
         let (since, until) = match range.filter(|_| self.target.is_none()) {
             Some((first, last)) => (Some(format!("scn:{first}")), Some(format!("scn:{last}"))),
             None => (self.since.clone(), self.until.clone()),
         };
         let keys = (!self.key.is_empty()).then(|| self.key.join("\n"));
-        with_query(
-            "/v1/undo/rows",
-            &[
-                ("target", self.target.clone()),
-                ("since", since),
-                ("until", until),
-                ("tables", self.tables.clone()),
-                ("operations", self.operations.clone()),
-                ("keys", keys),
-            ],
-        )
+        endpoints::UNDO_ROWS.query(&UndoQuery {
+            target: self.target.clone(),
+            since,
+            until,
+            tables: self.tables.clone(),
+            operations: self.operations.clone(),
+            keys,
+            on_conflict: None,
+            ignore: None,
+        })
     }
 
     fn plan(
@@ -177,7 +178,7 @@ impl UndoArgs {
         let (mut plan, mut spool, mut buffer) =
             (Plan::default(), Spool::new()?, LineBuffer::default());
         progress::show("Reading the binlog...");
-        let read = client.download(&self.path(range), |bytes| {
+        let read = client.download(&self.request(range), |bytes| {
             Ok(buffer.take(bytes, &mut |line| match plan.take(line)? {
                 true => spool.push(line).map_err(Refusal::rejected),
                 false => Ok(()),
@@ -186,10 +187,9 @@ impl UndoArgs {
         progress::show("");
         read?;
         for name in plan.tables() {
-            let mut facts: TableFacts = client.get(&with_query(
-                "/v1/undo/table",
-                &[("database", Some(&name.0)), ("table", Some(&name.1))],
-            ))?;
+            let (database, table) = name.clone();
+            let mut facts =
+                client.get(&endpoints::UNDO_TABLE.query(&TableQuery { database, table }))?;
             if let Some(server) = &mut server {
                 server.add_facts(&mut facts, &name)?;
             }
