@@ -12,10 +12,10 @@ static MEMORY: Jemalloc = Jemalloc;
 fn main() -> ExitCode {
     match kingbus_cli::Cli::from_command_line().run() {
         Ok(code) => ExitCode::from(code),
-        Err(text) => {
+        Err(error) => {
             // The log may not be set up yet, and this message is for the user who ran the command.
             use std::io::Write as _;
-            let _ = writeln!(std::io::stderr(), "kingbus: {text}");
+            let _ = writeln!(std::io::stderr(), "kingbus: {error:#}");
             ExitCode::FAILURE
         }
     }

@@ -14,6 +14,7 @@ mod terminal;
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{Result, anyhow, ensure};
 use clap::{Args, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use kingbus_daemon::logging;
@@ -209,8 +210,8 @@ impl Cli {
         Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 
-    /// Runs the command and returns the exit code, or an error message for the user.
-    pub fn run(self) -> Result<u8, String> {
+    /// Runs the command and returns the exit code. Print an error with `{:#}`, to include its causes.
+    pub fn run(self) -> Result<u8> {
         output::set_json(self.json);
         let done = match self.command {
             Command::Init(init) => init.run(),
@@ -226,12 +227,12 @@ impl Cli {
                 let mut log = Log::of(&config);
                 log.json |= self.json;
                 logging::start(&log);
-                let mut config = Config::load(&config).map_err(|error| error.to_string())?;
+                let mut config = Config::load(&config)?;
                 config.record = record.map(|file| Record {
                     file,
                     bytes_max: record_mib_max.saturating_mul(1 << 20),
                 });
-                kingbus_daemon::run(&config)
+                kingbus_daemon::run(&config).map_err(anyhow::Error::msg)
             }
             Command::Completions { shell } => {
                 let script = help::completions(shell);
@@ -280,21 +281,19 @@ impl Cli {
             Command::Schema(schema) => schema.or(SchemaCommand::Show).run(),
         };
         done.map(|()| 0)
-            .map_err(|text| output::in_own_stream(&text))
+            .map_err(|error| anyhow!(output::in_own_stream(&format!("{error:#}"))))
     }
 }
 
-fn check_config(file: &Path) -> Result<(), String> {
+fn check_config(file: &Path) -> Result<()> {
     logging::start(&Log::default());
-    let config = Config::load(file).map_err(|error| error.to_string());
+    let config = Config::load(file);
     logging::flush();
     let config = config?;
     let mistakes: Vec<String> = config.mistakes().iter().map(ToString::to_string).collect();
-    if !mistakes.is_empty() {
-        return Err(mistakes.join("\n"));
-    }
+    ensure!(mistakes.is_empty(), mistakes.join("\n"));
     if let Some(archive) = &config.archive {
-        kingbus_archive_storage::check_mounted(archive)?;
+        kingbus_archive_storage::check_mounted(archive).map_err(anyhow::Error::msg)?;
     }
     let (file, node) = (file.display().to_string(), config.node());
     done(

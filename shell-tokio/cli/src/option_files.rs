@@ -2,17 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result, anyhow};
 use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;
 
 use super::init::terminal::{Terminal, handle_interrupt};
 
 /// Reads a secret from a file or an environment variable.
-pub(crate) fn secret(
-    file: Option<&PathBuf>,
-    option: &str,
-    name: &str,
-) -> Result<Option<Secret>, String> {
+pub(crate) fn secret(file: Option<&PathBuf>, option: &str, name: &str) -> Result<Option<Secret>> {
     let variable = |name| std::env::var(name).ok();
     let text = match file {
         None => variable(name),
@@ -22,21 +19,18 @@ pub(crate) fn secret(
 }
 
 /// Reads the file named by a command-line option.
-pub(crate) fn text_of(file: &Path, option: &str) -> Result<String, String> {
+pub(crate) fn text_of(file: &Path, option: &str) -> Result<String> {
     let file = user_input::path(file, std::env::var("HOME").ok());
-    let file = file.map_err(|text| format!("{option} {text}"))?;
-    user_input::read(&file).map_err(|error| format!("{option} {}: {error}", file.display()))
+    let file = file.map_err(|text| anyhow!("{option} {text}"))?;
+    user_input::read(&file).with_context(|| format!("{option} {}", file.display()))
 }
 
-pub(crate) fn optional_text(
-    file: &Option<PathBuf>,
-    option: &str,
-) -> Result<Option<String>, String> {
+pub(crate) fn optional_text(file: &Option<PathBuf>, option: &str) -> Result<Option<String>> {
     file.as_ref().map(|file| text_of(file, option)).transpose()
 }
 
 /// Asks for a password. Returns `None` without a terminal.
-pub(crate) fn prompt(question: &str) -> Result<Option<Secret>, String> {
+pub(crate) fn prompt(question: &str) -> Result<Option<Secret>> {
     let Some(terminal) = Terminal::open() else {
         return Ok(None);
     };

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use kingbus_archive::{FileScanner, Inventory, Manifest, RetainedStart};
 use kingbus_archive_storage::{Bucket, Download, Manifests};
@@ -64,55 +65,57 @@ pub(crate) struct LocationArgs {
 }
 
 impl LocationArgs {
-    fn open(&self) -> Result<Bucket, String> {
+    fn open(&self) -> Result<Bucket> {
         let given = match &self.url {
             Some(_) if self.stream.other().is_some() => {
-                return Err(
-                    "With --url, omit --stream and end the URL with /streams/NAME-ID.".to_owned(),
-                );
+                bail!("With --url, omit --stream and end the URL with /streams/NAME-ID.");
             }
-            Some(url) => config::Archive::at(url).map_err(|text| format!("--url: {text}"))?,
+            Some(url) => config::Archive::at(url)
+                .map_err(anyhow::Error::msg)
+                .context("--url")?,
             None => self.configured()?,
         };
         open(given, self.key_file.as_deref())
     }
 
-    fn configured(&self) -> Result<config::Archive, String> {
+    fn configured(&self) -> Result<config::Archive> {
         let file = self.config.clone().unwrap_or_else(local_node::place);
-        let wrong = |text: String| format!("{}: {text}", file.display());
+        let name = file.display();
         let text = user_input::read(&file)
-            .map_err(|error| wrong(format!("{error}. Pass --url or --config")))?;
-        let found = config::Archive::parse(&text).map_err(wrong)?;
-        let archive = found.ok_or_else(|| wrong("no [archive] section. Pass --url".to_owned()))?;
+            .map_err(|error| anyhow!("{name}: {error}. Pass --url or --config"))?;
+        let found = config::Archive::parse(&text)
+            .map_err(anyhow::Error::msg)
+            .with_context(|| name.to_string())?;
+        let archive = found.with_context(|| format!("{name}: no [archive] section. Pass --url"))?;
         let Some(name) = self.stream.other() else {
             return Ok(archive);
         };
-        let data = config::Config::load(&file)
-            .map_err(|error| error.to_string())?
-            .data;
-        let id = copies::load(&data)?.registry.named(name).map(|(id, _)| id);
+        let data = config::Config::load(&file)?.data;
+        let id = copies::load(&data)
+            .map_err(anyhow::Error::msg)?
+            .registry
+            .named(name)
+            .map(|(id, _)| id);
         let unknown =
             format!("There is no stream '{name}'. For a deleted one, pass its archive with --url.");
-        Ok(archive.of_stream(name, id.ok_or(unknown)?))
+        Ok(archive.of_stream(name, id.context(unknown)?))
     }
 }
 
 /// Opens the archive, with the keys from `--key-file` if given.
-pub(crate) fn open(mut given: config::Archive, key_file: Option<&Path>) -> Result<Bucket, String> {
+pub(crate) fn open(mut given: config::Archive, key_file: Option<&Path>) -> Result<Bucket> {
     if let Some(file) = key_file {
-        given.keys = config::Archive::keys_in(file).map_err(|text| format!("--key-file {text}"))?;
+        given.keys = config::Archive::keys_in(file).map_err(|text| anyhow!("--key-file {text}"))?;
     }
-    Bucket::open(&given)
+    Bucket::open(&given).map_err(anyhow::Error::msg)
 }
 
 /// Runs a command's future to completion on a new runtime.
-pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    runtime
-        .map_err(|error| format!("Cannot start the runtime: {error}"))?
-        .block_on(work)
+    runtime.context("Cannot start the runtime")?.block_on(work)
 }
 
 /// Returns the archive's files, including the archived part of the open file, and the problems that
@@ -120,8 +123,11 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Resu
 pub(crate) async fn listed(
     bucket: &Bucket,
     oldest: Option<&RetainedStart>,
-) -> Result<(Inventory, Vec<String>), String> {
-    let contents = Manifests::default().update(bucket, usize::MAX).await?;
+) -> Result<(Inventory, Vec<String>)> {
+    let contents = Manifests::default()
+        .update(bucket, usize::MAX)
+        .await
+        .map_err(anyhow::Error::msg)?;
     Ok((contents.all().clone(), contents.problems(oldest)))
 }
 
@@ -131,16 +137,19 @@ async fn latest(
     manifests: &mut Manifests,
     bucket: &Bucket,
     file: &Arc<Manifest>,
-) -> Result<Arc<Manifest>, String> {
+) -> Result<Arc<Manifest>> {
     if !file.is_partial() {
         return Ok(file.clone());
     }
-    let contents = manifests.update(bucket, usize::MAX).await?;
+    let contents = manifests
+        .update(bucket, usize::MAX)
+        .await
+        .map_err(anyhow::Error::msg)?;
     Ok(contents.all().get(&file.name).unwrap_or(file).clone())
 }
 
 impl ArchiveCommand {
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<()> {
         block_on(async {
             match self {
                 ArchiveCommand::List { location } => list(&location.open()?).await,
@@ -151,7 +160,7 @@ impl ArchiveCommand {
                 } => get(&location.open()?, &files, &output_dir).await,
                 ArchiveCommand::Verify { location } => {
                     match verify(&location.open()?, None, None).await? {
-                        (0, problems) if problems.is_empty() => Err(EMPTY.to_owned()),
+                        (0, problems) if problems.is_empty() => Err(anyhow!(EMPTY)),
                         (files, problems) => verified(
                             &format!("Verified {files} files; no problems found."),
                             &problems,
@@ -163,7 +172,7 @@ impl ArchiveCommand {
     }
 }
 
-async fn list(bucket: &Bucket) -> Result<(), String> {
+async fn list(bucket: &Bucket) -> Result<()> {
     let (inventory, problems) = listed(bucket, None).await?;
     let rows = inventory.files().iter().map(|file| {
         [
@@ -187,18 +196,21 @@ async fn list(bucket: &Bucket) -> Result<(), String> {
     Ok(())
 }
 
-async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String> {
+async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<()> {
     let mut manifests = Manifests::default();
-    let contents = manifests.update(bucket, usize::MAX).await?;
+    let contents = manifests
+        .update(bucket, usize::MAX)
+        .await
+        .map_err(anyhow::Error::msg)?;
     let (inventory, problems) = (contents.all(), contents.problems(None));
     let named = |name: &String| {
-        inventory.get(name).ok_or(format!(
-            "{name} is not archived. See `kingbus archive list`."
-        ))
+        inventory
+            .get(name)
+            .with_context(|| format!("{name} is not archived. See `kingbus archive list`."))
     };
     let files: Vec<_> = match names {
-        [] if inventory.files().is_empty() => return Err(EMPTY.to_owned()),
-        [] if inventory.forks().next().is_some() => return Err(problems.join("\n")),
+        [] if inventory.files().is_empty() => bail!(EMPTY),
+        [] if inventory.forks().next().is_some() => bail!(problems.join("\n")),
         [] => inventory.files().iter().collect(),
         names => names.iter().map(named).collect::<Result<_, _>>()?,
     };
@@ -211,10 +223,17 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String>
             continue;
         }
         let (mut download, mut new) = (
-            Download::with_digest(bucket, file)?,
+            Download::with_digest(bucket, file)
+                .map_err(String::from)
+                .map_err(anyhow::Error::msg)?,
             NewFile::create(to, &file.name)?,
         );
-        while let Some(block) = download.next().await? {
+        while let Some(block) = download
+            .next()
+            .await
+            .map_err(String::from)
+            .map_err(anyhow::Error::msg)?
+        {
             progress.add(&file.name, block.len());
             new.write(&block)?;
         }
@@ -226,7 +245,7 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String>
     super::file_order::explain(to)?;
     // mysqlbinlog silently skips over a gap.
     match names.is_empty() && !problems.is_empty() {
-        true => Err(problems.join("\n")),
+        true => bail!(problems.join("\n")),
         false => {
             json_only(&json!({ "files": Vec::from_iter(files.iter().map(|file| &file.name)) }))
         }
@@ -238,38 +257,51 @@ pub(crate) async fn verify(
     bucket: &Bucket,
     oldest: Option<&RetainedStart>,
     rate: Option<u64>,
-) -> Result<(usize, Vec<String>), String> {
+) -> Result<(usize, Vec<String>)> {
     let mut manifests = Manifests::default();
-    let contents = manifests.update(bucket, usize::MAX).await?;
+    let contents = manifests
+        .update(bucket, usize::MAX)
+        .await
+        .map_err(anyhow::Error::msg)?;
     let (files, mut problems) = (contents.all().files(), contents.problems(oldest));
     let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), rate);
     for file in files {
         let file = &latest(&mut manifests, bucket, file).await?;
         match check(bucket, file, &mut progress).await {
             Ok(()) => progress.say(&format!("{} in the archive: OK", file.name))?,
-            Err(text) => problems.push(text),
+            Err(error) => problems.push(format!("{error:#}")),
         }
     }
     Ok((files.len(), problems))
 }
 
-async fn check(
-    bucket: &Bucket,
-    file: &Arc<Manifest>,
-    progress: &mut Progress,
-) -> Result<(), String> {
-    let named = |text| format!("{} in the archive: {text}", file.name);
+async fn check(bucket: &Bucket, file: &Arc<Manifest>, progress: &mut Progress) -> Result<()> {
+    let named = || format!("{} in the archive", file.name);
     let (mut download, mut scanner) = (
-        Download::with_digest(bucket, file)?,
+        Download::with_digest(bucket, file)
+            .map_err(String::from)
+            .map_err(anyhow::Error::msg)?,
         FileScanner::verifying(),
     );
-    while let Some(block) = download.next().await? {
+    while let Some(block) = download
+        .next()
+        .await
+        .map_err(String::from)
+        .map_err(anyhow::Error::msg)?
+    {
         progress.add(&file.name, block.len());
-        scanner.take(&block).map_err(named)?;
+        scanner
+            .take(&block)
+            .map_err(anyhow::Error::msg)
+            .with_context(named)?;
     }
-    Download::schemas(bucket, file).await?;
+    Download::schemas(bucket, file)
+        .await
+        .map_err(String::from)
+        .map_err(anyhow::Error::msg)?;
     scanner
         .finish(&file.gtids)
         .and_then(|()| scanner.follows(&file.before))
-        .map_err(named)
+        .map_err(anyhow::Error::msg)
+        .with_context(named)
 }

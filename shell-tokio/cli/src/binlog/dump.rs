@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use kingbus_api::gtid_position::resolve;
 use kingbus_api::input::position::Position;
@@ -40,13 +41,13 @@ pub(crate) struct DumpArgs {
 }
 
 impl DumpArgs {
-    pub(crate) fn run(&self) -> Result<(), String> {
+    pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
         let bound = |option: &str, text: &Option<String>, side| {
             let found = text
                 .as_ref()
                 .map_or(Ok(None), |text| bound(&client, text, side));
-            found.map_err(|error| format!("{option}: {error}"))
+            found.with_context(|| option.to_owned())
         };
         let from = bound("--from", &self.from, Side::From)?;
         let until = bound("--until", &self.until, Side::Until)?.map(|(until, _)| until);
@@ -60,10 +61,10 @@ impl DumpArgs {
         }
         let files = choose(&files, from.as_ref(), until.as_ref())?;
         if is_first == Some(true) && !files[0].before.is_empty() {
-            return Err(format!(
+            bail!(
                 "--from: the binlog from then is no longer available. It starts with {}.",
                 files[0].name
-            ));
+            );
         }
         let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), None);
         for (file, nth) in files.iter().zip(1..) {
@@ -82,10 +83,13 @@ impl DumpArgs {
             file.read(&client, |bytes| {
                 progress.add(&file.name, bytes.len());
                 kept.clear();
-                excerpt.take(bytes, &mut kept)?;
+                excerpt.take(bytes, &mut kept).map_err(anyhow::Error::msg)?;
                 new.write(&kept)
             })?;
-            excerpt.finish().map_err(|text| file.with_name(&text))?;
+            excerpt
+                .finish()
+                .map_err(anyhow::Error::msg)
+                .with_context(|| file.label())?;
             progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
             if excerpt.is_shifted() {
                 file_order::warn_of_offsets(&file.name);
@@ -106,14 +110,18 @@ enum Side {
 
 /// Parses a bound, and also returns whether it is a time before the first transaction. Returns `None`
 /// if the range is open on this side.
-fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)>, String> {
+fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)>> {
     let position = parse_position(client, text)?;
     let at = |file, position| Bound::Place(Coordinate { file, position });
     let bound = match (position, side) {
         (Position::Earliest, Side::From) | (Position::Latest, Side::Until) => return Ok(None),
         (Position::Gtids(gtids), _) => {
             let executed = fetch_status(client)?.status.executed;
-            Bound::Gtids(resolve(&gtids, &executed).map_err(|error| Refusal::from(error).text)?)
+            Bound::Gtids(
+                resolve(&gtids, &executed)
+                    .map_err(Refusal::from)
+                    .map_err(anyhow::Error::msg)?,
+            )
         }
         (Position::Gtid(gtid), Side::Until) => Bound::Gtids(GtidSet::of(gtid)),
         (Position::File { name, offset }, Side::From) => at(name, offset.unwrap_or(0)),
@@ -141,11 +149,11 @@ fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)
 }
 
 /// Fails if the binlog ends before the bound, unless the source has nothing more.
-fn check_received(client: &Client, until: &Bound) -> Result<(), String> {
+fn check_received(client: &Client, until: &Bound) -> Result<()> {
     let shortfall = || {
         let status = fetch_status(client)?.status;
         let end = status.binlog;
-        Ok::<_, String>(match until {
+        anyhow::Ok(match until {
             Bound::Gtids(gtids) => Some(gtids.minus(&status.executed))
                 .filter(|missing| !missing.is_empty())
                 .map(|missing| format!("the binlog does not contain {missing}")),
@@ -158,7 +166,7 @@ fn check_received(client: &Client, until: &Bound) -> Result<(), String> {
         return Ok(());
     };
     target::before(client, &Position::Time(now_us()))
-        .map_err(|error| format!("{text}. {error}"))?;
+        .map_err(|error| anyhow!("{text}. {error}"))?;
     if let Some(text) = shortfall()? {
         note(&format!("warning: {text}, and the source has nothing more"));
     }
@@ -174,7 +182,7 @@ fn choose<'a>(
     all: &'a [RemoteFile],
     from: Option<&Bound>,
     until: Option<&Bound>,
-) -> Result<&'a [RemoteFile], String> {
+) -> Result<&'a [RemoteFile]> {
     for bound in [from, until]
         .into_iter()
         .flatten()
@@ -193,13 +201,13 @@ fn choose<'a>(
         .and_then(|(first, last)| all.get(first..=last));
     let files = files
         .filter(|files| !files.is_empty())
-        .ok_or("There are no transactions in that range.")?;
+        .context("There are no transactions in that range.")?;
     from.map_or(Ok(()), |from| check_covers(from, files))?;
     match files[..files.len() - 1]
         .iter()
         .find(|file| !file.gap.is_empty())
     {
-        Some(RemoteFile { name, gap, .. }) => Err(format!(
+        Some(RemoteFile { name, gap, .. }) => Err(anyhow!(
             "These transactions after {name} are missing: {gap}. End before the gap, or start after it."
         )),
         None => Ok(files),
@@ -207,14 +215,14 @@ fn choose<'a>(
 }
 
 /// Checks that `files` contain everything after the bound.
-fn check_covers(from: &Bound, files: &[RemoteFile]) -> Result<(), String> {
+fn check_covers(from: &Bound, files: &[RemoteFile]) -> Result<()> {
     match (from, files.first()) {
-        (Bound::Gtids(has), Some(first)) if !has.contains_set(&first.before) => Err(format!(
+        (Bound::Gtids(has), Some(first)) if !has.contains_set(&first.before) => Err(anyhow!(
             "--from: these transactions are purged and not in the set: {}",
             first.before.minus(has)
         )),
         (Bound::Place(place), _) if files.iter().all(|file| file.name != place.file) => {
-            Err(format!(
+            Err(anyhow!(
                 "There is no file {}. See `kingbus binlogs` and `kingbus archive list`.",
                 place.file
             ))

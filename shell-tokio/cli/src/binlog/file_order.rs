@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
+use anyhow::{Context as _, Result};
 use kingbus_binlog::event::MAGIC;
 use kingbus_source::number;
 
@@ -16,9 +17,9 @@ use crate::client::note;
 const LIST: &str = "00-APPLY-ORDER.txt";
 
 /// Lists the directory's binlog files in order, unless they differ only in their numbers.
-pub(crate) fn explain(directory: &Path) -> Result<(), String> {
-    let failed = |error: io::Error| format!("{}: {error}", directory.display());
-    let mut names = binlog_names(directory).map_err(failed)?;
+pub(crate) fn explain(directory: &Path) -> Result<()> {
+    let name = || directory.display().to_string();
+    let mut names = binlog_names(directory).with_context(name)?;
     names.sort_by_cached_key(|name| (number(name), name.clone()));
     let pattern = |name: &String| {
         (
@@ -33,7 +34,7 @@ pub(crate) fn explain(directory: &Path) -> Result<(), String> {
     {
         return Ok(());
     }
-    fs::write(directory.join(LIST), names.join("\n") + "\n").map_err(failed)?;
+    fs::write(directory.join(LIST), names.join("\n") + "\n").with_context(name)?;
     note(&format!(
         "warning: these files have different base names or widths, so a glob may miss or reorder them. \
          Apply them with: xargs -a {LIST} -d '\\n' mysqlbinlog | mysql"

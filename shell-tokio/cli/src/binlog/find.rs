@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use anyhow::{Result, bail};
 use clap::Args;
 use kingbus_admin_api::binlog::{Place, Wanted};
 use kingbus_admin_api::endpoints;
@@ -52,7 +53,7 @@ pub(crate) struct FoundStatement {
 }
 
 impl FindArgs {
-    pub(crate) fn run(&self) -> Result<(), String> {
+    pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
         let Some(what) = &self.what else {
             return self.search(&client, self.text.as_deref().unwrap_or_default());
@@ -81,7 +82,7 @@ impl FindArgs {
         Ok(())
     }
 
-    fn search(&self, client: &Client, text: &str) -> Result<(), String> {
+    fn search(&self, client: &Client, text: &str) -> Result<()> {
         let (own, count) = (RemoteFile::own(client)?, usize::from(self.count));
         let mut found = search_statements(client, &own, (text, false), count)?;
         if found.len() < count {
@@ -94,10 +95,10 @@ impl FindArgs {
             )?);
         }
         if found.is_empty() {
-            return Err(format!(
+            bail!(
                 "No statement contains `{text}`. Row changes have their statement only with \
                  binlog_rows_query_log_events=ON; look for them with `kingbus changes`."
-            ));
+            );
         }
         for one in &mut found {
             one.follows = one.follows.or_else(|| Some(before(client, one.gtid)?.gtid));
@@ -145,11 +146,11 @@ pub(crate) fn search_statements(
     files: &[RemoteFile],
     (text, is_whole_words): (&str, bool),
     count: usize,
-) -> Result<Vec<FoundStatement>, String> {
+) -> Result<Vec<FoundStatement>> {
     // The binlog has statements without the delimiter that a pasted one ends with.
     let text = text.trim().trim_end_matches([';', ' ']);
     if text.is_empty() {
-        return Err("The text to search for is empty.".to_owned());
+        bail!("The text to search for is empty.");
     }
     let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), None);
     let mut found = Vec::new();
@@ -169,10 +170,12 @@ pub(crate) fn search_statements(
         );
         file.read(client, |bytes| {
             progress.add(&file.name, bytes.len());
-            search.take(bytes, |one| {
-                newest.truncate(wanted - 1);
-                newest.push_front(one);
-            })
+            search
+                .take(bytes, |one| {
+                    newest.truncate(wanted - 1);
+                    newest.push_front(one);
+                })
+                .map_err(anyhow::Error::msg)
         })?;
         found.extend(newest.into_iter().map(|one: Match| FoundStatement {
             gtid: one.transaction.gtid,
@@ -204,7 +207,7 @@ fn before(client: &Client, gtid: Gtid) -> Option<Place> {
 }
 
 /// Parses a position on the command line.
-pub(crate) fn parse_position(client: &Client, text: &str) -> Result<Position, String> {
+pub(crate) fn parse_position(client: &Client, text: &str) -> Result<Position> {
     let last_scn = || fetch_status(client).map(|node| node.status.scn);
     Position::parse_or_unix_time(text, &timestamp::clock(), last_scn)
 }

@@ -1,5 +1,6 @@
 //! Implements `kingbus binlogs`, and waits for long-running operations.
 
+use anyhow::Result;
 use clap::Subcommand;
 use kingbus_admin_api::binlog::Binlog;
 use kingbus_admin_api::cluster::Operation;
@@ -20,7 +21,7 @@ pub(crate) enum BinlogsCommand {
 }
 
 impl BinlogsCommand {
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<()> {
         let BinlogsCommand::List(node) = self;
         response(
             node.client()?.call(&endpoints::BINLOGS)?,
@@ -41,7 +42,7 @@ impl BinlogsCommand {
 }
 
 /// Starts an operation and waits for it to finish. Returns its result text, or its error.
-pub fn run_operation(client: &Client, start: &Request<Operation>) -> Result<String, String> {
+pub fn run_operation(client: &Client, start: &Request<Operation>) -> Result<String> {
     watch_operation(client, start, &|| {})
 }
 
@@ -50,7 +51,7 @@ pub fn watch_operation(
     client: &Client,
     start: &Request<Operation>,
     progress: &dyn Fn(),
-) -> Result<String, String> {
+) -> Result<String> {
     crate::terminal::interrupt::say_on_interrupt(
         "The operation continues on the node. `kingbus events` will show its result.",
     );

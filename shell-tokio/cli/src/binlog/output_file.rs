@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result, bail};
 use sha2::{Digest, Sha256};
 
 /// An output file that is removed on drop unless it was finished.
@@ -15,9 +16,9 @@ pub(crate) struct NewFile {
 }
 
 impl NewFile {
-    pub(crate) fn create(directory: &Path, name: &str) -> Result<NewFile, String> {
+    pub(crate) fn create(directory: &Path, name: &str) -> Result<NewFile> {
         if name.contains('/') {
-            return Err(format!("`{name}` is not a valid file name"));
+            bail!("`{name}` is not a valid file name");
         }
         // The leading dot keeps `binlog.*` from matching.
         let part = directory.join(format!(".{name}.part"));
@@ -31,8 +32,7 @@ impl NewFile {
                 .open(&part)
         };
         let file = fs::create_dir_all(directory).and_then(create);
-        let file =
-            file.map_err(|error| format!("--output-dir {}: {error}", directory.display()))?;
+        let file = file.with_context(|| format!("--output-dir {}", directory.display()))?;
         Ok(NewFile {
             file,
             part,
@@ -40,15 +40,15 @@ impl NewFile {
         })
     }
 
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<()> {
         self.file
             .write_all(bytes)
-            .map_err(|error| format!("{}: {error}", self.part.display()))
+            .with_context(|| self.part.display().to_string())
     }
 
     /// Renames the file into place and returns its length. An existing file is replaced only if it
     /// is a prefix of the new one.
-    pub(crate) fn finish(self) -> Result<u64, String> {
+    pub(crate) fn finish(self) -> Result<u64> {
         let finish = || {
             match fs::metadata(&self.path).map(|there| there.len()) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -64,7 +64,7 @@ impl NewFile {
             fs::rename(&self.part, &self.path)?;
             Ok(self.file.metadata()?.len())
         };
-        finish().map_err(|error| format!("{}: {error}", self.path.display()))
+        finish().with_context(|| self.path.display().to_string())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kingbus_admin_api::binlog::NewPurge;
 use kingbus_admin_api::endpoints;
@@ -34,14 +35,15 @@ pub(crate) struct PurgeArgs {
 }
 
 impl PurgeArgs {
-    pub(crate) fn run(&self) -> Result<(), String> {
+    pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
         let to = self.first_retained(&client)?;
         let effect = || {
             let (files, status) = (stored_files(&client)?, fetch_status(&client)?.status);
             let count = files.iter().position(|file| file.name == to);
-            let count = count
-                .ok_or_else(|| format!("binlog file {to} does not exist; see `kingbus binlogs`"))?;
+            let count = count.with_context(|| {
+                format!("binlog file {to} does not exist; see `kingbus binlogs`")
+            })?;
             let readers = "The purge is refused while these still need them";
             Ok(describe(&files, count, &status, readers))
         };
@@ -54,22 +56,22 @@ impl PurgeArgs {
     }
 
     /// Returns the name of the oldest file to keep.
-    fn first_retained(&self, client: &Client) -> Result<String, String> {
+    fn first_retained(&self, client: &Client) -> Result<String> {
         let text = self.before.trim();
         let position = match parse_position(client, text) {
             Ok(Position::File { name, .. }) => return Ok(name),
             Ok(Position::Scn(_)) if text.parse::<u64>().is_ok() => {
-                return Err(format!(
+                bail!(
                     "--before: `{text}` is ambiguous: it could mean a file number or an SCN. Write the \
                      file's name or scn:{text}"
-                ));
+                );
             }
             Ok(position) => position,
             // A source may give its files names of another form.
             Err(_) if stored_files(client)?.iter().any(|file| file.name == text) => {
                 return Ok(text.to_owned());
             }
-            Err(error) => return Err(format!("--before: {error}")),
+            Err(error) => return Err(error).context("--before"),
         };
         let status = fetch_status(client)?.status;
         match (locate(client, &position), &position) {
@@ -84,13 +86,13 @@ impl PurgeArgs {
                 ));
                 Ok(status.binlog.file)
             }
-            (Err(error), _) => Err(format!("--before: {error}")),
+            (Err(error), _) => Err(error).context("--before"),
         }
     }
 }
 
 /// Lists the node's binlog files, oldest first.
-pub(crate) fn stored_files(client: &Client) -> Result<Vec<StoredFile>, String> {
+pub(crate) fn stored_files(client: &Client) -> Result<Vec<StoredFile>> {
     let files = client.get(&endpoints::BINLOGS)?;
     let files = files.into_iter().map(|file| StoredFile {
         last_commit_us: file

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use anyhow::{Context as _, Result, ensure};
 use kingbus_admin_api::binlog::{ArchivedFile, Binlog};
 use kingbus_admin_api::endpoints;
 use kingbus_binlog::gtid::GtidSet;
@@ -25,7 +26,7 @@ pub(crate) struct RemoteFile {
 
 impl RemoteFile {
     /// Lists the node's files. The last one is still growing.
-    pub(crate) fn own(client: &Client) -> Result<Vec<RemoteFile>, String> {
+    pub(crate) fn own(client: &Client) -> Result<Vec<RemoteFile>> {
         let files = client.get(&endpoints::BINLOGS)?;
         // A purge between the two requests may cover files in the list.
         let mut had = client.get(&endpoints::STATUS)?.status.purged;
@@ -50,7 +51,7 @@ impl RemoteFile {
     }
 
     /// Lists the archived files.
-    pub(crate) fn archived(client: &Client) -> Result<Vec<RemoteFile>, String> {
+    pub(crate) fn archived(client: &Client) -> Result<Vec<RemoteFile>> {
         let files = client.get(&endpoints::ARCHIVED_FILES)?;
         let all = files.into_iter().map(
             |ArchivedFile {
@@ -76,7 +77,7 @@ impl RemoteFile {
     }
 
     /// Lists the archived files that precede the node's own.
-    pub(crate) fn older(client: &Client, own: &[RemoteFile]) -> Result<Vec<RemoteFile>, String> {
+    pub(crate) fn older(client: &Client, own: &[RemoteFile]) -> Result<Vec<RemoteFile>> {
         let Some(first) = own.first().filter(|first| !first.before.is_empty()) else {
             return Ok(Vec::new());
         };
@@ -91,15 +92,15 @@ impl RemoteFile {
     pub(crate) fn read(
         &self,
         client: &Client,
-        each: impl FnMut(&[u8]) -> Result<(), String>,
-    ) -> Result<(), String> {
+        each: impl FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
         let endpoint = if self.sha256.is_some() {
             endpoints::ARCHIVED_FILE
         } else {
             endpoints::BINLOG_FILE
         };
         let read = client.download(&endpoint.of(&self.name), each);
-        read.map_err(|text| self.with_name(&text))
+        read.with_context(|| self.label())
     }
 
     /// Whether a directory has this file. Another source's file may have the same name and size, but does not
@@ -116,11 +117,8 @@ impl RemoteFile {
         // An error ends the download.
         let _ = self.read(client, |bytes| {
             start.extend_from_slice(bytes);
-            if start.len() < COMPARED_BYTES {
-                Ok(())
-            } else {
-                Err(String::new())
-            }
+            ensure!(start.len() < COMPARED_BYTES);
+            Ok(())
         });
         local
             .take(COMPARED_BYTES as u64)
@@ -129,12 +127,12 @@ impl RemoteFile {
             && start.starts_with(&there)
     }
 
-    pub(crate) fn with_name(&self, text: &str) -> String {
+    pub(crate) fn label(&self) -> String {
         let place = if self.sha256.is_some() {
             " in the archive"
         } else {
             ""
         };
-        format!("{}{place}: {text}", self.name)
+        format!("{}{place}", self.name)
     }
 }

@@ -1,5 +1,6 @@
 //! Implements `kingbus replicas`, which lists the connected clients and the disconnected replicas.
 
+use anyhow::Result;
 use clap::Subcommand;
 use kingbus_admin_api::binlog::{Replica, all_replicas};
 use kingbus_admin_api::endpoints;
@@ -26,7 +27,7 @@ pub(crate) enum ReplicasCommand {
 
 impl ReplicasCommand {
     /// Runs the command. The error is a message for the user.
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             ReplicasCommand::List(node) => {
                 let client = node.client()?;

@@ -1,5 +1,6 @@
 //! Implements `kingbus retention`.
 
+use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::binlog::NewRetention;
 use kingbus_admin_api::endpoints;
@@ -62,7 +63,7 @@ pub struct LimitArgs {
 
 impl RetentionCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         match self {
             RetentionCommand::Show(node) => {
                 let client = node.client()?;
@@ -81,7 +82,7 @@ impl RetentionCommand {
     }
 }
 
-fn set(client: &Client, args: LimitArgs, confirm: &ConfirmArgs) -> Result<(), String> {
+fn set(client: &Client, args: LimitArgs, confirm: &ConfirmArgs) -> Result<()> {
     let change = LimitsChange {
         size: args.size,
         age: args.age,
@@ -92,7 +93,7 @@ fn set(client: &Client, args: LimitArgs, confirm: &ConfirmArgs) -> Result<(), St
     let status = fetch_status(client)?.status;
     let limits = change.apply(status.retention, status.capacity_bytes());
     let limits =
-        limits.map_err(|(field, error)| format!("--{}: {error}", field.replace('_', "-")))?;
+        limits.map_err(|(field, error)| anyhow!("--{}: {error}", field.replace('_', "-")))?;
     if confirm.proceed("Change the retention?", || effect(client, &status, &limits))? {
         let body = NewRetention {
             bytes: limits.bytes,
@@ -108,10 +109,11 @@ fn set(client: &Client, args: LimitArgs, confirm: &ConfirmArgs) -> Result<(), St
     Ok(())
 }
 
-fn unset(client: &Client, confirm: &ConfirmArgs) -> Result<(), String> {
+fn unset(client: &Client, confirm: &ConfirmArgs) -> Result<()> {
     let effect = || {
-        let configured= client.get(&endpoints::CONFIGURED_RETENTION).map_err(|error| {
-            format!(
+        let configured = client.get(&endpoints::CONFIGURED_RETENTION);
+        let configured = configured.map_err(|error| {
+            anyhow!(
                 "cannot read the node's configured limits: {error}. Use --yes to skip the preview"
             )
         })?;
@@ -133,7 +135,7 @@ fn unset(client: &Client, confirm: &ConfirmArgs) -> Result<(), String> {
 }
 
 /// Describes the change of limits and the binlog that exceeds the new ones.
-fn effect(client: &Client, status: &Status, limits: &Limits) -> Result<String, String> {
+fn effect(client: &Client, status: &Status, limits: &Limits) -> Result<String> {
     let files = purge::stored_files(client)?;
     let count = purge_preview::expired(&files, limits, status, os::unix_time());
     let readers = "Deletion is delayed, within the grace limits, for";

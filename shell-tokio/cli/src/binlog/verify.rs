@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use kingbus_admin_api::endpoints;
 use kingbus_api::input::size;
@@ -41,13 +42,14 @@ pub(crate) struct VerifyArgs {
 }
 
 impl VerifyArgs {
-    pub(crate) fn run(&self) -> Result<(), String> {
-        let rate = self.rate.as_ref().map(|text| {
-            match size::parse_rate(text).map_err(|error| format!("--rate: {error}"))? {
-                rate @ BYTES_S_MIN.. => Ok(rate),
-                _ => Err(format!("--rate: `{text}` must be at least 100kB")),
-            }
-        });
+    pub(crate) fn run(&self) -> Result<()> {
+        let rate =
+            self.rate
+                .as_ref()
+                .map(|text| match size::parse_rate(text).context("--rate")? {
+                    rate @ BYTES_S_MIN.. => Ok(rate),
+                    _ => Err(anyhow!("--rate: `{text}` must be at least 100kB")),
+                });
         let wrong = match (self.offline, rate.transpose()?) {
             (true, rate) => self.offline(rate)?,
             (false, rate) => self.online(rate.unwrap_or(ONLINE_BYTES_S))?,
@@ -55,28 +57,32 @@ impl VerifyArgs {
         output::verified("No corruption or gaps found.", &wrong)
     }
 
-    fn offline(&self, rate: Option<u64>) -> Result<Vec<String>, String> {
-        let config =
-            Config::load(&self.node.cluster.config()).map_err(|error| error.to_string())?;
+    fn offline(&self, rate: Option<u64>) -> Result<Vec<String>> {
+        let config = Config::load(&self.node.cluster.config())?;
         let (mut wrong, oldest) = inspect_log::inspect(&config, &self.node.stream, rate)?;
         let config = self.node.stream.config(&config)?;
         if let Some(given) = config.archive.filter(|_| !self.no_archive) {
             let found = block_on(async {
-                archive::verify(&Bucket::open(&given)?, oldest.as_ref(), rate).await
+                archive::verify(
+                    &Bucket::open(&given).map_err(anyhow::Error::msg)?,
+                    oldest.as_ref(),
+                    rate,
+                )
+                .await
             });
-            wrong.extend(found.map_or_else(|text| vec![text], |(_, wrong)| wrong));
+            wrong.extend(found.map_or_else(|error| vec![format!("{error:#}")], |(_, wrong)| wrong));
         }
         Ok(wrong)
     }
 
     /// Verifies through a running node, which locates each byte by its index and checks the
     /// enclosing record.
-    fn online(&self, rate: u64) -> Result<Vec<String>, String> {
+    fn online(&self, rate: u64) -> Result<Vec<String>> {
         let client = self.node.client()?;
         let (own, mut archived, mut wrong) = (RemoteFile::own(&client)?, Vec::new(), Vec::new());
         if !self.no_archive {
             archived = RemoteFile::archived(&client)
-                .map_err(|text| wrong.push(text))
+                .map_err(|error| wrong.push(format!("{error:#}")))
                 .unwrap_or_default();
             wrong.extend(client.get(&endpoints::ARCHIVE)?.flaws);
         }
@@ -87,11 +93,11 @@ impl VerifyArgs {
         let mut seen = BTreeMap::new();
         for (file, nth) in own.iter().chain(&archived).zip(1..) {
             match check(&client, file, nth == own.len(), &mut progress) {
-                Err(text) => wrong.push(text),
+                Err(error) => wrong.push(format!("{error:#}")),
                 Ok(Some(sha256)) if *seen.entry(&file.name).or_insert(sha256.clone()) != sha256 => {
-                    wrong.push(file.with_name("differs from the node's copy"));
+                    wrong.push(format!("{}: differs from the node's copy", file.label()));
                 }
-                Ok(_) => progress.say(&file.with_name("OK"))?,
+                Ok(_) => progress.say(&format!("{}: OK", file.label()))?,
             }
         }
         Ok(wrong)
@@ -104,12 +110,12 @@ fn check(
     file: &RemoteFile,
     grows: bool,
     progress: &mut Progress,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>> {
     let (mut survey, mut digest) = (FileScanner::verifying(), Sha256::new());
     file.read(client, |bytes| {
         progress.add(&file.name, bytes.len());
         digest.update(bytes);
-        survey.take(bytes)
+        survey.take(bytes).map_err(anyhow::Error::msg)
     })?;
     let mut said = file.gtids.clone();
     if grows {
@@ -118,6 +124,8 @@ fn check(
     let right = survey
         .finish(&said)
         .and_then(|()| survey.follows(&file.before));
-    right.map_err(|text| file.with_name(&text))?;
+    right
+        .map_err(anyhow::Error::msg)
+        .with_context(|| file.label())?;
     Ok((!grows && survey.is_whole()).then(|| hex::encode(digest.finalize())))
 }

@@ -1,5 +1,6 @@
 //! Implements `kingbus consumers`.
 
+use anyhow::Result;
 use clap::Subcommand;
 use kingbus_admin_api::cdc::{NewPlace, NewSnapshot};
 use kingbus_admin_api::endpoints;
@@ -58,7 +59,7 @@ pub enum ConsumersCommand {
 
 impl ConsumersCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         match self {
             ConsumersCommand::List(node) => response(
                 node.client()?.call(&endpoints::CONSUMERS)?,

@@ -1,5 +1,6 @@
 //! Implements `kingbus history` and `kingbus row-index`.
 
+use anyhow::{Context as _, Result, anyhow};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::inspection::{HistoryQuery, IndexedTables, RowIndexStatus};
@@ -56,7 +57,7 @@ pub enum RowIndexCommand {
 }
 
 impl HistoryArgs {
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<()> {
         let request: Request<RowHistory> = endpoints::ROW_HISTORY.query(&HistoryQuery {
             table: self.table,
             key: self.key,
@@ -71,8 +72,8 @@ impl HistoryArgs {
             body.extend_from_slice(bytes);
             Ok(())
         })?;
-        let history: RowHistory = serde_json::from_slice(&body)
-            .map_err(|error| format!("cannot parse the response: {error}"))?;
+        let history: RowHistory =
+            serde_json::from_slice(&body).context("cannot parse the response")?;
         if history.truncated {
             note(
                 "warning: the history is too long, and some of it is left out. Narrow it with --until",
@@ -85,11 +86,10 @@ impl HistoryArgs {
         );
         match history.as_of {
             _ if is_json() => show(&format!("{}\n", String::from_utf8_lossy(&body))),
-            Some(RowState { exists: None, .. }) => {
-                Err("The searched binlog does not show the row at that time. \
+            Some(RowState { exists: None, .. }) => Err(anyhow!(
+                "The searched binlog does not show the row at that time. \
                  If it has not changed since, read it from the table."
-                    .to_owned())
-            }
+            )),
             Some(RowState { row, uncertain, .. }) => {
                 if uncertain {
                     note(
@@ -144,7 +144,7 @@ fn change(change: &RowChange) -> String {
 }
 
 impl RowIndexCommand {
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         match self {
             RowIndexCommand::Show(node) => response(
                 node.client()?.call(&endpoints::ROW_INDEX)?,

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::cdc::NewQueryServer;
 use kingbus_admin_api::endpoints;
@@ -52,7 +53,7 @@ pub struct SetArgs {
 }
 
 impl QueryServerCommand {
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         match self {
             QueryServerCommand::Show(node) => response(
                 node.client()?.call(&endpoints::QUERY_SERVER)?,
@@ -73,13 +74,13 @@ impl QueryServerCommand {
 }
 
 impl SetArgs {
-    fn run(&self) -> Result<(), String> {
+    fn run(&self) -> Result<()> {
         let password = secret(
             self.password_file.as_ref(),
             "--password-file",
             "KINGBUS_QUERY_PASSWORD",
         )?;
-        let password = password.ok_or(
+        let password = password.context(
             "a password is required. Use --password-file FILE, or set KINGBUS_QUERY_PASSWORD",
         )?;
         let tls = self.tls.settings()?;

@@ -1,5 +1,6 @@
 //! Implements `kingbus schema`.
 
+use anyhow::Result;
 use clap::Subcommand;
 use kingbus_admin_api::cdc::WantedTables;
 use kingbus_admin_api::endpoints;
@@ -24,7 +25,7 @@ pub enum SchemaCommand {
 
 impl SchemaCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         match self {
             SchemaCommand::Show(node) => response(
                 node.client()?

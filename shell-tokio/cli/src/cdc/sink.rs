@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Result, bail};
 use clap::{ArgGroup, Args, Subcommand};
 use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset};
 use kingbus_admin_api::request::{Endpoint, Id};
@@ -174,7 +175,7 @@ struct KafkaArgs {
 }
 
 impl SinkCommand {
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         match self {
             SinkCommand::List(node) => response(node.client()?.call(&endpoints::SINKS)?, list),
             SinkCommand::Show(sink) => response(sink.details()?, details),
@@ -199,7 +200,7 @@ impl SinkCommand {
             SinkCommand::Set { sink, settings } => {
                 let body = settings.body()?;
                 if is_unset(&body) {
-                    return Err("Nothing to change. Give an option.".to_owned());
+                    bail!("Nothing to change. Give an option.");
                 }
                 sink.change(endpoints::CHANGE_SINK.body(&body), "Changed")
             }
@@ -231,16 +232,16 @@ impl SinkCommand {
 }
 
 impl Named {
-    fn details(&self) -> Result<Json<SinkDetails>, String> {
+    fn details(&self) -> Result<Json<SinkDetails>> {
         Ok(self.node.client()?.call(&endpoints::SINK.of(&self.name))?)
     }
 
-    fn change(&self, endpoint: Endpoint<Id, (), (), Done>, verb: &str) -> Result<(), String> {
+    fn change(&self, endpoint: Endpoint<Id, (), (), Done>, verb: &str) -> Result<()> {
         self.node.client()?.call(&endpoint.of(&self.name))?;
         message(&format!("{verb} sink '{}'.", self.name))
     }
 
-    fn standing(&self, consequence: &str) -> Result<String, String> {
+    fn standing(&self, consequence: &str) -> Result<String> {
         let SinkDetails {
             position, status, ..
         } = self.details()?.parse()?;
@@ -252,7 +253,7 @@ impl Named {
 }
 
 impl SettingsArgs {
-    fn body(self) -> Result<SinkSettings, String> {
+    fn body(self) -> Result<SinkSettings> {
         let kafka = self.of_kafka;
         Ok(SinkSettings {
             ssl_ca: optional_text(&self.ssl_ca, "--ssl-ca")?,
@@ -286,11 +287,7 @@ impl SettingsArgs {
 }
 
 /// Reads the password of a user, or the secret of a URL. An empty `owner` removes it.
-fn credential(
-    name: &str,
-    file: Option<PathBuf>,
-    owner: Option<&str>,
-) -> Result<Option<String>, String> {
+fn credential(name: &str, file: Option<PathBuf>, owner: Option<&str>) -> Result<Option<String>> {
     let variable = format!("KINGBUS_SINK_{}", name.to_uppercase());
     let given = secret(file.as_ref(), &format!("--{name}-file"), &variable)?;
     if owner == Some("") {

@@ -1,5 +1,6 @@
 //! Implements `kingbus top`.
 
+use anyhow::Result;
 use clap::Args;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::inspection::TopQuery;
@@ -32,7 +33,7 @@ pub(crate) struct TopArgs {
 }
 
 impl TopArgs {
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<()> {
         let request = endpoints::TOP.query(&TopQuery {
             since: self.since,
             until: self.until,

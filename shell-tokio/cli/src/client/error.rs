@@ -69,9 +69,3 @@ impl ClientError {
         }
     }
 }
-
-impl From<ClientError> for String {
-    fn from(error: ClientError) -> String {
-        error.to_string()
-    }
-}

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result, bail};
 use kingbus_platform::config::{AdminEndpoint, user_input};
 
 /// Default locations of the configuration file.
@@ -21,23 +22,21 @@ pub(crate) fn place() -> PathBuf {
 /// Reads the admin settings from the named file or a default location. Returns `None` if there is
 /// no file that this user can read, and an error if the named file is unusable. Other unusable
 /// files are reported to `say`.
-pub(crate) fn find(
-    named: Option<&Path>,
-    say: impl Fn(&str),
-) -> Result<Option<AdminEndpoint>, String> {
+pub(crate) fn find(named: Option<&Path>, say: impl Fn(&str)) -> Result<Option<AdminEndpoint>> {
     if let Some(file) = named {
-        let text = user_input::read(file).map_err(|error| error.to_string());
-        let found = text.and_then(|text| AdminEndpoint::parse(&text));
-        return found
-            .map(Some)
-            .map_err(|text| format!("--config {}: {text}", file.display()));
+        let option = || format!("--config {}", file.display());
+        let text = user_input::read(file).with_context(option)?;
+        let found = AdminEndpoint::parse(&text).map_err(anyhow::Error::msg);
+        return found.map(Some).with_context(option);
     }
     for place in PLACES.map(Path::new) {
-        match read_found(place).map(|text| text.map(|text| AdminEndpoint::parse(&text))) {
+        match read_found(place)
+            .map(|text| text.map(|text| AdminEndpoint::parse(&text).map_err(anyhow::Error::msg)))
+        {
             Ok(None) => {}
             Ok(Some(Ok(found))) => return Ok(Some(found)),
-            Ok(Some(Err(text))) | Err(text) => {
-                say(&format!("ignoring {}: {text}", place.display()));
+            Ok(Some(Err(error))) | Err(error) => {
+                say(&format!("ignoring {}: {error:#}", place.display()));
             }
         }
     }
@@ -46,7 +45,7 @@ pub(crate) fn find(
 
 /// Reads a configuration from a default location. It decides which token file is read and where the
 /// token is sent, so a file in the working directory is rejected if another user controls it.
-fn read_found(place: &Path) -> Result<Option<String>, String> {
+fn read_found(place: &Path) -> Result<Option<String>> {
     let mut file = match File::open(place) {
         Ok(file) => file,
         Err(error)
@@ -54,18 +53,17 @@ fn read_found(place: &Path) -> Result<Option<String>, String> {
         {
             return Ok(None);
         }
-        Err(error) => return Err(error.to_string()),
+        Err(error) => return Err(error.into()),
     };
-    let found = file.metadata().map_err(|error| error.to_string())?;
+    let found = file.metadata()?;
     let own = [0, rustix::process::geteuid().as_raw()];
     if !place.is_absolute() && (!own.contains(&found.uid()) || found.mode() & 0o002 != 0) {
-        let text = "it is writable by another user. Pass it with --config if you trust it";
-        return Err(text.to_owned());
+        bail!("it is writable by another user. Pass it with --config if you trust it");
     }
     let mut bytes = Vec::new();
     let read = file.read_to_end(&mut bytes);
     let text = read.and_then(|_| user_input::text(&bytes));
-    text.map(Some).map_err(|error| error.to_string())
+    Ok(Some(text?))
 }
 
 /// Whether the address as typed by the operator refers to `address`.
@@ -95,10 +93,10 @@ mod tests {
             let named = find(Some(here), |_| {}).expect("used").expect("there");
             assert_eq!(named.address.port(), 7);
         }
-        assert_eq!(read_found(Path::new("none.toml")), Ok(None));
+        assert_eq!(read_found(Path::new("none.toml")).unwrap(), None);
         assert!(
             find(Some(Path::new("none.toml")), |_| {})
-                .is_err_and(|text| text.contains("none.toml"))
+                .is_err_and(|error| error.to_string().contains("none.toml"))
         );
     }
 

@@ -11,6 +11,7 @@ use std::marker::PhantomData;
 use std::sync::Once;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow};
 use bytes::Bytes;
 use kingbus_admin_api::headers::{
     EVENT_STREAM, LAST_EVENT_ID, UNUSED_DEFAULT, USER_HEADER, host_name,
@@ -129,9 +130,9 @@ impl Client {
         ca: Option<&str>,
         token: Option<Secret>,
         token_error: Option<String>,
-    ) -> Result<Client, String> {
+    ) -> Result<Client> {
         let authorities = ca.map(tls::certificates).transpose();
-        let authorities = authorities.map_err(|text| format!("--ca {text}"))?;
+        let authorities = authorities.map_err(|text| anyhow!("--ca {text}"))?;
         let all = authorities.as_ref();
         let is_cluster = all.is_some_and(|all| all.iter().all(Authority::is));
         // The node's address is not necessarily a valid certificate name.
@@ -153,11 +154,11 @@ impl Client {
                 all.and_then(|all| builder.tls_certs_only(all).build())
             }
         };
-        let http = http.map_err(|error| format!("--ca: {}", http_error::describe(&error)))?;
+        let http = http.map_err(|error| anyhow!("--ca: {}", http_error::describe(&error)))?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|error| format!("cannot start the async runtime: {error}"))?;
+            .context("cannot start the async runtime")?;
         Ok(Client {
             tls_name: match is_cluster || !is_name {
                 true => ANY_NODE.to_owned(),
@@ -270,15 +271,15 @@ impl Client {
     pub(crate) fn download<R>(
         &self,
         request: &Request<R>,
-        mut each: impl FnMut(&[u8]) -> Result<(), String>,
-    ) -> Result<(), String> {
+        mut each: impl FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
         let mut answer = self.request(request, Wait::WhileResponsive)?;
         if answer.status().as_u16() != 200 {
             return Ok(self.read::<R>(answer).map(drop)?);
         }
         let ended = |error: Error| {
             let error = http_error::describe(&error);
-            format!(
+            anyhow!(
                 "the download from {} was interrupted ({error}); see that node's \
             server log",
                 self.address

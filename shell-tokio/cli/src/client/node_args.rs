@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Result, bail};
 use clap::Args;
 use kingbus_admin_api::headers::is_loopback;
 use kingbus_platform::config::{ADMIN_DEFAULT, Config, user_input};
@@ -22,11 +23,11 @@ pub struct NodeArgs {
 }
 
 impl NodeArgs {
-    pub fn client(&self) -> Result<Client, String> {
+    pub fn client(&self) -> Result<Client> {
         Ok(self.cluster.client()?.in_stream(self.stream.stream.clone()))
     }
 
-    pub(crate) fn clients(&self) -> Result<Vec<Client>, String> {
+    pub(crate) fn clients(&self) -> Result<Vec<Client>> {
         Ok(self
             .cluster
             .clients()?
@@ -70,17 +71,15 @@ impl ClusterArgs {
     }
 
     /// Builds a client for the node. Fails if the arguments are invalid.
-    pub fn client(&self) -> Result<Client, String> {
+    pub fn client(&self) -> Result<Client> {
         if self.admin.as_ref().is_some_and(|list| list.contains(',')) {
-            return Err(
-                "--admin: only `kingbus changes` takes several nodes. Give one address".to_owned(),
-            );
+            bail!("--admin: only `kingbus changes` takes several nodes. Give one address");
         }
         self.client_of(self.admin.as_deref())
     }
 
     /// Builds a client for each node in a comma-separated list. There is at least one.
-    pub(crate) fn clients(&self) -> Result<Vec<Client>, String> {
+    pub(crate) fn clients(&self) -> Result<Vec<Client>> {
         let listed = self.admin.iter().flat_map(|list| list.split(','));
         let mut addresses: Vec<_> = listed
             .map(str::trim)
@@ -96,7 +95,7 @@ impl ClusterArgs {
             .collect()
     }
 
-    fn client_of(&self, admin: Option<&str>) -> Result<Client, String> {
+    fn client_of(&self, admin: Option<&str>) -> Result<Client> {
         let (scheme, named) = match admin.map(|named| named.split_once("://")) {
             Some(Some((scheme, named))) => (Some(scheme), Some(named)),
             Some(None) => (None, admin),
@@ -127,14 +126,11 @@ impl ClusterArgs {
         let encryption = match scheme {
             Some("https") => Encryption::Always,
             Some("http") if ca.is_some() => {
-                let text = "--ca cannot be used with http://. Use https://, or omit --ca";
-                return Err(text.to_owned());
+                bail!("--ca cannot be used with http://. Use https://, or omit --ca");
             }
             Some("http") => Encryption::Never,
             Some(other) => {
-                return Err(format!(
-                    "--admin: unsupported scheme `{other}://`; expected http:// or https://"
-                ));
+                bail!("--admin: unsupported scheme `{other}://`; expected http:// or https://");
             }
             None if ca.is_some() || own.as_ref().is_some_and(|own| own.requires_tls) => {
                 Encryption::Always

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use anyhow::bail;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::header::LOCATION;
@@ -24,16 +25,11 @@ fn authority(secret: &str) -> Authority {
 }
 
 /// Sends a request with these settings and returns the node's response.
-fn asked(at: &str, encryption: Encryption, ca: Option<&str>) -> Result<Value, String> {
+fn asked(at: &str, encryption: Encryption, ca: Option<&str>) -> Result<Value> {
     asked_as(at, at, encryption, ca)
 }
 
-fn asked_as(
-    name: &str,
-    at: &str,
-    encryption: Encryption,
-    ca: Option<&str>,
-) -> Result<Value, String> {
+fn asked_as(name: &str, at: &str, encryption: Encryption, ca: Option<&str>) -> Result<Value> {
     let (name, at) = (name.to_owned(), at.to_owned());
     let client = Client::new(name, at, encryption, ca, None, None)?;
     Ok(client.call(&endpoints::SOURCE)?.value)
@@ -52,8 +48,10 @@ async fn external_certificate_must_match_the_given_name() {
     tokio::spawn(Connections::new(policy).serve(listener, routes));
     let asks = move || {
         let asked = |name: &str| asked_as(name, &at, Encryption::Always, Some(&pem));
-        assert_eq!(asked("kb.example:9306"), Ok(json!(1)));
-        let refused = asked("localhost:9306").expect_err("another name");
+        assert_eq!(asked("kb.example:9306").unwrap(), json!(1));
+        let refused = asked("localhost:9306")
+            .expect_err("another name")
+            .to_string();
         assert!(refused.contains("is valid for kb.example."), "{refused}");
     };
     tokio::task::spawn_blocking(asks)
@@ -75,21 +73,31 @@ async fn node_is_verified_against_its_ca() {
     tokio::spawn(Connections::new(policy).serve(listener, routes));
     let asks = move || {
         let own = authority("own").pem();
-        assert_eq!(asked(&at, Encryption::Never, None), Ok(json!(false)));
-        assert_eq!(asked(&at, Encryption::IfPossible, None), Ok(json!(true)));
-        assert_eq!(asked(&at, Encryption::Always, Some(&own)), Ok(json!(true)));
+        assert_eq!(asked(&at, Encryption::Never, None).unwrap(), json!(false));
+        assert_eq!(
+            asked(&at, Encryption::IfPossible, None).unwrap(),
+            json!(true)
+        );
+        assert_eq!(
+            asked(&at, Encryption::Always, Some(&own)).unwrap(),
+            json!(true)
+        );
         let aliased = at.replace("127.0.0.1", "127.1");
         assert_eq!(
-            asked(&aliased, Encryption::Always, Some(&own)),
-            Ok(json!(true))
+            asked(&aliased, Encryption::Always, Some(&own)).unwrap(),
+            json!(true)
         );
         let other = authority("other").pem();
-        let refused = asked(&at, Encryption::Always, Some(&other)).expect_err("another one");
+        let refused = asked(&at, Encryption::Always, Some(&other))
+            .expect_err("another one")
+            .to_string();
         assert!(
             refused.contains("not issued by the CA") && refused.contains("ca.pem"),
             "{refused}"
         );
-        let wrong = asked(&at, Encryption::Always, Some("?")).expect_err("no certificate");
+        let wrong = asked(&at, Encryption::Always, Some("?"))
+            .expect_err("no certificate")
+            .to_string();
         assert!(wrong.contains("--ca contains no certificate"), "{wrong}");
     };
     tokio::task::spawn_blocking(asks)
@@ -104,8 +112,10 @@ async fn client_falls_back_to_plain_http_unless_tls_is_required() {
     let routes = Router::new().route("/source", get(|| async { Json(1) }));
     tokio::spawn(async { axum::serve(listener, routes).await });
     let asks = move || {
-        assert_eq!(asked(&at, Encryption::IfPossible, None), Ok(json!(1)));
-        let refused = asked(&at, Encryption::Always, None).expect_err("no encryption");
+        assert_eq!(asked(&at, Encryption::IfPossible, None).unwrap(), json!(1));
+        let refused = asked(&at, Encryption::Always, None)
+            .expect_err("no encryption")
+            .to_string();
         assert!(refused.contains("does not support TLS"), "{refused}");
     };
     tokio::task::spawn_blocking(asks)
@@ -136,12 +146,14 @@ async fn bodies_are_streamed_and_redirects_are_not_followed() {
         .route("/readyz", get(endless));
     tokio::spawn(async { axum::serve(listener, routes).await });
     let asks = move || {
-        let refused = asked(&at, Encryption::Never, None).expect_err("a redirect");
+        let refused = asked(&at, Encryption::Never, None)
+            .expect_err("a redirect")
+            .to_string();
         assert_eq!(refused, format!("{at} responded with HTTP status 307"));
         let client = Client::new(at.clone(), at, Encryption::Never, None, None, None);
-        let stop = |chunk: &[u8]| Err(String::from_utf8_lossy(chunk).into_owned());
+        let stop = |chunk: &[u8]| bail!("{}", String::from_utf8_lossy(chunk));
         let received = client.expect("a client").download(&endpoints::READYZ, stop);
-        assert_eq!(received, Err("first".to_owned()));
+        assert_eq!(received.unwrap_err().to_string(), "first");
     };
     tokio::task::spawn_blocking(asks)
         .await

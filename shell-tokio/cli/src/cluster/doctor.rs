@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use anyhow::Result;
 use kingbus_admin_api::endpoints;
 use kingbus_api::doctor::{Diagnosis, Verdict};
 use kingbus_base::text::printable;
@@ -19,14 +20,14 @@ const NO_ANSWER: u8 = 2;
 const INDENT: usize = 26;
 
 /// Runs the command and returns the exit code.
-pub(crate) fn run(node: &NodeArgs) -> Result<u8, String> {
+pub(crate) fn run(node: &NodeArgs) -> Result<u8> {
     let response = node
         .client()
         .and_then(|client| Ok(client.get(&endpoints::DOCTOR)?));
     let all = match response {
         Ok(all) => all,
         Err(error) => {
-            note(&format!("kingbus: {error}"));
+            note(&format!("kingbus: {error:#}"));
             return Ok(NO_ANSWER);
         }
     };

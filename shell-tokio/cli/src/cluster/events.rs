@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::Duration;
 
+use anyhow::Result;
 use clap::Args;
 use kingbus_admin_api::cluster::EventsQuery;
 use kingbus_admin_api::endpoints;
@@ -46,7 +47,7 @@ pub(crate) struct EventsArgs {
 
 impl EventsArgs {
     /// Runs the command. The error is a message for the user.
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<()> {
         let client = self.node.client()?;
         let default = if self.since.is_some() { EVENTS_MAX } else { 50 };
         let limit = self.limit.unwrap_or(default);
@@ -64,7 +65,7 @@ impl EventsArgs {
         }
     }
 
-    fn print_new(&self, client: &Client, mut seen: BTreeSet<(u64, u64)>) -> Result<(), String> {
+    fn print_new(&self, client: &Client, mut seen: BTreeSet<(u64, u64)>) -> Result<()> {
         let mut is_down = false;
         loop {
             sleep(POLL_INTERVAL);

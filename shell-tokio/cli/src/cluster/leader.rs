@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, Result, anyhow};
 use clap::Subcommand;
 use kingbus_admin_api::cluster::LeaderTransfer;
 use kingbus_admin_api::endpoints;
@@ -29,12 +30,12 @@ pub(crate) enum LeaderCommand {
 }
 
 impl LeaderCommand {
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             LeaderCommand::Show(node) => {
                 let status = fetch_status(&node.client()?)?.status;
                 let (leader, term) = (status.leader, status.term);
-                let leader = leader.ok_or("this node has no leader; see `kingbus status`")?;
+                let leader = leader.context("this node has no leader; see `kingbus status`")?;
                 done(
                     &format!("Node {leader} is the leader in term {term}."),
                     json!({ "leader": leader, "term": term }),
@@ -64,7 +65,7 @@ impl LeaderCommand {
 }
 
 /// Returns the new leader. Uses the endpoint that older nodes have too, as a rolling upgrade needs.
-fn transfer_to_any(client: &Client) -> Result<u64, String> {
+fn transfer_to_any(client: &Client) -> Result<u64> {
     let old = fetch_status(client)?.status.leader;
     client.call(&endpoints::HANDOVER)?;
     let deadline = Instant::now() + NEW_LEADER_TIMEOUT;
@@ -74,5 +75,7 @@ fn transfer_to_any(client: &Client) -> Result<u64, String> {
             Some(_) | None => std::thread::sleep(Duration::from_millis(50)),
         }
     }
-    Err("leadership was transferred, but this node has not seen the new leader yet".to_owned())
+    Err(anyhow!(
+        "leadership was transferred, but this node has not seen the new leader yet"
+    ))
 }

@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;
 use kingbus_admin_api::cluster::Change;
 use kingbus_admin_api::endpoints;
@@ -118,7 +119,7 @@ pub enum MembersCommand {
 
 impl MembersCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         let (node, changes) = match self {
             MembersCommand::List(node) => {
                 let client = node.client()?;
@@ -210,7 +211,7 @@ fn change(client: &Client, changes: Vec<Change>) -> Result<(), ClientError> {
         .map(drop)
 }
 
-fn members(client: &Client) -> Result<Vec<MemberStatus>, String> {
+fn members(client: &Client) -> Result<Vec<MemberStatus>> {
     Ok(client.call(&endpoints::MEMBERS)?.parse()?)
 }
 
@@ -223,7 +224,7 @@ fn is_to_vote(member: &MemberStatus) -> bool {
 }
 
 /// Adds a node and waits until it is a voter. Resumes an interrupted attempt.
-fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
+fn add_voter(client: &Client, id: u64, address: String) -> Result<()> {
     let before = members(client)?;
     let cluster_version = fetch_status(client)?.status.cluster_version;
     let by_itself = match find(&before, id) {
@@ -236,7 +237,7 @@ fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
     }
     when_caught_up(client, id, |members| match find(members, id) {
         Some(member) if member.role == MemberRole::Voter => Ok(Vec::new()),
-        Some(member) if by_itself && !is_to_vote(member) => Err(format!(
+        Some(member) if by_itself && !is_to_vote(member) => Err(anyhow!(
             "node {id} was demoted in the meantime and remains a learner"
         )),
         Some(_) | None => Ok(vec![Change::Promote(id)]),
@@ -251,12 +252,10 @@ fn replace(
     new: u64,
     address: String,
     confirm: &ConfirmArgs,
-) -> Result<(), String> {
+) -> Result<()> {
     let before = members(client)?;
     let Some(leaves) = find(&before, old) else {
-        return Err(format!(
-            "node {old} is not a member, so it cannot be replaced"
-        ));
+        bail!("node {old} is not a member, so it cannot be replaced");
     };
     let effect = || {
         let promoted = Vec::from_iter(is_to_vote(leaves).then_some(new));
@@ -286,7 +285,7 @@ fn replace(
 }
 
 /// Requests a rejoin and waits for the node's new ID. The node does the rest automatically.
-fn rejoin(client: &Client) -> Result<(), String> {
+fn rejoin(client: &Client) -> Result<()> {
     let (old, begun) = (client.get(&endpoints::STATUS)?.status.node, Instant::now());
     client.call(&endpoints::REJOIN)?;
     while begun.elapsed() < REJOIN_TIMEOUT {
@@ -302,18 +301,13 @@ fn rejoin(client: &Client) -> Result<(), String> {
             return done(&text, json!({ "node": node }));
         }
     }
-    Err(format!(
+    Err(anyhow!(
         "the leader has not contacted node {old} yet; the node keeps waiting. It must still be a member at \
          the same address, and the other voters must have quorum. Check `kingbus status` on another node"
     ))
 }
 
-fn add_missing(
-    client: &Client,
-    members: &[MemberStatus],
-    id: u64,
-    add: Change,
-) -> Result<(), String> {
+fn add_missing(client: &Client, members: &[MemberStatus], id: u64, add: Change) -> Result<()> {
     if find(members, id).is_some() {
         return Ok(());
     }
@@ -329,8 +323,8 @@ fn add_missing(
 fn when_caught_up(
     client: &Client,
     id: u64,
-    lacking: impl Fn(&[MemberStatus]) -> Result<Vec<Change>, String>,
-) -> Result<(), String> {
+    lacking: impl Fn(&[MemberStatus]) -> Result<Vec<Change>>,
+) -> Result<()> {
     let (begun, mut told, mut overtaken) = (Instant::now(), String::new(), 0);
     let mut reminder = begun + FIRST_REPORT_TIMEOUT;
     loop {

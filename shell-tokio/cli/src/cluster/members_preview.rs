@@ -2,21 +2,18 @@
 
 use std::fmt::Write as _;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use kingbus_api::states::MemberRole;
 use kingbus_api::status::Status;
 
 /// Describes a change that removes the nodes `removed` and makes the nodes `promoted` voters. Fails if
 /// the leader would refuse it.
-pub(crate) fn removal(
-    status: &Status,
-    removed: &[u64],
-    promoted: &[u64],
-) -> Result<String, String> {
+pub(crate) fn removal(status: &Status, removed: &[u64], promoted: &[u64]) -> Result<String> {
     let mut text = String::new();
     for id in removed {
         let member = status.members.iter().find(|member| member.node == *id);
         let member =
-            member.ok_or_else(|| format!("node {id} is not a member: see `kingbus members`"))?;
+            member.with_context(|| format!("node {id} is not a member: see `kingbus members`"))?;
         let role = if status.leader == Some(*id) {
             "leader"
         } else {
@@ -49,7 +46,7 @@ pub(crate) fn removal(
     voters.sort_unstable();
     voters.dedup();
     if voters.is_empty() {
-        return Err("this would remove the last voter. Add another one first".to_owned());
+        bail!("this would remove the last voter. Add another one first");
     }
     let up = voters
         .iter()
@@ -62,7 +59,7 @@ pub(crate) fn removal(
         voters.len()
     );
     match up.checked_sub(voters.len() / 2 + 1) {
-        None => Err(format!(
+        None => Err(anyhow!(
             "this would lose quorum. {state}. Start or remove the unreachable ones first"
         )),
         Some(0) => Ok(format!("{text}{state}. One more failure loses quorum.\n")),

@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::streams::{NewStream, StreamMove, StreamRebuild, StreamSettings};
@@ -114,15 +115,15 @@ pub struct SettingsArgs {
     quota: Option<u64>,
 }
 
-fn quota(text: &str) -> Result<u64, String> {
+fn quota(text: &str) -> Result<u64> {
     match is_unlimited(text) {
         true => Ok(0),
-        false => size::parse_limit(text).map_err(|error| error.to_string()),
+        false => Ok(size::parse_limit(text)?),
     }
 }
 
 impl StreamCommand {
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         match self {
             StreamCommand::List(cluster) => response(
                 cluster.client()?.call(&endpoints::STREAMS)?,
@@ -139,7 +140,7 @@ impl StreamCommand {
                 settings: SettingsArgs { listen_port, quota },
             } => {
                 if listen_port.is_none() && quota.is_none() {
-                    return Err("Nothing to change. Give --listen-port or --quota.".to_owned());
+                    bail!("Nothing to change. Give --listen-port or --quota.");
                 }
                 let settings = StreamSettings {
                     port: listen_port,
@@ -170,8 +171,8 @@ impl StreamCommand {
 }
 
 impl Target {
-    fn find<'a>(&self, all: &'a Overview) -> Result<&'a StreamOverview, String> {
-        all.stream(&self.name).ok_or_else(|| {
+    fn find<'a>(&self, all: &'a Overview) -> Result<&'a StreamOverview> {
+        all.stream(&self.name).with_context(|| {
             format!(
                 "There is no stream '{}'. See `kingbus stream list`.",
                 self.name
@@ -184,7 +185,7 @@ impl Target {
         place: &PlaceArgs,
         settings: &SettingsArgs,
         source: &SourceArgs,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         let (name, client, source) = (&self.name, self.cluster.client()?, source.optional_body()?);
         let body = NewStream {
             name: name.clone(),
@@ -219,12 +220,12 @@ impl Target {
                     format!("Configure its source with `kingbus source set --stream {name}`.")
                 }
                 (Some(_), Some(failure)) if failure.streams[0] == *name => {
-                    return Err(format!(
+                    bail!(
                         "{}\nThe stream '{name}' exists and keeps trying. \
                          Correct it with `kingbus source set \
                          --stream {name}`, or run `kingbus stream delete {name}`.",
                         failure.alert.text
-                    ));
+                    );
                 }
                 _ if Instant::now() >= deadline => {
                     note(
@@ -248,7 +249,7 @@ impl Target {
         }
     }
 
-    fn await_placement(&self, client: &Client, no_wait: bool) -> Result<(), String> {
+    fn await_placement(&self, client: &Client, no_wait: bool) -> Result<()> {
         let name = &self.name;
         let all = wait(client, |all| {
             let stream = self.find(all)?;
@@ -274,13 +275,10 @@ impl Target {
         )
     }
 
-    fn delete(&self, confirm: &ConfirmArgs) -> Result<(), String> {
+    fn delete(&self, confirm: &ConfirmArgs) -> Result<()> {
         let (name, client) = (&self.name, self.cluster.client()?);
         if name == DEFAULT {
-            return Err(
-                "The stream 'default' cannot be deleted. `kingbus source unset` stops it."
-                    .to_owned(),
-            );
+            bail!("The stream 'default' cannot be deleted. `kingbus source unset` stops it.");
         }
         let all = client.get(&endpoints::STREAMS)?;
         let stream = self.find(&all)?;
@@ -330,7 +328,7 @@ pub(crate) fn count_on(all: &Overview, id: u64) -> u64 {
 }
 
 /// Drains a node, and waits until it has no streams.
-pub(crate) fn drain(client: &Client, id: u64) -> Result<(), String> {
+pub(crate) fn drain(client: &Client, id: u64) -> Result<()> {
     client.call(&endpoints::DRAIN.of(id))?;
     let left = |all: &Overview| Some(count_on(all, id)).filter(|count| *count > 0);
     wait(client, |all| {
@@ -342,8 +340,8 @@ pub(crate) fn drain(client: &Client, id: u64) -> Result<(), String> {
 /// Polls the overview for as long as `pending` describes something to wait for.
 fn wait(
     client: &Client,
-    pending: impl Fn(&Overview) -> Result<Option<String>, String>,
-) -> Result<Overview, String> {
+    pending: impl Fn(&Overview) -> Result<Option<String>>,
+) -> Result<Overview> {
     let mut reminder = Instant::now();
     loop {
         let all = client.get(&endpoints::STREAMS)?;

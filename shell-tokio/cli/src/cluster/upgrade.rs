@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use kingbus_api::status::Status;
 use kingbus_base::version::Version;
@@ -30,10 +31,10 @@ pub struct CheckArgs {
 
 impl UpgradeCommand {
     /// Runs the check. The error explains why the binary must not be installed yet.
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         let UpgradeCommand::Check(CheckArgs { node, file }) = self;
         if let Some(file) = &file {
-            let config = Config::load(file).map_err(|error| error.to_string())?;
+            let config = Config::load(file)?;
             detail(&format!(
                 "{} is valid for node {}.\n",
                 file.display(),
@@ -59,15 +60,15 @@ fn upgrade_order(status: &Status) -> Vec<u64> {
 
 /// Describes the effect of installing a binary that supports up to `supported_version`. Fails if it
 /// cannot join, or if the cluster cannot spare a node now.
-fn verdict(status: &Status, supported_version: Version) -> Result<String, String> {
+fn verdict(status: &Status, supported_version: Version) -> Result<String> {
     let release = env!("CARGO_PKG_VERSION");
     // Version 1 binaries do not report the cluster version.
     let cluster_version = status.cluster_version.max(1);
     if supported_version.0 < cluster_version {
-        return Err(format!(
+        bail!(
             "this binary ({release}) supports cluster versions up to {supported_version}, but the cluster \
              is at version {cluster_version}. Use a newer binary"
-        ));
+        );
     }
     let mut text = format!(
         "This binary ({release}) can join the cluster, which is at version {cluster_version}.\n"
@@ -88,9 +89,7 @@ fn verdict(status: &Status, supported_version: Version) -> Result<String, String
             true => "this node is not serving replicas".to_owned(),
             false => format!("node {} is unreachable", unreachable.join(", ")),
         };
-        return Err(format!(
-            "do not upgrade yet: {problem}, so stopping a node could lose quorum\n{text}"
-        ));
+        bail!("do not upgrade yet: {problem}, so stopping a node could lose quorum\n{text}");
     }
     let order: Vec<String> = upgrade_order(status).iter().map(u64::to_string).collect();
     if order.len() > 1 {

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::Result;
 use clap::Subcommand;
 use kingbus_admin_api::cluster::{NewPassword, NewUser, User};
 use kingbus_admin_api::endpoints;
@@ -73,7 +74,7 @@ pub enum UsersCommand {
 
 impl UsersCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         match self {
             UsersCommand::List(node) => response(node.client()?.call(&endpoints::USERS)?, list),
             UsersCommand::Add {
@@ -125,7 +126,7 @@ impl UsersCommand {
 }
 
 /// Returns the password, and a copy to print if it was generated.
-fn password(file: Option<&PathBuf>) -> Result<(String, Option<String>), String> {
+fn password(file: Option<&PathBuf>) -> Result<(String, Option<String>)> {
     if let Some(given) = secret(file, "--password-file", PASSWORD_VARIABLE)? {
         return Ok((given.reveal().to_owned(), None));
     }
@@ -133,7 +134,7 @@ fn password(file: Option<&PathBuf>) -> Result<(String, Option<String>), String> 
     Ok((generated.clone(), Some(generated)))
 }
 
-fn report(verb: &str, name: &str, generated: Option<String>) -> Result<(), String> {
+fn report(verb: &str, name: &str, generated: Option<String>) -> Result<()> {
     let mut text = format!("{verb} user '{}'.", printable(name));
     if let Some(password) = &generated {
         text += &format!("\npassword: {password}");

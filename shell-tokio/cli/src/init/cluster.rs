@@ -3,6 +3,7 @@
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
+use anyhow::Result;
 use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;
 
@@ -22,11 +23,11 @@ pub struct Cluster {
 
 /// Parses addresses separated by commas or spaces. Nodes on the same host without an explicit port
 /// get distinct ports.
-pub fn parse(text: &str) -> Result<Vec<(String, u16)>, String> {
+pub fn parse(text: &str) -> Result<Vec<(String, u16)>> {
     let mut nodes: Vec<(String, u16)> = Vec::new();
     let is_between = |c: char| c == ',' || c == ';' || c.is_whitespace();
     for text in text.split(is_between).filter(|text| !text.is_empty()) {
-        let (host, port) = user_input::host(text)?;
+        let (host, port) = user_input::host(text).map_err(anyhow::Error::msg)?;
         let same = nodes.iter().filter(|(known, _)| *known == host).count();
         let port = port.unwrap_or(PEERS_PORT + same as u16);
         nodes.push((host, port));
@@ -83,7 +84,7 @@ mod tests {
         let node = |host: &str, port| (host.to_owned(), port);
         let three = [node("10.0.0.1", 7307), node("b", 7400), node("[::1]", 7307)];
         for text in ["10.0.0.1,b:7400,::1", " 10.0.0.1; b:7400  [::1]:7307,\r"] {
-            assert_eq!(parse(text), Ok(three.to_vec()), "{text}");
+            assert_eq!(parse(text).unwrap(), three, "{text}");
         }
         let here = parse("localhost,localhost").expect("two");
         assert_eq!(here, [node("localhost", 7307), node("localhost", 7308)]);

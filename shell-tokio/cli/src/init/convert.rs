@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;
@@ -50,12 +51,11 @@ struct Server {
 impl ConvertArgs {
     /// Applies the old settings and continues as `kingbus init`. The error is a message for the
     /// user.
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         let mut init = self.init;
         init.source.replaces_0_8 = true;
         let text = text_of(&self.old, "OLD.YAML")?;
-        let keys = legacy_config::parse(&text)
-            .map_err(|text| format!("{}: {text}", self.old.display()))?;
+        let keys = legacy_config::parse(&text).with_context(|| self.old.display().to_string())?;
         for (key, value) in &keys {
             if let Some(said) = take(&mut init, key, value)? {
                 note(&format!("{key}: {said}\n"));
@@ -84,14 +84,16 @@ impl ConvertArgs {
 }
 
 /// Applies one key of the old configuration. Returns a note for the user, if any.
-fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>, String> {
+fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>> {
     let said = match key {
         "name" | "peer-url" => return Ok(None),
         "initial-cluster" => {
             let urls: Vec<&str> = value.split(',').map(url_of).collect();
             if urls.len() > 1 && init.nodes.is_none() {
                 let hosts: Result<Vec<_>, _> = urls.into_iter().map(user_input::host).collect();
-                let hosts = hosts.map_err(|text| format!("{key}: {text}"))?;
+                let hosts = hosts
+                    .map_err(anyhow::Error::msg)
+                    .with_context(|| key.to_owned())?;
                 let hosts: Vec<String> = hosts.into_iter().map(|(host, _)| host).collect();
                 init.nodes = Some(hosts.join(","));
             }
@@ -109,7 +111,7 @@ fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>, S
         }
         "reserve-data-size" => {
             let size = value.parse::<u64>();
-            let size = size.map_err(|_| format!("{key}: `{value}` is not a number of GiB"))?;
+            let size = size.map_err(|_| anyhow!("{key}: `{value}` is not a number of GiB"))?;
             init.retain_bytes = Some(format!("{size}GiB"));
             return Ok(None);
         }
@@ -133,11 +135,11 @@ fn url_of(node: &str) -> &str {
     url.trim_end_matches('/')
 }
 
-fn answer<T: DeserializeOwned>(file: &Path, option: &str, route: &str) -> Result<T, String> {
+fn answer<T: DeserializeOwned>(file: &Path, option: &str, route: &str) -> Result<T> {
     let text = text_of(file, option)?;
     // The file may contain a password, so the error gives only the line number.
     let wrong = |error: serde_json::Error| {
-        format!(
+        anyhow!(
             "{option} {}: line {} is not a valid response to GET {route}",
             file.display(),
             error.line()

@@ -1,20 +1,24 @@
 //! Parses a kingbus 0.8 configuration: a YAML subset with one `key: value` per line and flat lists.
 //! Anything else is rejected with its line number.
 
+use anyhow::{Context as _, Result, anyhow, bail};
+
 /// Returns the keys and values in file order. List items are joined with commas.
-pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
+pub fn parse(text: &str) -> Result<Vec<(String, String)>> {
     let mut found: Vec<(String, String)> = Vec::new();
     let mut list_below: Option<usize> = None;
     let text = text.replace("\r\n", "\n");
     for (number, whole) in text.split(['\n', '\r']).enumerate() {
-        let wrong = |what: &str| format!("line {}: {what}", number + 1);
+        let place = || format!("line {}", number + 1);
         let line = without_comment(whole).trim();
         if line.is_empty() || line == "---" || line == "..." {
             continue;
         }
         if let Some(item) = line.strip_prefix("- ") {
-            let at = list_below.ok_or_else(|| wrong("list item without a key"))?;
-            let item = scalar(item).map_err(|text| wrong(&text))?;
+            let at = list_below
+                .context("list item without a key")
+                .with_context(place)?;
+            let item = scalar(item).with_context(place)?;
             let items = &mut found[at].1;
             if !items.is_empty() {
                 items.push(',');
@@ -27,10 +31,11 @@ pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
         let (key, value) = line
             .split_once(':')
             .filter(is_pair)
-            .ok_or_else(|| wrong("expected `key: value`, with a space after the colon"))?;
-        let key = scalar(key).map_err(|text| wrong(&text))?;
+            .context("expected `key: value`, with a space after the colon")
+            .with_context(place)?;
+        let key = scalar(key).with_context(place)?;
         if found.iter().any(|(known, _)| *known == key) {
-            return Err(wrong(&format!("duplicate key {key}")));
+            bail!("{}: duplicate key {key}", place());
         }
         let value = value.trim();
         let value = match value.strip_prefix('[').map(|rest| rest.strip_suffix(']')) {
@@ -39,14 +44,14 @@ pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
                 let items: Result<Vec<_>, _> = items.split(',').map(scalar).collect();
                 items.map(|items| items.join(","))
             }
-            Some(None) => Err("the list must end on the same line".to_owned()),
+            Some(None) => Err(anyhow!("the list must end on the same line")),
         };
-        let value = value.map_err(|text| wrong(&format!("{key}: {text}")))?;
+        let value = value.with_context(|| format!("{}: {key}", place()))?;
         list_below = value.is_empty().then_some(found.len());
         found.push((key, value));
     }
     if found.is_empty() {
-        return Err("no keys found; the file is empty or truncated".to_owned());
+        bail!("no keys found; the file is empty or truncated");
     }
     Ok(found)
 }
@@ -71,20 +76,20 @@ fn without_comment(line: &str) -> &str {
 }
 
 /// Parses a quoted or unquoted scalar.
-fn scalar(text: &str) -> Result<String, String> {
+fn scalar(text: &str) -> Result<String> {
     let text = text.trim();
     let inside = |quote: char| {
         let inside = text.strip_prefix(quote)?.strip_suffix(quote);
-        Some(inside.ok_or("the quoted string must end on the same line"))
+        Some(inside.context("the quoted string must end on the same line"))
     };
     if let Some(inside) = inside('\'') {
         return Ok(inside?.replace("''", "'"));
     }
     if inside('"').is_some() {
-        return serde_json::from_str(text).map_err(|_| "invalid quoted string".to_owned());
+        return serde_json::from_str(text).map_err(|_| anyhow!("invalid quoted string"));
     }
     match text.chars().next() {
-        Some(c) if "|>&*!{%@`".contains(c) => Err(format!(
+        Some(c) if "|>&*!{%@`".contains(c) => Err(anyhow!(
             "YAML syntax starting with `{c}` is not supported. Write the value as plain text"
         )),
         _ => Ok(text.to_owned()),
@@ -96,7 +101,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Vec<(String, String)> {
-        parse(text).unwrap_or_else(|error| panic!("{error} in {text:?}"))
+        parse(text).unwrap_or_else(|error| panic!("{error:#} in {text:?}"))
     }
 
     #[test]
@@ -128,7 +133,7 @@ mod tests {
             ("name: |\n  a", "line 1"),
             ("a: {b: c}", "line 1"),
         ] {
-            let error = parse(text).expect_err(text);
+            let error = format!("{:#}", parse(text).expect_err(text));
             assert!(error.starts_with(begin), "{text:?}: {error}");
         }
     }

@@ -14,6 +14,7 @@ pub(crate) mod terminal;
 
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use kingbus_ingest::check;
 use kingbus_platform::config::ADMIN_DEFAULT;
@@ -76,7 +77,7 @@ struct PortArgs {
 impl InitArgs {
     /// Prompts for settings, tests the source, writes the files and prints the next steps. The
     /// error is a message for the user.
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         let owner = self.place.owner()?;
         let file = self.place.file(owner.as_ref())?;
         let is_enough = self.source.source.is_some() && self.source.password()?.is_some();
@@ -128,7 +129,7 @@ impl InitArgs {
 
 impl PortArgs {
     /// Returns the replication account, and whether its password was generated.
-    fn account(&self, questions: &Questions) -> Result<(Account, bool), String> {
+    fn account(&self, questions: &Questions) -> Result<(Account, bool)> {
         let user = questions.text(
             self.replicas_user.clone(),
             "--replicas-user",
@@ -159,15 +160,11 @@ impl PortArgs {
 impl Outcome {
     /// Tests the source until the test passes or the user chooses to write the configuration
     /// anyway. Returns the source's version if the test passed.
-    fn try_source(
-        &mut self,
-        args: &SourceArgs,
-        questions: &Questions,
-    ) -> Result<Option<String>, String> {
+    fn try_source(&mut self, args: &SourceArgs, questions: &Questions) -> Result<Option<String>> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|error| format!("cannot start the async runtime: {error}"))?;
+            .context("cannot start the async runtime")?;
         loop {
             let config = self.read()?;
             let Some(source) = config.source.as_ref().filter(|_| !args.no_check) else {
@@ -180,23 +177,25 @@ impl Outcome {
                     note(&format!("\n{found}"));
                     if facts.semi_sync_enabled == Some(true) && !args.replaces_0_8 {
                         let has_standby = check::has_standby(&definition, &keys, &config);
-                        self.choose_semi_sync(runtime.block_on(has_standby));
+                        self.choose_semi_sync(
+                            runtime.block_on(has_standby).map_err(anyhow::Error::msg),
+                        );
                     }
                     return Ok(Some(facts.version));
                 }
                 Err(text) => text,
             };
             let Some(terminal) = &questions.0 else {
-                return Err(format!(
+                bail!(
                     "{text}\nNothing was written. Use --no-check to write the configuration anyway"
-                ));
+                );
             };
             note(&format!("\n{text}\n\n"));
             let question =
                 "Try again (t), change the answers (c), or write the configuration anyway (w)?";
             let choice = terminal.ask(question, Some("t"), |text| match text {
                 "t" | "c" | "w" => Ok(text.to_owned()),
-                _ => Err("answer t, c or w".to_owned()),
+                _ => Err(anyhow!("answer t, c or w")),
             })?;
             match choice.as_str() {
                 "w" => return Ok(None),
@@ -210,7 +209,7 @@ impl Outcome {
     }
 
     /// Leaves the acknowledgements to the source's standby, if it has one.
-    fn choose_semi_sync(&mut self, has_standby: Result<bool, String>) {
+    fn choose_semi_sync(&mut self, has_standby: Result<bool>) {
         match (has_standby, &mut self.answers.source) {
             (Ok(true), Some(source)) => {
                 source.more.push(("semi_sync", "false".to_owned()));
@@ -221,7 +220,7 @@ impl Outcome {
                 );
             }
             (Err(error), _) => note(&format!(
-                "  Cannot check for other semi-sync replicas: {error}. If it has a standby, add \
+                "  Cannot check for other semi-sync replicas: {error:#}. If it has a standby, add \
                  semi_sync = false to [source].\n"
             )),
             (Ok(_), _) => {}

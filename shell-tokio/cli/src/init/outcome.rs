@@ -6,6 +6,7 @@ use std::io::IsTerminal as _;
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use anyhow::{Result, anyhow};
 use kingbus_platform::config::Config;
 use kingbus_platform::os;
 use serde_json::json;
@@ -41,17 +42,17 @@ struct Node {
 
 impl Outcome {
     /// Parses the configuration as `kingbus serve` will, to catch a bad answer now.
-    pub fn read(&self) -> Result<Config, String> {
+    pub fn read(&self) -> Result<Config> {
         let config = Config::parse(&self.file, &self.answers.text(1), &|_| None);
         config.map_err(|error| match error.key.as_str() {
-            "" => error.text,
-            key => format!("{key}: {}", error.text),
+            "" => anyhow!(error.text),
+            key => anyhow!("{key}: {}", error.text),
         })
     }
 
     /// Writes the files. Prints the next steps to standard error and the statements for replicas to
     /// standard output.
-    pub fn write(&self, dialect: Dialect) -> Result<(), String> {
+    pub fn write(&self, dialect: Dialect) -> Result<()> {
         let config = self.read()?;
         let nodes = self.nodes();
         let reached = self.reached(&config, &nodes)?;
@@ -118,13 +119,13 @@ impl Outcome {
     }
 
     /// Rejects existing data of another cluster, whose passwords the new secret cannot decrypt.
-    fn check_new(&self, nodes: &[Node]) -> Result<(), String> {
+    fn check_new(&self, nodes: &[Node]) -> Result<()> {
         let here = nodes.iter().filter(|node| node.is_here);
         let mut directories = here.map(|node| self.answers.of_node(node.id).data);
         let used = directories.find(|data| data.join("node.toml").exists());
         match used.filter(|_| self.answers.cluster.is_some()) {
             None => Ok(()),
-            Some(data) => Err(format!(
+            Some(data) => Err(anyhow!(
                 "--data {}: contains another node's data, but a new cluster needs an empty data directory",
                 data.display()
             )),
@@ -132,7 +133,7 @@ impl Outcome {
     }
 
     /// Returns the address at which replicas reach each node.
-    fn reached(&self, config: &Config, nodes: &[Node]) -> Result<Vec<(String, u16)>, String> {
+    fn reached(&self, config: &Config, nodes: &[Node]) -> Result<Vec<(String, u16)>> {
         let each = nodes.iter().map(|node| {
             let listen = self.answers.of_node(node.id).listen;
             let (host, port) = listen.rsplit_once(':').expect("it was read");
@@ -144,7 +145,7 @@ impl Outcome {
                 (false, _) if nodes.iter().all(|other| other.host == node.host) => {
                     Ok((host.to_owned(), port))
                 }
-                (false, _) => Err(format!(
+                (false, _) => Err(anyhow!(
                     "--listen {listen} is specific to one host, but the nodes run on several. Use \
                      0.0.0.0:{port}"
                 )),

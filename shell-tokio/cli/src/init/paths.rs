@@ -8,6 +8,7 @@ use std::os::unix::fs::{
 };
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use kingbus_platform::config::user_input;
 use kingbus_platform::os;
@@ -38,23 +39,23 @@ pub struct PathArgs {
 
 impl PathArgs {
     /// Returns the user that will run the node, if it is not the current one.
-    pub fn owner(&self) -> Result<Option<Owner>, String> {
+    pub fn owner(&self) -> Result<Option<Owner>> {
         let config = self.config.as_deref();
         let is_service = config.is_none_or(|file| file == Path::new(SERVICE_CONFIG));
         Owner::find(self.owner.as_deref(), is_service)
     }
 
     /// Returns the path of the configuration file, which must not exist yet.
-    pub fn file(&self, owner: Option<&Owner>) -> Result<PathBuf, String> {
+    pub fn file(&self, owner: Option<&Owner>) -> Result<PathBuf> {
         let usual = owner.map_or("kingbus.toml", |_| SERVICE_CONFIG);
         let file = self.config.as_deref().unwrap_or(Path::new(usual));
-        let file = whole(file).map_err(|text| format!("--config {text}"))?;
+        let file = whole(file).map_err(|error| anyhow!("--config {error:#}"))?;
         check_free(&file)?;
         Ok(file)
     }
 
     /// Returns the data directory.
-    pub fn data(&self, questions: &Questions, owner: Option<&Owner>) -> Result<PathBuf, String> {
+    pub fn data(&self, questions: &Questions, owner: Option<&Owner>) -> Result<PathBuf> {
         let given = self.data.as_ref().map(|data| data.display().to_string());
         let usual = whole(Path::new(owner.map_or("data", |_| SERVICE_DATA)))?;
         let usual = usual.display().to_string();
@@ -65,9 +66,9 @@ impl PathArgs {
 }
 
 /// Makes a path absolute, since the node may be started from another directory.
-fn whole(path: &Path) -> Result<PathBuf, String> {
-    let path = user_input::path(path, std::env::var("HOME").ok())?;
-    std::path::absolute(&path).map_err(|error| format!("{}: {error}", path.display()))
+fn whole(path: &Path) -> Result<PathBuf> {
+    let path = user_input::path(path, std::env::var("HOME").ok()).map_err(anyhow::Error::msg)?;
+    std::path::absolute(&path).with_context(|| path.display().to_string())
 }
 
 /// The user that will run the node, when it differs from the one running this command.
@@ -80,23 +81,21 @@ pub struct Owner {
 
 impl Owner {
     /// Looks up the named user or, when root sets up the service, the service user if it exists.
-    fn find(named: Option<&str>, is_service: bool) -> Result<Option<Owner>, String> {
+    fn find(named: Option<&str>, is_service: bool) -> Result<Option<Owner>> {
         let is_root = rustix::process::geteuid().is_root();
         let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
         match named {
             None if is_root && is_service => Ok(find_user(&users, SERVICE_USER)),
             None => Ok(None),
-            Some(_) if !is_root => {
-                Err("--owner: only root can change the owner of files".to_owned())
-            }
+            Some(_) if !is_root => Err(anyhow!("--owner: only root can change the owner of files")),
             Some(name) => find_user(&users, name)
                 .map(Some)
-                .ok_or_else(|| format!("--owner: user `{name}` is not in /etc/passwd")),
+                .with_context(|| format!("--owner: user `{name}` is not in /etc/passwd")),
         }
     }
 
     /// Creates the data directory, which the owner may lack permission to create.
-    pub fn make_data(&self, directory: &Path) -> Result<(), String> {
+    pub fn make_data(&self, directory: &Path) -> Result<()> {
         if directory.is_dir() {
             return Ok(());
         }
@@ -104,9 +103,9 @@ impl Owner {
         let made = fs::create_dir_all(parent)
             .and_then(|()| DirBuilder::new().mode(0o750).create(directory))
             .and_then(|()| chown(directory, Some(self.uid), Some(self.gid)));
-        made.map_err(|error| {
+        made.with_context(|| {
             format!(
-                "--data {}: cannot create the directory: {error}",
+                "--data {}: cannot create the directory",
                 directory.display()
             )
         })
@@ -125,11 +124,11 @@ fn find_user(users: &str, name: &str) -> Option<Owner> {
 }
 
 /// Fails if the file exists.
-pub fn check_free(file: &Path) -> Result<(), String> {
+pub fn check_free(file: &Path) -> Result<()> {
     match file.symlink_metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(format!("{}: {error}", file.display())),
-        Ok(_) => Err(format!(
+        Err(error) => Err(anyhow!("{}: {error}", file.display())),
+        Ok(_) => Err(anyhow!(
             "{0} already exists and was not changed. Choose another file with --config, or move it aside: \
              mv {0} {0}.old",
             file.display()
@@ -138,18 +137,17 @@ pub fn check_free(file: &Path) -> Result<(), String> {
 }
 
 /// Writes all the files or none. They are readable only by this user and the owner's group.
-pub fn write(files: &[(PathBuf, String)], owner: Option<&Owner>) -> Result<(), String> {
+pub fn write(files: &[(PathBuf, String)], owner: Option<&Owner>) -> Result<()> {
     let _not_interrupted = WRITING.lock();
     for (at, (file, text)) in files.iter().enumerate() {
         let written = check_free(file).and_then(|()| {
-            write_one(file, text, owner)
-                .map_err(|error| format!("cannot write {}: {error}", file.display()))
+            write_one(file, text, owner).with_context(|| format!("cannot write {}", file.display()))
         });
-        if let Err(text) = written {
+        if let Err(error) = written {
             for (file, _) in &files[..at] {
                 let _ = fs::remove_file(file);
             }
-            return Err(text);
+            return Err(error);
         }
     }
     Ok(())
@@ -203,7 +201,7 @@ mod tests {
         let mode = fs::metadata(file("b").0).expect("there").permissions();
         assert_eq!(mode.mode() & 0o777, 0o600);
         let wrong = write(&[file("a"), file("b")], None).expect_err("refused");
-        assert!(wrong.contains("already exists"), "{wrong}");
+        assert!(wrong.to_string().contains("already exists"), "{wrong}");
         assert_eq!(
             fs::read_dir(directory.path()).expect("a directory").count(),
             1

@@ -1,6 +1,7 @@
 //! Prompts for settings that no flag provides. Without a terminal, the default applies or an error
 //! names the flag.
 
+use anyhow::{Context as _, Result, anyhow};
 use kingbus_platform::secret::Secret;
 
 use super::terminal::Terminal;
@@ -17,10 +18,10 @@ impl Questions {
         flag: &str,
         question: &str,
         default: Option<&str>,
-        parse: impl Fn(&str) -> Result<T, String>,
-    ) -> Result<T, String> {
+        parse: impl Fn(&str) -> Result<T>,
+    ) -> Result<T> {
         match (given, &self.0, default) {
-            (Some(given), ..) => parse(given.trim()).map_err(|text| format!("{flag}: {text}")),
+            (Some(given), ..) => parse(given.trim()).with_context(|| flag.to_owned()),
             (None, Some(terminal), _) => terminal.ask(question, default, parse),
             (None, None, Some(default)) => parse(default),
             (None, None, None) => Err(missing(flag)),
@@ -28,12 +29,7 @@ impl Questions {
     }
 
     /// Returns the given password or prompts for one.
-    pub fn password(
-        &self,
-        given: Option<Secret>,
-        flag: &str,
-        question: &str,
-    ) -> Result<Secret, String> {
+    pub fn password(&self, given: Option<Secret>, flag: &str, question: &str) -> Result<Secret> {
         match (given, &self.0) {
             (Some(given), _) => Ok(given),
             (None, Some(terminal)) => terminal.ask_hidden(question),
@@ -42,6 +38,6 @@ impl Questions {
     }
 }
 
-fn missing(flag: &str) -> String {
-    format!("{flag} is required when there is no terminal to prompt on")
+fn missing(flag: &str) -> anyhow::Error {
+    anyhow!("{flag} is required when there is no terminal to prompt on")
 }

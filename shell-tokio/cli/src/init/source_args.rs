@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result};
 use clap::Args;
 use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;
@@ -61,7 +62,7 @@ pub struct SourceArgs {
 
 impl SourceArgs {
     /// Returns the password, if one was given.
-    pub fn password(&self) -> Result<Option<Secret>, String> {
+    pub fn password(&self) -> Result<Option<Secret>> {
         let file = self.source_password_file.as_ref();
         let given = secret(file, PASSWORD_FILE, PASSWORD_VARIABLE)?;
         Ok(given.or_else(|| self.known_password.clone()))
@@ -69,7 +70,7 @@ impl SourceArgs {
 
     /// Builds the source, prompting for whatever no flag provides. `before` holds the previous
     /// answers.
-    pub fn source(&self, questions: &Questions, before: Option<&Source>) -> Result<Source, String> {
+    pub fn source(&self, questions: &Questions, before: Option<&Source>) -> Result<Source> {
         let again = before.is_some();
         let given = |given: &Option<String>| given.clone().filter(|_| !again);
         let address = before.map(|source| format!("{}:{}", source.host, source.port));
@@ -78,7 +79,7 @@ impl SourceArgs {
             "--source",
             "Source MySQL server, as HOST or HOST:PORT",
             address.as_deref(),
-            |text| user_input::server(text, MYSQL_PORT),
+            |text| user_input::server(text, MYSQL_PORT).map_err(anyhow::Error::msg),
         )?;
         let user = questions.text(
             given(&self.source_user),
@@ -101,7 +102,7 @@ impl SourceArgs {
     }
 
     /// Returns the optional keys of `[source]`.
-    fn more(&self) -> Result<Vec<(&'static str, String)>, String> {
+    fn more(&self) -> Result<Vec<(&'static str, String)>> {
         let mut more = Vec::new();
         for (key, text) in [("start", &self.start), ("ssl_mode", &self.ssl_mode)] {
             more.extend(text.as_ref().map(|text| (key, quoted(text))));
@@ -113,7 +114,7 @@ impl SourceArgs {
             ("public_key", &self.public_key),
         ] {
             let Some(file) = file else { continue };
-            let file = std::path::absolute(file).map_err(|error| format!("{key}: {error}"))?;
+            let file = std::path::absolute(file).context(key)?;
             more.push((key, quoted(&file.to_string_lossy())));
         }
         if self.get_public_key {

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow};
 use kingbus_platform::secret::Secret;
 use rustix::termios::{
     LocalModes, OptionalActions, QueueSelector, Termios, tcflush, tcgetattr, tcsetattr,
@@ -46,8 +47,8 @@ impl Terminal {
         &self,
         question: &str,
         default: Option<&str>,
-        parse: impl Fn(&str) -> Result<T, String>,
-    ) -> Result<T, String> {
+        parse: impl Fn(&str) -> Result<T>,
+    ) -> Result<T> {
         let prompt = match default {
             None | Some("") => format!("{question}: "),
             Some(default) => format!("{question} [{default}]: "),
@@ -56,24 +57,24 @@ impl Terminal {
             let line = self.line(&prompt)?;
             let parsed = match (line.trim(), default) {
                 ("", Some(default)) => parse(default),
-                ("", None) => Err("an answer is required".to_owned()),
+                ("", None) => Err(anyhow!("an answer is required")),
                 (answer, _) => parse(answer),
             };
             match parsed {
                 Ok(answer) => return Ok(answer),
-                Err(text) => note(&format!("  {text}\n")),
+                Err(error) => note(&format!("  {error:#}\n")),
             }
         }
     }
 
     /// Prompts for a password without echo.
-    pub fn ask_hidden(&self, question: &str) -> Result<Secret, String> {
+    pub fn ask_hidden(&self, question: &str) -> Result<Secret> {
         let mut hidden = self.usual.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
         hidden.local_modes.insert(LocalModes::ECHONL);
         let set = |modes| {
             tcsetattr(io::stdin(), OptionalActions::Now, modes)
-                .map_err(|error| format!("cannot turn off terminal echo for the password: {error}"))
+                .context("cannot turn off terminal echo for the password")
         };
         set(&hidden)?;
         let line = self.line(&format!("{question} (hidden): "));
@@ -81,16 +82,16 @@ impl Terminal {
         line.map(Secret::new)
     }
 
-    fn line(&self, prompt: &str) -> Result<String, String> {
+    fn line(&self, prompt: &str) -> Result<String> {
         // Discard input, so that an extra pasted newline does not answer the next prompt.
         std::thread::sleep(PASTED);
         let _ = tcflush(io::stdin(), QueueSelector::IFlush);
         note(prompt);
         let mut line = String::new();
         match io::stdin().read_line(&mut line) {
-            Ok(0) => Err("no answer; nothing was written".to_owned()),
+            Ok(0) => Err(anyhow!("no answer; nothing was written")),
             Ok(_) => Ok(line.trim_end_matches(['\r', '\n']).to_owned()),
-            Err(error) => Err(format!("cannot read the answer: {error}")),
+            Err(error) => Err(anyhow!("cannot read the answer: {error}")),
         }
     }
 }

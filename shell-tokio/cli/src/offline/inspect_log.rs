@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use anyhow::{Context as _, Result};
 use kingbus_archive::RetainedStart;
 use kingbus_base::types::Index as LogIndex;
 use kingbus_binlog::event::{Checksum, parse_previous_gtids};
@@ -24,15 +25,15 @@ pub(crate) fn inspect(
     config: &Config,
     stream: &StreamArg,
     bytes_s_max: Option<u64>,
-) -> Result<(Vec<String>, Option<RetainedStart>), String> {
+) -> Result<(Vec<String>, Option<RetainedStart>)> {
     let data = stream.directory(&config.data)?;
     let (log, index) = (log_directory(&data), index_directory(&data));
-    let failed = |error: std::io::Error| format!("{}: {error}", log.display());
-    log.metadata().map_err(failed)?;
+    let name = || log.display().to_string();
+    log.metadata().with_context(name)?;
     let node = stream.open(config)?;
     let cluster = node.identity.server_uuid;
-    let files = Files::open(&log).map_err(failed)?;
-    let segments = files.list().map_err(failed)?;
+    let files = Files::open(&log).with_context(name)?;
+    let segments = files.list().with_context(name)?;
     let mut progress = Progress::new(segments.values().sum(), bytes_s_max);
     // A missing index is not corruption.
     let mut compared = index

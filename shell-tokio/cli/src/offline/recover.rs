@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use kingbus_base::types::{DiskId, Index, Term};
 use kingbus_binlog::gtid::GtidSet;
@@ -61,37 +62,36 @@ struct LogSummary {
 
 impl RecoverArgs {
     /// Runs the command. The error is a message for the user.
-    pub fn run(&self) -> Result<(), String> {
-        let config = Config::load(&self.config).map_err(|error| error.to_string())?;
+    pub fn run(&self) -> Result<()> {
+        let config = Config::load(&self.config)?;
         logging::start(&config.log);
         let node = self.stream.open(&config)?;
         let (config, identity) = (&node.config, &node.identity);
         let uuid = identity.server_uuid;
         let open = |path: &Path| match open::open(path, uuid) {
             Ok(opened) => Ok(opened),
-            Err(OpenError::Corrupt(corruption)) => Err(format!("{}: {corruption}", path.display())),
-            Err(OpenError::Failed(text)) => Err(text),
+            Err(OpenError::Corrupt(corruption)) => Err(anyhow!("{}: {corruption}", path.display())),
+            Err(OpenError::Failed(text)) => bail!(text),
         };
         let own = found(&config.data, &open(&config.data)?);
         let mut all = vec![own];
         for other in &self.others {
-            if !log_directory(other).is_dir() {
-                return Err(format!(
-                    "{} is not a kingbus data directory",
-                    other.display()
-                ));
-            }
-            let _locked = Directory::open(other)?;
+            ensure!(
+                log_directory(other).is_dir(),
+                "{} is not a kingbus data directory",
+                other.display()
+            );
+            let _locked = Directory::open(other).map_err(anyhow::Error::msg)?;
             all.push(found(other, &open(&self.stream.directory(other)?)?));
         }
         detail(&shown(&all))?;
         let best = all.iter().max_by_key(|found| found.last);
         let best = best.expect("the node's own is there");
         if best.last > all[0].last {
-            return Err(format!(
+            bail!(
                 "{} has a newer Raft log. Recover that node instead, or copy its data directory here",
                 best.directory.display()
-            ));
+            );
         }
         detail(&missing(&all[0]))?;
         let fields = json!({ "node": config.node(), "executed": all[0].executed.to_string() });
@@ -102,10 +102,7 @@ impl RecoverArgs {
         }
         let opened = open(&config.data)?;
         if opened.recovered.disk.is_none() {
-            return Err(format!(
-                "{} has no Raft log to recover from",
-                config.data.display()
-            ));
+            bail!("{} has no Raft log to recover from", config.data.display());
         }
         let effect = format!(
             "Makes node {} the only member of a new cluster. The other nodes can never rejoin \
@@ -125,8 +122,7 @@ impl RecoverArgs {
         };
         let node_config = kingbus_daemon::node_config(config, identity);
         let runtime = tokio::runtime::Runtime::new();
-        let runtime =
-            runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
+        let runtime = runtime.context("cannot start the async runtime")?;
         let effects = force_new_cluster(&node_config, &opened.recovered, founder);
         runtime.block_on(write(opened, effects))?;
         let text = "Recovered. Start this node, and then add others with `kingbus members add`, each with a \
@@ -138,7 +134,12 @@ impl RecoverArgs {
                 "Recovered. Start this node, and run `kingbus stream rebuild` for every other copy."
                     .to_owned()
             }
-            None if copies::list(&config.data)?.is_empty() => text.to_owned(),
+            None if copies::list(&config.data)
+                .map_err(anyhow::Error::msg)?
+                .is_empty() =>
+            {
+                text.to_owned()
+            }
             None => format!("{text}{streams}"),
         };
         done(&text, fields)
@@ -208,7 +209,7 @@ fn missing(own: &LogSummary) -> String {
 }
 
 /// Executes the effects in order, waiting for each write to be durable.
-async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
+async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<()> {
     let (answers, mut answered) = mpsc::unbounded_channel();
     let reader = Reader::new(
         opened.storage.files.clone(),
@@ -223,11 +224,11 @@ async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
             while waits {
                 match answered.recv().await {
                     Some(DiskInput::Written { .. }) => waits = false,
-                    Some(DiskInput::Full(true)) => return Err("the disk is full".to_owned()),
+                    Some(DiskInput::Full(true)) => bail!("the disk is full"),
                     Some(DiskInput::Corrupt { text } | DiskInput::IndexFailed(text)) => {
-                        return Err(text);
+                        bail!(text);
                     }
-                    None => return Err("the disk is not responding".to_owned()),
+                    None => bail!("the disk is not responding"),
                     Some(_) => {}
                 }
             }
@@ -235,8 +236,8 @@ async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
         Ok(())
     };
     let written = timeout(WRITTEN_TIMEOUT, writing).await;
-    let written = written.unwrap_or_else(|_| Err("the write timed out".to_owned()));
-    written.map_err(|text| format!("{text}. Fix that and run this command again"))?;
+    let written = written.unwrap_or_else(|_| Err(anyhow!("the write timed out")));
+    written.map_err(|error| anyhow!("{error:#}. Fix that and run this command again"))?;
     disk.stop().await;
     Ok(())
 }

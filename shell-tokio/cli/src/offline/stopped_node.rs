@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Result;
 use clap::Args;
 use kingbus_api::streams::{DEFAULT, parse_name};
 use kingbus_platform::config::Config;
@@ -33,25 +34,30 @@ impl StreamArg {
     }
 
     /// Returns the stream's directory within a node's.
-    pub(crate) fn directory(&self, data: &Path) -> Result<PathBuf, String> {
+    pub(crate) fn directory(&self, data: &Path) -> Result<PathBuf> {
         self.other().map_or(Ok(data.to_owned()), |name| {
-            Ok(copy_directory(data, &copies::find(data, name)?))
+            Ok(copy_directory(
+                data,
+                &copies::find(data, name).map_err(anyhow::Error::msg)?,
+            ))
         })
     }
 
-    pub(crate) fn config(&self, node: &Config) -> Result<Config, String> {
+    pub(crate) fn config(&self, node: &Config) -> Result<Config> {
         let Some(name) = self.other() else {
             return Ok(node.clone());
         };
-        let id = copies::find(&node.data, name)?;
+        let id = copies::find(&node.data, name).map_err(anyhow::Error::msg)?;
         let founders = [(id.member, String::new())].into();
         Ok(node.for_stream(&StreamCopy { id, founders }))
     }
 
-    pub(crate) fn open(&self, node: &Config) -> Result<StoppedNode, String> {
-        let lock = Directory::open(&node.data)?;
+    pub(crate) fn open(&self, node: &Config) -> Result<StoppedNode> {
+        let lock = Directory::open(&node.data).map_err(anyhow::Error::msg)?;
         let config = self.config(node)?;
-        let identity = Identity::find(node, &lock)?.of_stream(config.stream_id());
+        let identity = Identity::find(node, &lock)
+            .map_err(anyhow::Error::msg)?
+            .of_stream(config.stream_id());
         Ok(StoppedNode {
             config,
             identity,

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::Result;
 use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::NewCandidate;
@@ -58,7 +59,7 @@ pub struct RemoveArgs {
 }
 
 impl CandidatesCommand {
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             CandidatesCommand::List(node) => response(checked_status(&node.client()?)?, |status| {
                 failover_text::candidates(&status) + "\n" + &failover_text::summary(&status)
@@ -90,7 +91,7 @@ impl CandidatesCommand {
 }
 
 /// Returns the failover status once every server has been checked.
-pub(crate) fn checked_status(client: &Client) -> Result<Json<FailoverStatus>, String> {
+pub(crate) fn checked_status(client: &Client) -> Result<Json<FailoverStatus>> {
     let start = Instant::now();
     loop {
         let value = client.call(&endpoints::CANDIDATES)?;

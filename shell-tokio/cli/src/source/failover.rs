@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, Result, anyhow};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::{NewFailover, NewSwitch};
@@ -73,7 +74,7 @@ pub struct SwitchoverArgs {
 }
 
 impl FailoverCommand {
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             FailoverCommand::Show(node) => response(checked_status(&node.client()?)?, |status| {
                 failover_text::summary(&status)
@@ -97,12 +98,10 @@ pub(crate) fn set_policy(
     node: &NodeArgs,
     after: Option<&str>,
     promotion: &PromotionArgs,
-) -> Result<(), String> {
-    let after_ms = after.map(|text| {
-        match duration::parse_ms(text).map_err(|error| format!("--after: {error}"))? {
-            ms @ 1_000.. => Ok(ms),
-            _ => Err(format!("--after: `{text}` must be at least 1s")),
-        }
+) -> Result<()> {
+    let after_ms = after.map(|text| match duration::parse_ms(text).context("--after")? {
+        ms @ 1_000.. => Ok(ms),
+        _ => Err(anyhow!("--after: `{text}` must be at least 1s")),
     });
     let body = NewFailover {
         after_ms: after_ms.transpose()?,
@@ -152,7 +151,7 @@ fn fence_warning(client: &Client) -> Option<String> {
 }
 
 impl SwitchoverArgs {
-    pub(crate) fn run(&self) -> Result<(), String> {
+    pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
         let request = endpoints::SWITCHOVER.body(&NewSwitch {
             to: self.to.clone(),

@@ -8,6 +8,7 @@ pub(crate) mod tls_args;
 
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::{SourceSettings, leaders_source};
@@ -141,7 +142,7 @@ pub struct SourceArgs {
 
 impl SourceCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<(), String> {
+    pub fn run(self) -> Result<()> {
         match self {
             SourceCommand::Test { node, source } => {
                 let client = node.client()?;
@@ -163,10 +164,7 @@ impl SourceCommand {
                     && body.public_key.is_none()
                     && body.get_public_key != Some(true);
                 if is_unset(&body) {
-                    return Err(
-                        "Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD."
-                            .to_owned(),
-                    );
+                    bail!("Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD.");
                 }
                 store_settings(&client, force, |precheck| {
                     let endpoint = if source.is_complete() {
@@ -307,30 +305,29 @@ impl SourceArgs {
     }
 
     /// Builds the source of a new stream, if any of its options is given.
-    pub(crate) fn optional_body(&self) -> Result<Option<NewSource>, String> {
+    pub(crate) fn optional_body(&self) -> Result<Option<NewSource>> {
         let mut body = self.body()?;
         let password = body.password.take();
         let is_given = self.password_file.is_some() || !is_unset(&body);
         match is_given && !self.is_complete() {
-            true => Err(
+            true => Err(anyhow!(
                 "A source needs --host and --user. The stream's own port is --listen-port."
-                    .to_owned(),
-            ),
+            )),
             false => Ok(is_given.then_some(NewSource { password, ..body })),
         }
     }
 
     /// Builds a request with the given options only.
-    pub(crate) fn body(&self) -> Result<NewSource, String> {
+    pub(crate) fn body(&self) -> Result<NewSource> {
         if let Some(start) = &self.start {
-            parse_start(start).map_err(|text| format!("--start: {text}"))?;
+            parse_start(start)
+                .map_err(anyhow::Error::msg)
+                .context("--start")?;
         }
         let variable = "KINGBUS_SOURCE_PASSWORD";
         let password = secret(self.password_file.as_ref(), "--password-file", variable)?;
         if password.is_none() && self.is_complete() {
-            return Err(format!(
-                "a password is required. Use --password-file FILE, or set {variable}"
-            ));
+            bail!("a password is required. Use --password-file FILE, or set {variable}");
         }
         let flag = |on: bool, off: bool| (on || off).then_some(on);
         let options = NewSource {

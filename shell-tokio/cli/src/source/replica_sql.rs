@@ -1,5 +1,6 @@
 //! Writes replication statements in the syntax of a MySQL version.
 
+use anyhow::{Result, anyhow};
 use clap::Args;
 use kingbus_source::Release;
 
@@ -20,10 +21,10 @@ impl DialectArgs {
 }
 
 /// Parses a version. A series such as `8.0` stands for its last release.
-fn release(text: &str) -> Result<Release, String> {
+fn release(text: &str) -> Result<Release> {
     match Release::of(&format!("{}.99", text.trim())) {
         release if release >= Release([5, 6, 0]) && text.contains('.') => Ok(release),
-        _ => Err("not a MySQL version, such as 5.7, 8.0.21 or 8.4".to_owned()),
+        _ => Err(anyhow!("not a MySQL version, such as 5.7, 8.0.21 or 8.4")),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::Result;
 use clap::Args;
 use kingbus_platform::config::new_source::NewSource;
 
@@ -28,7 +29,7 @@ pub(crate) struct TlsArgs {
 }
 
 impl TlsArgs {
-    pub(crate) fn settings(&self) -> Result<NewSource, String> {
+    pub(crate) fn settings(&self) -> Result<NewSource> {
         Ok(NewSource {
             ssl_mode: self.ssl_mode.clone(),
             ssl_ca: optional_text(&self.ssl_ca, "--ssl-ca")?,

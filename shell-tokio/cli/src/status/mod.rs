@@ -7,6 +7,7 @@ use std::io::IsTerminal as _;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use anyhow::{Result, anyhow};
 use clap::Args;
 use kingbus_admin_api::cluster::NodeStatus;
 use kingbus_admin_api::endpoints;
@@ -50,7 +51,7 @@ pub(crate) struct StatusArgs {
 
 impl StatusArgs {
     /// Runs the command and returns the exit code.
-    pub(crate) fn run(self) -> Result<u8, String> {
+    pub(crate) fn run(self) -> Result<u8> {
         if self.check {
             return Ok(self.checked());
         }
@@ -90,8 +91,8 @@ impl StatusArgs {
     fn checked(&self) -> u8 {
         let status = match self.node.client().and_then(|client| fetch_status(&client)) {
             Ok(status) => status,
-            Err(text) => {
-                note(&format!("kingbus: {text}"));
+            Err(error) => {
+                note(&format!("kingbus: {error:#}"));
                 return NO_ANSWER;
             }
         };
@@ -168,7 +169,7 @@ pub(crate) fn standby_warning(client: &Client) -> Option<String> {
 }
 
 /// Checks that the node serves replicas. The error gives the reason if it does not.
-pub(crate) fn health(client: &Client) -> Result<(), String> {
+pub(crate) fn health(client: &Client) -> Result<()> {
     let NodeStatus {
         status, overview, ..
     } = fetch_status(client)?;
@@ -179,9 +180,9 @@ pub(crate) fn health(client: &Client) -> Result<(), String> {
     }
     let because = status.not_serving_because;
     let because = because.unwrap_or_else(|| "starting".to_owned());
-    Err(format!("not serving replicas: {because}"))
+    Err(anyhow!("not serving replicas: {because}"))
 }
 
-pub fn fetch_status(client: &Client) -> Result<NodeStatus, String> {
+pub fn fetch_status(client: &Client) -> Result<NodeStatus> {
     Ok(client.call(&endpoints::STATUS)?.parse()?)
 }

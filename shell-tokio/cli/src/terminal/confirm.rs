@@ -1,5 +1,6 @@
 //! Shows the effect of a destructive command, and asks for confirmation on a terminal.
 
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use kingbus_admin_api::Done;
 use kingbus_admin_api::request::Request;
@@ -28,11 +29,9 @@ impl ConfirmArgs {
     }
 
     /// Like [`proceed`](Self::proceed), but without a terminal it needs `--yes`.
-    pub(crate) fn insist(&self, question: &str, effect: &str) -> Result<bool, String> {
+    pub(crate) fn insist(&self, question: &str, effect: &str) -> Result<bool> {
         if !self.yes && !self.dry_run && Terminal::open().is_none() {
-            return Err(format!(
-                "{effect}Nothing was changed. There is no terminal to ask on, so add --yes."
-            ));
+            bail!("{effect}Nothing was changed. There is no terminal to ask on, so add --yes.");
         }
         self.proceed(question, || Ok(effect.to_owned()))
     }
@@ -43,8 +42,8 @@ impl ConfirmArgs {
     pub(crate) fn proceed(
         &self,
         question: &str,
-        effect: impl FnOnce() -> Result<String, String>,
-    ) -> Result<bool, String> {
+        effect: impl FnOnce() -> Result<String>,
+    ) -> Result<bool> {
         if self.dry_run {
             done(
                 &format!("{}Dry run: nothing was changed.", effect()?),
@@ -59,7 +58,7 @@ impl ConfirmArgs {
         note(&effect()?);
         match terminal.ask(&format!("{question} [y/N]"), Some(""), is_yes) {
             Ok(true) => Ok(true),
-            Ok(false) | Err(_) => Err("cancelled; nothing was changed".to_owned()),
+            Ok(false) | Err(_) => Err(anyhow!("cancelled; nothing was changed")),
         }
     }
 }
@@ -69,7 +68,7 @@ pub(crate) fn store_settings(
     client: &Client,
     force: bool,
     request: impl Fn(&Precheck) -> Request<Done>,
-) -> Result<(), String> {
+) -> Result<()> {
     let send = |force: bool| {
         client.call(&request(&Precheck {
             force,
@@ -93,10 +92,10 @@ pub(crate) fn store_settings(
     Ok(())
 }
 
-fn is_yes(answer: &str) -> Result<bool, String> {
+fn is_yes(answer: &str) -> Result<bool> {
     match answer.to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(true),
         "" | "n" | "no" => Ok(false),
-        _ => Err("answer y or n".to_owned()),
+        _ => Err(anyhow!("answer y or n")),
     }
 }

@@ -4,6 +4,7 @@ use std::io::{ErrorKind, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use kingbus_api::streams::with_stream_option;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -37,7 +38,7 @@ pub(crate) fn pretty(value: &Value) -> String {
 
 /// Prints the result of a command: `text`, or with `--json` the object `fields` with `text` as its
 /// `message`.
-pub(crate) fn done(text: &str, mut fields: Value) -> Result<(), String> {
+pub(crate) fn done(text: &str, mut fields: Value) -> Result<()> {
     let text = in_own_stream(text.trim_end());
     if !is_json() {
         return show(&format!("{text}\n"));
@@ -47,12 +48,12 @@ pub(crate) fn done(text: &str, mut fields: Value) -> Result<(), String> {
 }
 
 /// Like [`done`], for a result without fields.
-pub(crate) fn message(text: &str) -> Result<(), String> {
+pub(crate) fn message(text: &str) -> Result<()> {
     done(text, json!({}))
 }
 
 /// Prints the result of a command that has no final line of text.
-pub(crate) fn json_only(value: &Value) -> Result<(), String> {
+pub(crate) fn json_only(value: &Value) -> Result<()> {
     match is_json() {
         true => show(&pretty(value)),
         false => Ok(()),
@@ -60,7 +61,7 @@ pub(crate) fn json_only(value: &Value) -> Result<(), String> {
 }
 
 /// Prints the result of a verification, and fails if it found problems.
-pub(crate) fn verified(success: &str, problems: &[String]) -> Result<(), String> {
+pub(crate) fn verified(success: &str, problems: &[String]) -> Result<()> {
     let fields = json!({ "problems": problems });
     if problems.is_empty() {
         return done(success, fields);
@@ -68,14 +69,14 @@ pub(crate) fn verified(success: &str, problems: &[String]) -> Result<(), String>
     if is_json() {
         done("Verification failed.", fields)?;
     }
-    Err(problems.join("\n"))
+    bail!(problems.join("\n"))
 }
 
 /// Prints a node's response: unchanged with `--json`, and otherwise formatted by `text`.
 pub(crate) fn response<T: DeserializeOwned>(
     json: Json<T>,
     text: impl FnOnce(T) -> String,
-) -> Result<(), String> {
+) -> Result<()> {
     match is_json() {
         true => show(&pretty(&json.value)),
         false => show(&in_own_stream(&text(json.parse()?))),
@@ -83,7 +84,7 @@ pub(crate) fn response<T: DeserializeOwned>(
 }
 
 /// Prints text that precedes the result. With `--json` it goes to standard error.
-pub(crate) fn detail(text: &str) -> Result<(), String> {
+pub(crate) fn detail(text: &str) -> Result<()> {
     if !is_json() {
         return say(text);
     }
@@ -92,16 +93,16 @@ pub(crate) fn detail(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-pub(crate) fn say(text: &str) -> Result<(), String> {
+pub(crate) fn say(text: &str) -> Result<()> {
     let said = std::io::stdout().write_all(text.as_bytes());
-    said.map_err(|error| format!("cannot write to standard output: {error}"))
+    said.context("cannot write to standard output")
 }
 
 /// Prints a report of which the reader may want only a part, as `head` and `grep -q` do.
-pub(crate) fn show(text: &str) -> Result<(), String> {
+pub(crate) fn show(text: &str) -> Result<()> {
     match std::io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(format!("cannot write to standard output: {error}"))
+            Err(anyhow!("cannot write to standard output: {error}"))
         }
         Ok(()) | Err(_) => Ok(()),
     }

@@ -4,6 +4,8 @@
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
+use anyhow::Result;
+
 use super::output::detail;
 
 /// Minimum interval between progress updates.
@@ -60,7 +62,7 @@ impl Progress {
     }
 
     /// Prints a permanent line.
-    pub(crate) fn say(&self, line: &str) -> Result<(), String> {
+    pub(crate) fn say(&self, line: &str) -> Result<()> {
         show("");
         detail(&format!("{line}\n"))
     }

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use kingbus_admin_api::binlog::{Place, RestorePoint};
 use kingbus_api::completeness::Completeness;
@@ -78,13 +79,13 @@ struct PointArgs {
 }
 
 impl RestoreArgs {
-    pub(crate) fn run(&self) -> Result<(), String> {
+    pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
         let keys = Keys::new(&Secret::new(hex::encode(os::random::<[u8; 32]>())));
         let server = self.server.definition(&keys)?;
         // Searches and prompts can take long, so each phase has a connection of its own.
         let (executed, local) = session(&server, &keys, &client, |server, local| {
-            kingbus_restore::check_channels(&server)?;
+            kingbus_restore::check_channels(&server).map_err(anyhow::Error::msg)?;
             Ok((server.observation().executed.clone(), local))
         })?;
         let point = self.point.resolve(&client, &executed)?;
@@ -97,7 +98,7 @@ impl RestoreArgs {
             allows_local_changes: self.allow_local_changes,
         };
         session(&server, &keys, &client, |mut server, _| {
-            kingbus_restore::check(&mut server, &target, &settings)
+            kingbus_restore::check(&mut server, &target, &settings).map_err(anyhow::Error::msg)
         })?;
         let plan = plan(&server, &point, &point.executed.minus(&executed), &settings)
             + "The checks have created and removed a stopped replication channel, to see the filters.\n";
@@ -110,19 +111,20 @@ impl RestoreArgs {
         );
         let began = Instant::now();
         let applied = session(&server, &keys, &client, |server, _| {
-            let mut restore = Restore::start(server, &target, &settings)?;
+            let mut restore =
+                Restore::start(server, &target, &settings).map_err(anyhow::Error::msg)?;
             note(
                 "If this command is interrupted, the server continues up to the target. Run it \
                  again to verify the result.",
             );
             follow(&mut restore).map_err(|error| match &point.last {
-                Some(last) => format!(
-                    "{error}\nTo resume, restore again with --through {}.",
+                Some(last) => anyhow!(
+                    "{error:#}\nTo resume, restore again with --through {}.",
                     last.gtid
                 ),
                 None => error,
             })?;
-            restore.finish()
+            restore.finish().map_err(anyhow::Error::msg)
         })?;
         let text = format!(
             "Applied {} in {}. Verified: the server's GTIDs are exactly those of the target.",
@@ -138,12 +140,11 @@ impl RestoreArgs {
 
 impl PointArgs {
     /// Returns the point for a server that has `executed`.
-    fn resolve(&self, client: &Client, executed: &GtidSet) -> Result<RestorePoint, String> {
+    fn resolve(&self, client: &Client, executed: &GtidSet) -> Result<RestorePoint> {
         if fetch_status(client)?.status.executed.is_empty() {
-            return Err(
+            bail!(
                 "this node has no binlog. To restore from an archive, stop the node and run \
                         `kingbus import --archive` first"
-                    .to_owned(),
             );
         }
         let point = match (&self.before, &self.through, &self.before_statement) {
@@ -166,12 +167,15 @@ impl PointArgs {
                 target::before(client, &position)?
             }
         };
-        target::ambiguity(&point).map_or(Ok(point), Err)
+        if let Some(ambiguity) = target::ambiguity(&point) {
+            bail!(ambiguity);
+        }
+        Ok(point)
     }
 }
 
 /// Finds the one transaction with this text that a server has not applied.
-fn only_statement(client: &Client, text: &str, executed: &GtidSet) -> Result<Position, String> {
+fn only_statement(client: &Client, text: &str, executed: &GtidSet) -> Result<Position> {
     let files = target::files_after(client, executed)?;
     let mut found = search_statements(client, &files, (text, true), MATCHES_SHOWN_MAX)?;
     found.retain(|one| !executed.contains(&one.gtid));
@@ -180,11 +184,11 @@ fn only_statement(client: &Client, text: &str, executed: &GtidSet) -> Result<Pos
             note(&format!("Found {}", only.summary()));
             Ok(Position::Gtid(only.gtid))
         }
-        [] => Err(format!(
+        [] => Err(anyhow!(
             "No statement since the backup contains `{text}`. Look for it with `kingbus find --text`, \
              and check that this server holds an older backup and is not the source."
         )),
-        all => Err(all.iter().fold(
+        all => bail!(all.iter().fold(
             format!(
                 "Several statements contain `{text}`. Choose one, and give its GTID to --before:"
             ),
@@ -198,22 +202,27 @@ fn session<T>(
     server: &SourceDefinition,
     keys: &Keys,
     node: &Client,
-    work: impl FnOnce(Server<'_>, IpAddr) -> Result<T, String>,
-) -> Result<T, String> {
+    work: impl FnOnce(Server<'_>, IpAddr) -> Result<T>,
+) -> Result<T> {
     let stored = fetch_status(node)?.status.executed;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let runtime = runtime.map_err(|error| format!("Cannot start the runtime: {error}"))?;
-    let mut client = runtime.block_on(SqlClient::connect(
-        server,
-        keys,
-        &Logins::default(),
-        Options::default(),
-    ))?;
+    let runtime = runtime.context("Cannot start the runtime")?;
+    let mut client = runtime
+        .block_on(SqlClient::connect(
+            server,
+            keys,
+            &Logins::default(),
+            Options::default(),
+        ))
+        .map_err(String::from)
+        .map_err(anyhow::Error::msg)?;
     let local = client.local;
     let mut connection = |statement: &str| runtime.block_on(client.query(statement));
-    let result = Server::inspect(&mut connection, &stored).and_then(|server| work(server, local));
+    let result = Server::inspect(&mut connection, &stored)
+        .map_err(anyhow::Error::msg)
+        .and_then(|server| work(server, local));
     runtime.block_on(client.close());
     result
 }
@@ -243,7 +252,7 @@ fn plan(
 }
 
 /// Shows the progress until the server has reached the target.
-fn follow(restore: &mut Restore<'_>) -> Result<(), String> {
+fn follow(restore: &mut Restore<'_>) -> Result<()> {
     let (began, mut logged) = (Instant::now(), Instant::now());
     loop {
         let polled = restore.poll(began.elapsed().as_millis() as u64);
@@ -254,7 +263,7 @@ fn follow(restore: &mut Restore<'_>) -> Result<(), String> {
         })) = polled
         else {
             show("");
-            return polled.map(drop);
+            return polled.map(drop).map_err(anyhow::Error::msg);
         };
         let percent = u128::from(applied) * 100 / u128::from(total);
         let left = left_s.map(|seconds| format!(", about {} left", clock_time(seconds)));

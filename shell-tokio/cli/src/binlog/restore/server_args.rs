@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kingbus_admin_api::binlog::RestorePoint;
 use kingbus_admin_api::headers::is_loopback;
@@ -43,7 +44,7 @@ pub(super) struct ServerArgs {
 
 impl ServerArgs {
     /// Returns the server, with its secrets sealed by `keys`.
-    pub(super) fn definition(&self, keys: &Keys) -> Result<SourceDefinition, String> {
+    pub(super) fn definition(&self, keys: &Keys) -> Result<SourceDefinition> {
         let given = secret(
             self.password_file.as_ref(),
             "--password-file",
@@ -61,7 +62,7 @@ impl ServerArgs {
             password: Some(password.reveal().to_owned()),
             ..self.tls.settings()?
         };
-        server.apply(None, keys)
+        server.apply(None, keys).map_err(anyhow::Error::msg)
     }
 }
 
@@ -88,15 +89,21 @@ impl ChannelArgs {
         (node, admin_address): (&NodeArgs, &str),
         point: &RestorePoint,
         local: IpAddr,
-    ) -> Result<StoreAccount, String> {
+    ) -> Result<StoreAccount> {
         let (host, port) = match &self.address {
             Some(address) => {
-                let (host, port) =
-                    user_input::host(address).map_err(|text| format!("--node: {text}"))?;
+                let (host, port) = user_input::host(address)
+                    .map_err(anyhow::Error::msg)
+                    .context("--node")?;
                 (host, port.unwrap_or(point.port))
             }
             None if is_loopback(admin_address) => (local.to_string(), point.port),
-            None => (user_input::host(admin_address)?.0, point.port),
+            None => (
+                user_input::host(admin_address)
+                    .map_err(anyhow::Error::msg)?
+                    .0,
+                point.port,
+            ),
         };
         let stream = node.stream.other().unwrap_or(DEFAULT);
         let user = &login_name(
@@ -113,14 +120,14 @@ impl ChannelArgs {
             Some(password) => Some(password),
             None => prompt(&format!("Password of {user} on the node"))?,
         };
-        let password = password.ok_or(format!(
+        let password = password.with_context(|| format!(
             "The password of the node's account {user} is needed. Give {option}, or set {variable}."
         ))?;
         if password.reveal().len() > PASSWORD_BYTES_MAX {
-            return Err(format!(
+            bail!(
                 "MySQL cannot replicate with a password of over {PASSWORD_BYTES_MAX} bytes. Create another \
                  account with `kingbus users add`, and pass it with --replication-user."
-            ));
+            );
         }
         Ok(StoreAccount {
             host: host.trim_matches(['[', ']']).to_owned(),

@@ -1,5 +1,6 @@
 //! Implements `kingbus restore-point`, which prints a restore as SQL for an operator to run.
 
+use anyhow::Result;
 use clap::Args;
 use kingbus_api::dump::user_until;
 use kingbus_api::input::position::Position;
@@ -31,7 +32,7 @@ pub(crate) struct RestorePointArgs {
 }
 
 impl RestorePointArgs {
-    pub(crate) fn run(&self) -> Result<(), String> {
+    pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
         let position = match (&self.before, &self.time) {
             (Some(before), _) => parse_position(&client, before)?,
@@ -39,7 +40,8 @@ impl RestorePointArgs {
                 let text = time.as_deref().unwrap_or_default();
                 timestamp::parse(text)
                     .map(Position::Time)
-                    .or_else(|error| parse_position(&client, text).or(Err(error)))?
+                    .or_else(|error| parse_position(&client, text).or(Err(error)))
+                    .map_err(anyhow::Error::msg)?
             }
         };
         let point = target::before(&client, &position)?;

@@ -1,5 +1,6 @@
 //! Asks a node for the target of a restore, and for the binlog that leads to it.
 
+use anyhow::{Result, anyhow, ensure};
 use kingbus_admin_api::binlog::{RestorePoint, WantedPoint};
 use kingbus_admin_api::endpoints;
 use kingbus_api::input::position::Position;
@@ -32,7 +33,7 @@ pub(super) fn through(client: &Client, position: &Position) -> Result<RestorePoi
 
 /// Lists the files with transactions that a server is missing, oldest first. The archive is asked
 /// only if it is needed.
-pub(super) fn files_after(client: &Client, executed: &GtidSet) -> Result<Vec<RemoteFile>, String> {
+pub(super) fn files_after(client: &Client, executed: &GtidSet) -> Result<Vec<RemoteFile>> {
     let mut files = RemoteFile::own(client)?;
     if files
         .first()
@@ -45,11 +46,7 @@ pub(super) fn files_after(client: &Client, executed: &GtidSet) -> Result<Vec<Rem
 }
 
 /// Describes the way to a point for a server that has `executed`.
-pub(super) fn target(
-    client: &Client,
-    point: &RestorePoint,
-    executed: &GtidSet,
-) -> Result<Target, String> {
+pub(super) fn target(client: &Client, point: &RestorePoint, executed: &GtidSet) -> Result<Target> {
     let files = files_after(client, executed)?;
     let mut available = GtidSet::new();
     files.iter().for_each(|file| available.union(&file.gtids));
@@ -81,21 +78,19 @@ pub(super) fn target(
 }
 
 /// Reads the version of the server that wrote a file from its first event.
-fn release_of(client: &Client, file: &RemoteFile) -> Result<Release, String> {
+fn release_of(client: &Client, file: &RemoteFile) -> Result<Release> {
     let mut scanner = FileScanner::default();
     let read = file.read(client, |bytes| {
-        scanner.take(bytes)?;
+        scanner.take(bytes).map_err(anyhow::Error::msg)?;
         // An error ends the download.
-        scanner
-            .format
-            .as_ref()
-            .map_or(Ok(()), |_| Err(String::new()))
+        ensure!(scanner.format.is_none());
+        Ok(())
     });
     match scanner.format {
         Some(format) => Ok(Release::of(&format.server_version)),
         None => Err(read
             .err()
-            .unwrap_or_else(|| file.with_name("the file is empty"))),
+            .unwrap_or_else(|| anyhow!("{}: the file is empty", file.label()))),
     }
 }
 

@@ -9,6 +9,7 @@ use std::io::{self, BufWriter, ErrorKind, IsTerminal};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kingbus_admin_api::cdc::{NewPlace, WantedChanges};
 use kingbus_admin_api::endpoints;
@@ -90,18 +91,15 @@ pub(crate) struct ChangesArgs {
 }
 
 impl ChangesArgs {
-    pub(crate) fn run(&self) -> Result<(), String> {
+    pub(crate) fn run(&self) -> Result<()> {
         let nodes = self.node.clients()?;
         let retry = match &self.retry {
-            Some(text) => Duration::from_millis(
-                duration::parse_ms(text).map_err(|error| format!("--retry: {error}"))?,
-            ),
+            Some(text) => Duration::from_millis(duration::parse_ms(text).context("--retry")?),
             None if nodes.len() > 1 => RETRY_DEFAULT,
             None => Duration::ZERO,
         };
         let stdout = io::stdout().as_fd().try_clone_to_owned();
-        let stdout =
-            File::from(stdout.map_err(|error| format!("cannot open standard output: {error}"))?);
+        let stdout = File::from(stdout.context("cannot open standard output")?);
         let mut consumer = Consumer {
             args: self,
             printer: Printer::new(BufWriter::with_capacity(64 << 10, &stdout)),
@@ -113,14 +111,14 @@ impl ChangesArgs {
             Ok(()) => Ok(()),
             // The reader has had enough.
             Err(Failure::Output(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-            Err(Failure::Output(error)) => Err(format!("cannot write to standard output: {error}")),
-            Err(Failure::Node(refusal)) => Err(match (refusal.code, &self.consumer) {
-                (ErrorCode::Purged, Some(name)) => format!(
+            Err(failure @ Failure::Output(_)) => Err(failure.into()),
+            Err(Failure::Node(refusal)) => match (refusal.code, &self.consumer) {
+                (ErrorCode::Purged, Some(name)) => bail!(
                     "{refusal}. Empty your copy, run `kingbus consumers remove {name}`, and start again with \
                      --snapshot"
                 ),
-                _ => refusal.text,
-            }),
+                _ => bail!(refusal),
+            },
         }
     }
 
@@ -147,10 +145,12 @@ impl ChangesArgs {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum Failure {
+    #[error("{0}")]
     Node(Refusal),
-    Output(io::Error),
+    #[error("cannot write to standard output")]
+    Output(#[from] io::Error),
 }
 
 impl From<Refusal> for Failure {
@@ -162,12 +162,6 @@ impl From<Refusal> for Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
         Failure::Node(Refusal::new(error.code(), error.to_string()))
-    }
-}
-
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Failure {
-        Failure::Output(error)
     }
 }
 

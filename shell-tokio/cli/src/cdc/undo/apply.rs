@@ -6,6 +6,7 @@
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use kingbus_api::inspection::TableFacts;
 use kingbus_base::text::printable;
 use kingbus_platform::config::new_source::NewSource;
@@ -63,55 +64,57 @@ struct Witness {
 }
 
 impl Server {
-    pub(super) fn connect(server: NewSource) -> Result<Server, String> {
+    pub(super) fn connect(server: NewSource) -> Result<Server> {
         let keys = Keys::new(&Secret::new(hex::encode(os::random::<[u8; 32]>())));
-        let server = server.apply(None, &keys)?;
+        let server = server.apply(None, &keys).map_err(anyhow::Error::msg)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        let runtime =
-            runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
+        let runtime = runtime.context("cannot start the async runtime")?;
         let connect = || {
-            runtime.block_on(SqlClient::connect(
-                &server,
-                &keys,
-                &Logins::default(),
-                Options::default(),
-            ))
+            runtime
+                .block_on(SqlClient::connect(
+                    &server,
+                    &keys,
+                    &Logins::default(),
+                    Options::default(),
+                ))
+                .map_err(String::from)
         };
         Ok(Server {
-            writer: connect()?,
-            observer: connect()?,
+            writer: connect().map_err(anyhow::Error::msg)?,
+            observer: connect().map_err(anyhow::Error::msg)?,
             runtime,
         })
     }
 
-    pub(super) fn add_facts(&mut self, facts: &mut TableFacts, name: &Name) -> Result<(), String> {
+    pub(super) fn add_facts(&mut self, facts: &mut TableFacts, name: &Name) -> Result<()> {
         kingbus_undo::add_facts(
             facts,
             name,
-            self.runtime.block_on(
-                self.writer
-                    .rows_of_each(kingbus_undo::statements_for_facts(name)),
-            )?,
+            self.runtime
+                .block_on(
+                    self.writer
+                        .rows_of_each(kingbus_undo::statements_for_facts(name)),
+                )
+                .map_err(anyhow::Error::msg)?,
         );
         Ok(())
     }
 
     /// Makes sure that no earlier run can still commit, and that this is not a replica.
-    pub(super) fn lock(&mut self) -> Result<(), String> {
+    pub(super) fn lock(&mut self) -> Result<()> {
         if self.execute("SELECT @@read_only")? != "0" {
-            return Err("The server is read-only. Apply the undo on the source.".to_owned());
+            bail!("The server is read-only. Apply the undo on the source.");
         }
         match self
             .execute("SELECT GET_LOCK('kingbus_undo', 10)")?
             .as_str()
         {
             "1" => Ok(()),
-            _ => Err(
+            _ => Err(anyhow!(
                 "Another `kingbus undo` is running on this server, or its session has not ended."
-                    .to_owned(),
-            ),
+            )),
         }
     }
 
@@ -123,7 +126,7 @@ impl Server {
         mut journal: Journal,
         batch_size: usize,
         on_conflict: OnConflict,
-    ) -> Result<u64, String> {
+    ) -> Result<u64> {
         let (mut to_pass, total) = (journal.state.committed.processed, journal.state.rows);
         while journal.state.committed.processed < total {
             let (mut lines, mut bytes) = (Vec::new(), 0);
@@ -144,14 +147,15 @@ impl Server {
                 .iter()
                 .map(|line| script.change(line))
                 .collect::<Option<_>>()
-                .ok_or(MALFORMED)?;
+                .context(MALFORMED)?;
             let before = journal.state.committed.processed;
             self.apply_batch(&changes, &mut journal, on_conflict)
-                .map_err(|text| {
+                .map_err(|error| {
                     progress::show("");
-                    format!(
-                        "{text}\n{before} of {total} row changes are committed. Non-transactional tables may \
-                         have more. To resume, run the same command in this directory."
+                    anyhow!(
+                        "{error:#}\n{before} of {total} row changes are committed. \
+                         Non-transactional tables may have more. To resume, run the same command \
+                         in this directory."
                     )
                 })?;
             let after = journal.state.committed.processed;
@@ -173,27 +177,28 @@ impl Server {
         changes: &[Change<'_>],
         journal: &mut Journal,
         on_conflict: OnConflict,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         let mut counts = journal.state.committed;
         for change in changes {
             let label = || text(|out| change.put_label(out));
             counts.processed += 1;
             match self.reverse(change).or_else(|error| {
+                let error = format!("{error:#}");
                 match error.contains(DUPLICATE_KEY)
                     && on_conflict == OnConflict::Stop
                     && change.is_delete()
                 {
                     true => Ok(false),
-                    false => Err(format!("Cannot undo {}: {}", label(), printable(&error))),
+                    false => Err(anyhow!("Cannot undo {}: {}", label(), printable(&error))),
                 }
             })? {
                 true => {}
                 false if on_conflict == OnConflict::Stop => {
-                    return Err(format!(
+                    bail!(
                         "Conflict: {} has changed since, or is already restored. See `kingbus history`, \
                          and choose --on-conflict skip or overwrite.",
                         label()
-                    ));
+                    );
                 }
                 false => {
                     progress::show("");
@@ -206,13 +211,13 @@ impl Server {
         journal.state.in_doubt = self.witness(changes)?.map(|witness| (counts, witness));
         journal.save()?;
         self.execute("COMMIT")
-            .map_err(|error| format!("The last batch may also have been committed: {error}"))?;
+            .context("The last batch may also have been committed")?;
         (journal.state.committed, journal.state.in_doubt) = (counts, None);
         journal.save()
     }
 
     /// Returns false at a conflict.
-    fn reverse(&mut self, change: &Change<'_>) -> Result<bool, String> {
+    fn reverse(&mut self, change: &Change<'_>) -> Result<bool> {
         let mut overwrite = Vec::new();
         if change.put_overwrite(&mut overwrite) {
             self.execute(&String::from_utf8_lossy(&overwrite))?;
@@ -224,7 +229,7 @@ impl Server {
         ))? == "0")
     }
 
-    fn witness(&mut self, changes: &[Change<'_>]) -> Result<Option<Witness>, String> {
+    fn witness(&mut self, changes: &[Change<'_>]) -> Result<Option<Witness>> {
         for change in changes.iter().rev() {
             let query = text(|out| change.put_count(out));
             let (before, after) = (self.observe(&query)?, self.execute(&query)?);
@@ -239,7 +244,7 @@ impl Server {
         Ok(None)
     }
 
-    fn prepare(&mut self, script: &Script) -> Result<(), String> {
+    fn prepare(&mut self, script: &Script) -> Result<()> {
         self.execute(&script.session())?;
         let others = [
             "SET autocommit = 1",
@@ -252,36 +257,38 @@ impl Server {
     }
 
     /// Returns the statement's only value, if it has one.
-    fn execute(&mut self, statement: &str) -> Result<String, String> {
+    fn execute(&mut self, statement: &str) -> Result<String> {
         Ok(self
             .runtime
-            .block_on(self.writer.rows(statement))?
+            .block_on(self.writer.rows(statement))
+            .map_err(anyhow::Error::msg)?
             .concat()
             .concat())
     }
 
-    fn observe(&mut self, statement: &str) -> Result<String, String> {
+    fn observe(&mut self, statement: &str) -> Result<String> {
         Ok(self
             .runtime
-            .block_on(self.observer.rows(statement))?
+            .block_on(self.observer.rows(statement))
+            .map_err(anyhow::Error::msg)?
             .concat()
             .concat())
     }
 }
 
 impl Journal {
-    pub(super) fn open(file: PathBuf, request: u64) -> Result<Journal, String> {
+    pub(super) fn open(file: PathBuf, request: u64) -> Result<Journal> {
         let state = match std::fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => Some(State {
                 request,
                 ..State::default()
             }),
-            Err(error) => return Err(format!("cannot read {}: {error}", file.display())),
+            Err(error) => bail!("cannot read {}: {error}", file.display()),
             Ok(json) => serde_json::from_slice(&json)
                 .ok()
                 .filter(|state: &State| state.request == request),
         };
-        let state = state.ok_or_else(|| {
+        let state = state.with_context(|| {
             format!(
                 "{} is not the state of this undo. Give another --state-file.",
                 file.display()
@@ -301,15 +308,16 @@ impl Journal {
         plan: &Plan,
         script: &Script,
         server: &mut Server,
-    ) -> Result<String, String> {
+    ) -> Result<String> {
         server.prepare(script)?;
         let (file, state) = (self.file.display(), &mut self.state);
         if state.range.is_none() {
-            (state.range, state.rows) = (Some(plan.range()?), plan.rows());
+            (state.range, state.rows) =
+                (Some(plan.range().map_err(anyhow::Error::msg)?), plan.rows());
             return Ok(String::new());
         }
         let unclear = |why| {
-            format!(
+            anyhow!(
                 "Cannot resume, because {why}. Delete {file}, and start again with --on-conflict skip."
             )
         };
@@ -337,7 +345,7 @@ impl Journal {
         ))
     }
 
-    fn save(&self) -> Result<(), String> {
+    fn save(&self) -> Result<()> {
         let write = || -> io::Result<()> {
             let file = std::path::absolute(&self.file)?;
             let directory = file.parent().unwrap_or(Path::new("/"));
@@ -348,7 +356,7 @@ impl Journal {
             std::fs::File::open(directory)?.sync_all()
         };
         write().map_err(|error| {
-            format!(
+            anyhow!(
                 "cannot write {}: {error}. Give another --state-file",
                 self.file.display()
             )

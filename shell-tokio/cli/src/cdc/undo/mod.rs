@@ -8,6 +8,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::inspection::{TableQuery, UndoQuery};
@@ -97,11 +98,13 @@ struct ServerArgs {
 }
 
 impl UndoArgs {
-    pub(crate) fn run(&self) -> Result<(), String> {
+    pub(crate) fn run(&self) -> Result<()> {
         let (client, mut server) = (self.node.client()?, self.server.connect()?);
         let Some(target) = server.as_mut().filter(|_| self.server.apply) else {
             let (plan, spool) = self.plan(&client, server.as_mut(), None)?;
-            let script = plan.script(self.on_conflict, &self.ignore)?;
+            let script = plan
+                .script(self.on_conflict, &self.ignore)
+                .map_err(anyhow::Error::msg)?;
             note(plan.summary().trim_end());
             return if self.server.confirm.is_dry_run() {
                 Ok(())
@@ -118,7 +121,9 @@ impl UndoArgs {
             .unwrap_or_else(|| format!("kingbus-undo-{:08x}.json", request as u32).into());
         let mut journal = Journal::open(file, request)?;
         let (plan, spool) = self.plan(&client, Some(target), journal.range())?;
-        let script = plan.script(self.on_conflict, &self.ignore)?;
+        let script = plan
+            .script(self.on_conflict, &self.ignore)
+            .map_err(anyhow::Error::msg)?;
         let resumed = journal.resume(&plan, &script, target)?;
         let question = format!(
             "Apply it to {}?",
@@ -174,15 +179,20 @@ impl UndoArgs {
         client: &Client,
         mut server: Option<&mut Server>,
         range: Option<(u64, u64)>,
-    ) -> Result<(Plan, Spool), String> {
+    ) -> Result<(Plan, Spool)> {
         let (mut plan, mut spool, mut buffer) =
             (Plan::default(), Spool::new()?, LineBuffer::default());
         progress::show("Reading the binlog...");
         let read = client.download(&self.request(range), |bytes| {
-            Ok(buffer.take(bytes, &mut |line| match plan.take(line)? {
-                true => spool.push(line).map_err(Refusal::rejected),
-                false => Ok(()),
-            })?)
+            let mut keep = |line: &[u8]| {
+                if plan.take(line)? {
+                    spool
+                        .push(line)
+                        .map_err(|error| Refusal::rejected(format!("{error:#}")))?;
+                }
+                Ok(())
+            };
+            buffer.take(bytes, &mut keep).map_err(anyhow::Error::msg)
         });
         progress::show("");
         read?;
@@ -197,11 +207,12 @@ impl UndoArgs {
                 && !facts.sees_triggers
                 && !self.ignore.contains(&Obstacle::Triggers)
             {
-                return Err(format!(
+                bail!(
                     "The account cannot see whether {}.{} has triggers. Grant it TRIGGER, or add --ignore \
                      triggers.",
-                    name.0, name.1
-                ));
+                    name.0,
+                    name.1
+                );
             }
             plan.set_facts(&name, &facts);
         }
@@ -210,7 +221,7 @@ impl UndoArgs {
 }
 
 impl ServerArgs {
-    fn connect(&self) -> Result<Option<Server>, String> {
+    fn connect(&self) -> Result<Option<Server>> {
         let Some((host, user)) = self.host.clone().zip(self.user.clone()) else {
             return Ok(None);
         };
@@ -238,7 +249,7 @@ impl ServerArgs {
     }
 }
 
-fn print(plan: &Plan, script: &Script, mut spool: Spool) -> Result<(), String> {
+fn print(plan: &Plan, script: &Script, mut spool: Spool) -> Result<()> {
     let write = |sql: &[u8]| match is_json() {
         true => {
             let quoted = json!(String::from_utf8_lossy(sql)).to_string();
@@ -246,7 +257,7 @@ fn print(plan: &Plan, script: &Script, mut spool: Spool) -> Result<(), String> {
         }
         false => std::io::stdout()
             .write_all(sql)
-            .map_err(|error| format!("cannot write to standard output: {error}")),
+            .context("cannot write to standard output"),
     };
     if is_json() {
         say(&format!(
@@ -257,7 +268,7 @@ fn print(plan: &Plan, script: &Script, mut spool: Spool) -> Result<(), String> {
     }
     let mut sql = script.header().into_bytes();
     while let Some(line) = spool.pop()? {
-        script.put(&mut sql, line).ok_or(MALFORMED)?;
+        script.put(&mut sql, line).context(MALFORMED)?;
         if sql.len() >= WRITE_BYTES {
             write(&sql)?;
             sql.clear();

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 
+use anyhow::{Result, anyhow};
+
 const BLOCK_BYTES: usize = 256 << 10;
 
 pub(super) struct Spool {
@@ -18,7 +20,7 @@ pub(super) struct Spool {
 }
 
 impl Spool {
-    pub(super) fn new() -> Result<Spool, String> {
+    pub(super) fn new() -> Result<Spool> {
         Ok(Spool {
             file: tempfile::tempfile().map_err(failed)?,
             offsets: vec![0],
@@ -27,7 +29,7 @@ impl Spool {
         })
     }
 
-    pub(super) fn push(&mut self, line: &[u8]) -> Result<(), String> {
+    pub(super) fn push(&mut self, line: &[u8]) -> Result<()> {
         if self.len >= BLOCK_BYTES {
             self.file.write_all(&self.block).map_err(failed)?;
             self.offsets
@@ -41,7 +43,7 @@ impl Spool {
     }
 
     /// Call it only after the last [`push`](Self::push).
-    pub(super) fn pop(&mut self) -> Result<Option<&[u8]>, String> {
+    pub(super) fn pop(&mut self) -> Result<Option<&[u8]>> {
         if let (0, &[.., start, end]) = (self.len, &self.offsets[..]) {
             self.offsets.pop();
             self.len = (end - start) as usize;
@@ -59,8 +61,8 @@ impl Spool {
     }
 }
 
-fn failed(error: io::Error) -> String {
-    format!(
+fn failed(error: io::Error) -> anyhow::Error {
+    anyhow!(
         "cannot keep the rows in {}: {error}. Set TMPDIR to another directory",
         std::env::temp_dir().display()
     )
@@ -72,6 +74,10 @@ fn lines_come_back_in_reverse_across_blocks() {
         vec![nth as u8; nth * 9_000]
     });
     (0..40).for_each(|nth| spool.push(&line(nth)).unwrap());
-    assert!((0..40).rev().all(|nth| spool.pop() == Ok(Some(&line(nth)))));
-    assert_eq!(spool.pop(), Ok(None));
+    assert!(
+        (0..40)
+            .rev()
+            .all(|nth| spool.pop().unwrap() == Some(&line(nth)))
+    );
+    assert_eq!(spool.pop().unwrap(), None);
 }

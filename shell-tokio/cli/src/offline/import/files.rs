@@ -4,6 +4,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use kingbus_api::facts::SourceFacts;
 use kingbus_archive::{FileScanner, Manifest, ObjectKind, ObjectName};
 use kingbus_archive_storage::{ArchiveError, Bucket, Download};
@@ -49,17 +50,17 @@ impl Files {
         said: &[String],
         config: &Config,
         key_file: Option<&Path>,
-    ) -> Result<Files, String> {
+    ) -> Result<Files> {
         let url = match said {
             [url] if url.contains("://") => url.clone(),
             [directory] if Path::new(directory).is_dir() => {
-                let wrong = |error| format!("{directory}: {error}");
-                let directory = std::path::absolute(directory).map_err(wrong)?;
+                let given = || directory.clone();
+                let directory = std::path::absolute(directory).with_context(given)?;
                 let paths = directory
                     .read_dir()
-                    .map_err(wrong)?
+                    .with_context(given)?
                     .map(|entry| Ok(entry?.path()));
-                let mut paths = paths.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
+                let mut paths = paths.collect::<Result<Vec<_>>>().with_context(given)?;
                 let is_manifest = |path: &PathBuf| {
                     ObjectName::parse(&name(path)).is_some_and(|object| match object.kind {
                         ObjectKind::Manifest => number(&object.file).is_some(),
@@ -84,12 +85,14 @@ impl Files {
         };
         let configured = config.archive.clone().filter(|given| given.url == url);
         let bucket = open(
-            configured.map_or_else(|| config::Archive::at(&url), Ok)?,
+            configured
+                .map_or_else(|| config::Archive::at(&url), Ok)
+                .map_err(anyhow::Error::msg)?,
             key_file,
         )?;
         match listed(&bucket, None).await? {
             (inventory, flaws) if flaws.is_empty() => Files::archived(&bucket, inventory.files()),
-            (_, flaws) => Err(format!(
+            (_, flaws) => Err(anyhow!(
                 "{}\nThe stored binlog cannot have gaps. Use --archive, or import a contiguous range of \
                  files",
                 flaws.join("\n")
@@ -98,15 +101,12 @@ impl Files {
     }
 
     /// Selects the last file of the configured archive, which may be the open one.
-    pub(super) async fn end_of_archive(
-        config: &Config,
-        key_file: Option<&Path>,
-    ) -> Result<Files, String> {
+    pub(super) async fn end_of_archive(config: &Config, key_file: Option<&Path>) -> Result<Files> {
         let none = format!(
             "--archive: {} has no [archive] section",
             config.file.display()
         );
-        let bucket = open(config.archive.clone().ok_or(none)?, key_file)?;
+        let bucket = open(config.archive.clone().context(none)?, key_file)?;
         let (inventory, flaws) = listed(&bucket, None).await?;
         flaws
             .iter()
@@ -117,8 +117,8 @@ impl Files {
         )
     }
 
-    fn archived(bucket: &Bucket, manifests: &[Arc<Manifest>]) -> Result<Files, String> {
-        let mut purged = manifests.last().ok_or(EMPTY)?.before.clone();
+    fn archived(bucket: &Bucket, manifests: &[Arc<Manifest>]) -> Result<Files> {
+        let mut purged = manifests.last().context(EMPTY)?.before.clone();
         manifests
             .iter()
             .for_each(|file| purged.subtract(&file.gtids));
@@ -133,20 +133,20 @@ impl Files {
         })
     }
 
-    fn plain(paths: Vec<PathBuf>) -> Result<Files, String> {
+    fn plain(paths: Vec<PathBuf>) -> Result<Files> {
         let mut all = Vec::new();
         for path in paths {
             let bytes = path
                 .metadata()
-                .map_err(|error| format!("{}: {error}", path.display()))?
+                .with_context(|| path.display().to_string())?
                 .len();
             if number(&name(&path)).is_none() {
                 let advice = "decompress the file if necessary, and restore its original name, such as \
                               binlog.000042";
-                return Err(format!(
+                bail!(
                     "{}: the name does not end in a number: {advice}",
                     path.display()
-                ));
+                );
             }
             all.push(File {
                 name: name(&path),
@@ -159,19 +159,20 @@ impl Files {
             .windows(2)
             .find(|pair| number(&pair[0].name) == number(&pair[1].name))
         {
-            Some([a, b]) => Err(format!(
+            Some([a, b]) => Err(anyhow!(
                 "{} and {} have the same number. Import the files of one server only",
-                a.name, b.name
+                a.name,
+                b.name
             )),
-            _ if all.is_empty() => {
-                Err("no binlog files found; expected names such as binlog.000042".to_owned())
-            }
+            _ if all.is_empty() => Err(anyhow!(
+                "no binlog files found; expected names such as binlog.000042"
+            )),
             _ => Ok(Files { all, purged: None }),
         }
     }
 
     /// Returns the schema history that was archived with the last file, adapted to the new log.
-    pub(super) async fn schemas(&self) -> Result<Option<History>, String> {
+    pub(super) async fn schemas(&self) -> Result<Option<History>> {
         let Some(Origin::Archived(bucket, last)) = self.all.last().map(|file| &file.origin) else {
             return Ok(None);
         };
@@ -180,7 +181,7 @@ impl Files {
                 note(&format!("{text}. Importing without the schema history."));
                 None
             }
-            other => other?,
+            other => other.map_err(String::from).map_err(anyhow::Error::msg)?,
         };
         let renumbered = last.before.count() + last.gtids.count();
         (history.iter_mut()).for_each(|history| history.rebase(last.scn.number(), renumbered));
@@ -189,7 +190,7 @@ impl Files {
 
     /// Returns what a source with these files would report. The files do not identify their server,
     /// so the UUID is nil.
-    pub(super) async fn facts(&self) -> Result<SourceFacts, String> {
+    pub(super) async fn facts(&self) -> Result<SourceFacts> {
         let first = self.all[0].head().await?;
         let format = self.all[self.all.len() - 1]
             .head()
@@ -232,49 +233,50 @@ impl File {
         matches!(&self.origin, Origin::Archived(_, manifest) if !manifest.whole)
     }
 
-    pub(super) fn open(&self) -> Result<Reader, String> {
+    pub(super) fn open(&self) -> Result<Reader> {
         Ok(match &self.origin {
-            Origin::Plain(path) => {
-                Reader::Plain(std::fs::File::open(path).map_err(|error| error.to_string())?)
-            }
-            Origin::Archived(bucket, file) => {
-                Reader::Archived(Box::new(Download::with_digest(bucket, file)?))
-            }
+            Origin::Plain(path) => Reader::Plain(std::fs::File::open(path)?),
+            Origin::Archived(bucket, file) => Reader::Archived(Box::new(
+                Download::with_digest(bucket, file)
+                    .map_err(String::from)
+                    .map_err(anyhow::Error::msg)?,
+            )),
         })
     }
 
     /// Reads the file's first two events.
-    async fn head(&self) -> Result<FileScanner, String> {
+    async fn head(&self) -> Result<FileScanner> {
         let read = async {
             let (mut reader, mut survey) = (self.open()?, FileScanner::verifying());
             while survey.previous.is_none() {
                 let bytes = reader
                     .next()
                     .await?
-                    .ok_or("the file has no Previous_gtids event. Leave it out")?;
+                    .context("the file has no Previous_gtids event. Leave it out")?;
                 // Errors after the header are reported when the import reaches them.
                 survey
                     .take(&bytes)
-                    .or_else(|text| survey.previous.as_ref().map(|_| ()).ok_or(text))?;
+                    .or_else(|text| survey.previous.as_ref().map(|_| ()).ok_or(text))
+                    .map_err(anyhow::Error::msg)?;
             }
-            Ok(survey)
+            anyhow::Ok(survey)
         };
-        read.await
-            .map_err(|text: String| format!("{}: {text}", self.name))
+        read.await.with_context(|| self.name.clone())
     }
 }
 
 impl Reader {
     /// Returns the next block, or `None` at the end of the file.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>> {
         match self {
-            Reader::Archived(download) => Ok(download.next().await?),
+            Reader::Archived(download) => Ok(download
+                .next()
+                .await
+                .map_err(String::from)
+                .map_err(anyhow::Error::msg)?),
             Reader::Plain(file) => {
                 let mut bytes = Vec::with_capacity(READ_BYTES as usize);
-                let len = file
-                    .take(READ_BYTES)
-                    .read_to_end(&mut bytes)
-                    .map_err(|error| error.to_string())?;
+                let len = file.take(READ_BYTES).read_to_end(&mut bytes)?;
                 Ok((len > 0).then_some(bytes))
             }
         }

@@ -6,6 +6,7 @@ mod offline;
 
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use kingbus_base::version::Version;
 use kingbus_platform::config::Config;
@@ -40,9 +41,9 @@ pub struct ImportArgs {
 
 impl ImportArgs {
     /// Runs the command. The error is a message for the user.
-    pub fn run(&self) -> Result<(), String> {
+    pub fn run(&self) -> Result<()> {
         os::set_private_umask();
-        let of_node = Config::load(&self.config).map_err(|error| error.to_string())?;
+        let of_node = Config::load(&self.config)?;
         let config = self.stream.config(&of_node)?;
         let executed = block_on(async {
             let files = match self.archive {
@@ -54,7 +55,7 @@ impl ImportArgs {
             let mut node = OfflineNode::open(&config, &stopped.identity)?;
             let copied = match node.begin(facts).await {
                 Ok(stored) => copy(&files.all, stored, &mut node).await,
-                Err(text) => Err(text),
+                Err(error) => Err(error),
             };
             // `begin` has waited for the newest cluster version.
             let schemas = schemas.and_then(|history| history.encode(Version::LAST));
@@ -79,7 +80,7 @@ impl ImportArgs {
 }
 
 /// Imports the files, resuming with the one in which the store ends.
-async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> Result<(), String> {
+async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> Result<()> {
     let from = match stored {
         Some(stored) if number(&all[0].name) <= number(&stored) => {
             let text = format!(
@@ -87,7 +88,7 @@ async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> R
             );
             all.iter()
                 .position(|file| file.name == stored)
-                .ok_or(text)?
+                .context(text)?
         }
         Some(_) | None => 0,
     };
@@ -95,18 +96,22 @@ async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> R
     for (file, nth) in all.iter().zip(1..).skip(from) {
         let copied = async {
             let mut reader = file.open()?;
-            node.import().begin(&file.name, file.has_holes())?;
+            node.import()
+                .begin(&file.name, file.has_holes())
+                .map_err(anyhow::Error::msg)?;
             while let Some(bytes) = reader.next().await? {
                 progress.add(&file.name, bytes.len());
                 node.take(&bytes).await?;
             }
-            node.import().end(nth == all.len())?;
+            node.import()
+                .end(nth == all.len())
+                .map_err(anyhow::Error::msg)?;
             node.wait_committed().await
         };
         let again = "The earlier files are imported; run the same command to resume";
         copied
             .await
-            .map_err(|text| format!("{}: {text}. {again}", file.name))?;
+            .map_err(|error| anyhow!("{}: {error:#}. {again}", file.name))?;
         progress.say(&format!("{}: {} bytes", file.name, file.bytes))?;
     }
     Ok(())

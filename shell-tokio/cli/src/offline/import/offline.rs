@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use kingbus_api::facts::SourceFacts;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::retention::Limits;
@@ -49,17 +50,17 @@ pub(super) struct OfflineNode {
 
 impl OfflineNode {
     /// Opens the node as the sole member of a store that contains only imported data.
-    pub(super) fn open(config: &Config, identity: &Identity) -> Result<OfflineNode, String> {
+    pub(super) fn open(config: &Config, identity: &Identity) -> Result<OfflineNode> {
         let mut given = kingbus_daemon::node_config(config, identity);
         let own = given.members.get(given.id).cloned();
-        given.members = Members::new(vec![own.ok_or(
+        given.members = Members::new(vec![own.context(
             "an import starts a new cluster. Remove cluster.join from the configuration",
         )?]);
         given.limits = Limits::default();
         let opened =
             open::open(&config.data, identity.server_uuid).map_err(|error| match error {
-                OpenError::Corrupt(corruption) => corruption.to_string(),
-                OpenError::Failed(text) => text,
+                OpenError::Corrupt(corruption) => anyhow!("{corruption}"),
+                OpenError::Failed(text) => anyhow!(text),
             })?;
         let applied = &opened.recovered.applied;
         let has_source = applied
@@ -70,9 +71,9 @@ impl OfflineNode {
             || applied.file.is_some() && applied.file_source != Some(Uuid::default());
         if has_source || applied.members.iter().any(|member| member.id != given.id) {
             let data = config.data.display();
-            return Err(format!(
+            bail!(
                 "data = {data}: this node already has a source or other members. Use an empty data directory"
-            ));
+            );
         }
         let (to, answers) = mpsc::unbounded_channel();
         let reader = Reader::new(
@@ -94,7 +95,7 @@ impl OfflineNode {
     }
 
     /// Makes the node request a dump. Returns the file in which the store ends.
-    pub(super) async fn begin(&mut self, mut facts: SourceFacts) -> Result<Option<String>, String> {
+    pub(super) async fn begin(&mut self, mut facts: SourceFacts) -> Result<Option<String>> {
         self.until(|this| {
             let status = this.status();
             status.role == NodeRole::Leader
@@ -109,11 +110,10 @@ impl OfflineNode {
                 .executed
                 .through(&facts.purged)
                 .minus(&status.executed);
-            if !missing.is_empty() {
-                return Err(format!(
-                    "there is a gap between the stored binlog and these files: {missing}"
-                ));
-            }
+            ensure!(
+                missing.is_empty(),
+                "there is a gap between the stored binlog and these files: {missing}"
+            );
             facts.executed = status.executed;
         }
         if status.source.host.is_none() {
@@ -140,18 +140,18 @@ impl OfflineNode {
     }
 
     /// Ingests bytes of the file and waits until the node can accept more.
-    pub(super) async fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.import().take(bytes)?;
+    pub(super) async fn take(&mut self, bytes: &[u8]) -> Result<()> {
+        self.import().take(bytes).map_err(anyhow::Error::msg)?;
         self.until(|this| this.import().wants_input()).await
     }
 
     /// Waits until all complete transactions are durable.
-    pub(super) async fn wait_committed(&mut self) -> Result<(), String> {
+    pub(super) async fn wait_committed(&mut self) -> Result<()> {
         self.until(|this| this.committed == this.given).await
     }
 
     /// Stores an encoded schema history that covers everything imported.
-    pub(super) async fn set_schemas(&mut self, history: Vec<u8>) -> Result<(), String> {
+    pub(super) async fn set_schemas(&mut self, history: Vec<u8>) -> Result<()> {
         let is_applied = |this: &mut OfflineNode| this.status().applied == this.status().last;
         self.until(is_applied).await?;
         let needs = Index(self.status().applied);
@@ -165,7 +165,7 @@ impl OfflineNode {
     }
 
     /// Removes the source, stops the disk and returns the executed GTID set.
-    pub(super) async fn end(mut self) -> Result<GtidSet, String> {
+    pub(super) async fn end(mut self) -> Result<GtidSet> {
         let settled = self.wait_committed().await;
         self.epoch = None;
         self.set_source(None);
@@ -187,7 +187,7 @@ impl OfflineNode {
         *self.status.take().expect("it is answered at once")
     }
 
-    async fn until(&mut self, is_done: impl Fn(&mut OfflineNode) -> bool) -> Result<(), String> {
+    async fn until(&mut self, is_done: impl Fn(&mut OfflineNode) -> bool) -> Result<()> {
         let began = Instant::now();
         loop {
             while let Some(epoch) = self.epoch
@@ -207,7 +207,7 @@ impl OfflineNode {
                 ));
             }
             if let Some(text) = self.failure.clone() {
-                return Err(self.status().source.error.unwrap_or(text));
+                bail!(self.status().source.error.unwrap_or(text));
             }
             match timeout(Duration::from_millis(TICK_MS), self.answers.recv()).await {
                 Ok(Some(DiskInput::Corrupt { text } | DiskInput::IndexFailed(text))) => {
