@@ -39,9 +39,11 @@ pub struct WantedChanges {
     pub lines: Option<String>,
     /// Add the primary key to the Debezium or Maxwell format.
     #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
     pub keys: bool,
     /// Add the Kafka Connect schema to the Debezium format.
     #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
     pub schema: bool,
     /// When the rows of an XA transaction are sent: `prepared` or `committed`.
     /// Default: `committed` with `lines=rows` or a snapshot, otherwise that of the `position`,
@@ -49,6 +51,7 @@ pub struct WantedChanges {
     pub xa: Option<String>,
     /// Also send the existing rows, unless the position shows that they have been sent.
     #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
     pub snapshot: bool,
     /// Maximum rows per second of a snapshot.
     /// Default: no limit
