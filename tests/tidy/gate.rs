@@ -13,6 +13,8 @@ use kingbus_harness::{report, tree, wait};
 /// in a filter `test(=NAME)`, and prints the results in nextest's format.
 const NEXTEST: &str = r#"
 nextest_tool() { :; }
+rocksdb_for_tests() { :; }
+build_binary() { :; }
 cargo() {
   local name names=$NAMES failures=() passed=0
   [[ ! $* =~ test\(=([a-z_]+)\) ]] || names=${BASH_REMATCH[1]}
@@ -62,6 +64,15 @@ fn failed_section_hides_only_those_that_need_it() {
     assert!(log.contains("\n  section a\n      ci/test a\n"), "{log}");
     assert!(log.contains("=== b") && !log.contains("continued"), "{log}");
     assert!(log.contains("not run, because a failed"), "{log}");
+}
+
+#[test]
+fn test_is_traced_to_its_package() {
+    let script = r#"section_a() {
+        for file in $(files_with_tests gate::test_is_traced_to core tests); do package_of "$file"; done
+    }; section a"#;
+    let (log, _) = run(&Scratch::new("gate-packages"), script, &[]);
+    assert!(log.contains("=== a\nkingbus-tidy\n\n"), "{log}");
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn is(file: &str, made: &str) {
     assert!(
         page == made,
         "{file} is out of date, for example: {differs:?}\nTo regenerate it: \
-         REFERENCE=write cargo test --profile quick --package kingbus --test integration reference"
+         REFERENCE=write ci/test unit reference::"
     );
 }
 

@@ -105,10 +105,5 @@ fn built(name: &str) -> PathBuf {
         .take(2)
         .map(|directory| directory.join(name))
         .find(|program| program.is_file())
-        .unwrap_or_else(|| {
-            panic!(
-                "no {name} near {}: run `cargo build --profile gate --workspace`",
-                this.display()
-            )
-        })
+        .unwrap_or_else(|| panic!("no {name} near {}: run `ci/test build`", this.display()))
 }

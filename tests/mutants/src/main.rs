@@ -112,7 +112,9 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
         let name = path.display().to_string();
         let wrong = lines_with_errors(&errors, &name);
         // Do not mutate injected bugs or tests.
-        let is_left = name.ends_with("/injected.rs") || name.ends_with("tests.rs");
+        let is_left = name.ends_with("/injected.rs")
+            || name.ends_with("tests.rs")
+            || name.starts_with("fixtures/");
         let changed = match is_left {
             true => text,
             false => mutations::change(&name, &text, &wrong, &mut known)?,
