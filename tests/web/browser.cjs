@@ -1,4 +1,4 @@
-// Runs one scenario in headless Chromium: `node browser.cjs SCENARIO FACTS`. tests/tests/web_ui.rs starts
+// Runs one scenario in headless Chromium: `node browser.cjs SCENARIO FACTS`. tests/e2e/admin/web_ui.rs starts
 // the cluster, and describes it in FACTS as JSON. Screenshots are saved in $KINGBUS_SCREENSHOTS, if set.
 
 const assert = require('node:assert/strict');

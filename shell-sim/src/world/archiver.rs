@@ -1,5 +1,5 @@
 //! Executes the decisions of the core's [`Archiver`] and [`Verifier`] on each node, one request at a
-//! time, as `shell-tokio/src/archiver/` does. The requests to the store are in `archive_requests`.
+//! time, as `shell-tokio/daemon/src/archiver/` does. The requests to the store are in `archive_requests`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Decodes MySQL's non-Unicode character sets with the server's own mappings, which differ from the
 //! WHATWG encodings of the same names.
 //!
-//! `tests/tests/changes/charsets.rs` generates `mappings.txt` from a real server. Each paragraph
+//! `tests/e2e/changes/values/charsets.rs` generates `mappings.txt` from a real server. Each paragraph
 //! starts with the name of a character set and its maximum bytes per character. Each further line has
 //! a code, then the code points, or ranges of them, of that code and its successors, all in hex.
 //!
