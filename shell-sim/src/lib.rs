@@ -28,8 +28,6 @@ pub mod recorded;
 pub mod replica;
 pub mod run;
 pub mod schedule;
-#[cfg(feature = "shell")]
-pub mod shell;
 pub mod shrink;
 pub mod soak;
 pub mod source;

@@ -13,7 +13,5 @@ mod recorded;
 mod refused;
 mod reproducible;
 mod scenarios;
-#[cfg(feature = "shell")]
-mod shell;
 mod shrinking;
 mod visits;

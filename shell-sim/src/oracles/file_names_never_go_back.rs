@@ -144,7 +144,6 @@ impl ServedFiles {
     }
 
     /// Records all files of this source as served under their own names.
-    #[cfg(feature = "shell")]
     pub(super) fn follow(&mut self, source: &Source) {
         for (at, file) in source.files().iter().enumerate().skip(self.all.len()) {
             let (format, previous) = source.file_header(at);

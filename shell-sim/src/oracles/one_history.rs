@@ -124,7 +124,6 @@ impl OneHistory {
 
     /// Assumes that the store has all of this source's transactions. For simulations that see only
     /// what clients see.
-    #[cfg(feature = "shell")]
     pub fn follow(&mut self, source: &crate::source::Source) {
         self.files.follow(source);
         for transaction in &source.transactions()[self.transactions.len()..] {

@@ -14,6 +14,8 @@
 //! cargo run --release -p kingbus-sim --features shell --bin kingbus-sim-shell -- run --seed 7 [--log]
 //! ```
 
+#![cfg(feature = "shell")]
+
 mod impostor;
 mod node;
 mod operator;

@@ -3,6 +3,8 @@
 use std::io;
 
 use kingbus_api::status::Status;
+use kingbus_sim::mysql::server;
+use kingbus_sim::rng::Rng;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, sleep, timeout};
@@ -11,8 +13,6 @@ use turmoil::net::TcpStream;
 use super::plan::{NODES, SOURCE_HOST, node_host};
 use super::world::World;
 use super::{node, source};
-use crate::mysql::server;
-use crate::rng::Rng;
 
 /// The pause between polling rounds.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the operator's host.
-pub(super) async fn run(world: World) -> turmoil::Result {
+pub(crate) async fn run(world: World) -> turmoil::Result {
     let body = json!({
         "host": SOURCE_HOST,
         "port": source::PORT,

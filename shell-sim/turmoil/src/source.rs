@@ -3,6 +3,9 @@
 use std::io;
 
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_sim::mysql::server::{Answer, Server, Setup, acknowledged};
+use kingbus_sim::rng::Rng;
+use kingbus_sim::source::{Piece, Stream};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::spawn_local;
 use tokio::time::{Duration, sleep};
@@ -10,14 +13,11 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::wire::{Reading, Writing, split};
 use super::world::World;
-use crate::mysql::server::{Answer, Server, Setup, acknowledged};
-use crate::rng::Rng;
-use crate::source::{Piece, Stream};
 
-pub(super) const PORT: u16 = 3306;
+pub(crate) const PORT: u16 = 3306;
 
 /// Runs the source's host until it crashes.
-pub(super) async fn run(world: World, life: u64) -> turmoil::Result {
+pub(crate) async fn run(world: World, life: u64) -> turmoil::Result {
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
     spawn_local(commit(world.clone(), life));
     loop {

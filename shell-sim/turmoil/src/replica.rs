@@ -3,6 +3,9 @@
 use std::io;
 
 use kingbus_protocol::auth::{self, Plugin};
+use kingbus_sim::mysql::client::{dump_command, response};
+use kingbus_sim::oracles::{ReplicaProgress, ReplicaStream};
+use kingbus_sim::rng::Rng;
 use tokio::time::{Duration, sleep, timeout};
 use turmoil::net::TcpStream;
 
@@ -10,9 +13,6 @@ use super::node;
 use super::plan::{NODES, REPLICAS, node_host};
 use super::wire::{Reading, Writing, split};
 use super::world::{State, World};
-use crate::mysql::client::{dump_command, response};
-use crate::oracles::{ReplicaProgress, ReplicaStream};
-use crate::rng::Rng;
 
 /// Pause before the next node is tried.
 const RETRY: Duration = Duration::from_millis(60);
@@ -23,7 +23,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 const ERR: u8 = 0xff;
 
 /// Runs the replica's host.
-pub(super) async fn run(world: World, number: usize) -> turmoil::Result {
+pub(crate) async fn run(world: World, number: usize) -> turmoil::Result {
     let mut rng = Rng::new(world.state().plan.seed, "ring2 replica", number as u64);
     let mut node = number;
     loop {

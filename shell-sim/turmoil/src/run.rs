@@ -7,13 +7,14 @@ use std::rc::Rc;
 use std::sync::{Arc, Once};
 use std::time::{Duration, UNIX_EPOCH};
 
+use kingbus_sim::oracles::Violation;
+
 use super::plan::{
     Fault, Host, IMPOSTOR_HOST, NODES, OPERATOR_HOST, Plan, REPLICAS, SOURCE_HOST, STOPPED_MS_MAX,
     node_host, replica_host,
 };
 use super::world::World;
 use super::{impostor, node, operator, replica, source};
-use crate::oracles::Violation;
 
 /// The simulation time step.
 const STEP: Duration = Duration::from_millis(1);

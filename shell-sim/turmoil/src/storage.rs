@@ -13,6 +13,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use kingbus_archive::{Manifest, ObjectKind, ObjectName};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_platform::os::unix_time;
+use kingbus_sim::rng::Rng;
 use object_store::path::Path;
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload,
@@ -22,10 +23,9 @@ use object_store::{
 use tokio::time::sleep;
 
 use super::plan::ArchivePlan;
-use crate::rng::Rng;
 
 /// The name of the oracle.
-pub(super) const NOTHING_IS_LOST: &str = "archive_and_nodes_have_everything";
+pub(crate) const NOTHING_IS_LOST: &str = "archive_and_nodes_have_everything";
 
 /// A hung request takes longer than an election.
 const HANGS: Duration = Duration::from_secs(4);
@@ -34,18 +34,18 @@ const HANGS: Duration = Duration::from_secs(4);
 const CORRUPTION_CHANCES: usize = 8;
 
 #[derive(Clone, Debug)]
-pub(super) struct Storage(Arc<Mutex<Objects>>);
+pub(crate) struct Storage(Arc<Mutex<Objects>>);
 
 #[derive(Debug)]
-pub(super) struct Objects {
-    pub(super) plan: ArchivePlan,
+pub(crate) struct Objects {
+    pub(crate) plan: ArchivePlan,
     rng: Rng,
     all: BTreeMap<Path, Object>,
     /// The transactions of all manifests that were written, and of those that were deleted.
-    pub(super) archived: GtidSet,
-    pub(super) expired: GtidSet,
+    pub(crate) archived: GtidSet,
+    pub(crate) expired: GtidSet,
     /// Events since the simulation last polled. An error is a violation.
-    pub(super) news: Vec<std::result::Result<String, String>>,
+    pub(crate) news: Vec<std::result::Result<String, String>>,
 }
 
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ fn failure(what: &str) -> Error {
 }
 
 impl Storage {
-    pub(super) fn new(seed: u64, plan: ArchivePlan) -> Storage {
+    pub(crate) fn new(seed: u64, plan: ArchivePlan) -> Storage {
         Storage(Arc::new(Mutex::new(Objects {
             plan,
             rng: Rng::new(seed, "ring2 storage", 0),
@@ -74,7 +74,7 @@ impl Storage {
         })))
     }
 
-    pub(super) fn objects(&self) -> MutexGuard<'_, Objects> {
+    pub(crate) fn objects(&self) -> MutexGuard<'_, Objects> {
         self.0.lock().expect("nothing panics")
     }
 

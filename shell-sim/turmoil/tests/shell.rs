@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use kingbus_base::types::SegmentId;
 use kingbus_binlog::gtid::Uuid;
-use kingbus_sim::shell::plan::{ArchivePlan, Plan};
-use kingbus_sim::shell::{Outcome, run};
+use kingbus_sim_shell::plan::{ArchivePlan, Plan};
+use kingbus_sim_shell::{Outcome, run};
 use kingbus_store::disk::Files;
 use kingbus_store::disk::open::{OpenError, log_directory, open};
 

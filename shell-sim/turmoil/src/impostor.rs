@@ -22,10 +22,10 @@ use super::plan::{NODES, node_host};
 /// The node ID that it claims.
 const CLAIMED_ID: u64 = 1;
 /// A term higher than any that a run reaches.
-pub(super) const TERM: u64 = 1_000_000;
+pub(crate) const TERM: u64 = 1_000_000;
 const PAUSE: Duration = Duration::from_millis(250);
 
-pub(super) async fn run(directory: PathBuf) -> turmoil::Result {
+pub(crate) async fn run(directory: PathBuf) -> turmoil::Result {
     let keys = Keys::new(&Secret::new(SECRET));
     let own = Credentials {
         cluster: SERVER_UUID.parse().expect("a UUID"),

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, Subcommand};
-use kingbus_sim::shell::plan::Plan;
-use kingbus_sim::shell::{Outcome, run};
+use kingbus_sim_shell::plan::Plan;
+use kingbus_sim_shell::{Outcome, run};
 
 /// Runs the shell on a simulated operating system. Exits with 1 if a property is violated.
 #[derive(Debug, Parser)]

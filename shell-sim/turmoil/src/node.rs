@@ -12,14 +12,14 @@ use tokio::sync::{Notify, watch};
 use super::plan::{NODES, node_host};
 use super::world::World;
 
-pub(super) const PEER_PORT: u16 = 7307;
-pub(super) const REPLICA_PORT: u16 = 3307;
-pub(super) const ADMIN_PORT: u16 = 9306;
-pub(super) const ADMIN_TOKEN: &str = "the token of operators";
-pub(super) const USER: &str = "repl";
-pub(super) const PASSWORD: &str = "of replicas";
-pub(super) const SECRET: &str = "a secret of many bytes";
-pub(super) const SERVER_UUID: &str = "0d7e1b9a-5b1f-4d3f-9c55-2f6c1a6e8a01";
+pub(crate) const PEER_PORT: u16 = 7307;
+pub(crate) const REPLICA_PORT: u16 = 3307;
+pub(crate) const ADMIN_PORT: u16 = 9306;
+pub(crate) const ADMIN_TOKEN: &str = "the token of operators";
+pub(crate) const USER: &str = "repl";
+pub(crate) const PASSWORD: &str = "of replicas";
+pub(crate) const SECRET: &str = "a secret of many bytes";
+pub(crate) const SERVER_UUID: &str = "0d7e1b9a-5b1f-4d3f-9c55-2f6c1a6e8a01";
 
 /// Returns a node's configuration file as an operator would write it.
 fn config(node: usize, data: &Path) -> String {
@@ -55,7 +55,7 @@ nodes = [{}]
 }
 
 /// Runs a node until its host crashes or it is asked to stop.
-pub(super) async fn run(world: World, node: usize, data: PathBuf) -> turmoil::Result {
+pub(crate) async fn run(world: World, node: usize, data: PathBuf) -> turmoil::Result {
     let stop = Rc::new(Notify::new());
     world.state().stops[node - 1] = Some(stop.clone());
     let text = config(node, &data);

@@ -12,21 +12,21 @@ use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 const PAYLOAD_BYTES_MAX: usize = 15 << 20;
 
 /// The read half of a connection.
-pub(super) struct Reading<R> {
+pub(crate) struct Reading<R> {
     from: R,
     input: BytesMut,
     inbound: Inbound,
 }
 
 /// The write half of a connection.
-pub(super) struct Writing<W> {
+pub(crate) struct Writing<W> {
     to: W,
     /// The next sequence number.
-    pub(super) seq: u8,
+    pub(crate) seq: u8,
 }
 
 /// Splits a connection into its read and write halves.
-pub(super) fn split(stream: TcpStream) -> (Reading<OwnedReadHalf>, Writing<OwnedWriteHalf>) {
+pub(crate) fn split(stream: TcpStream) -> (Reading<OwnedReadHalf>, Writing<OwnedWriteHalf>) {
     let (from, to) = stream.into_split();
     let reading = Reading {
         from,
@@ -38,7 +38,7 @@ pub(super) fn split(stream: TcpStream) -> (Reading<OwnedReadHalf>, Writing<Owned
 
 impl<R: AsyncRead + Unpin> Reading<R> {
     /// Returns the next payload and the following sequence number. Cancel safe.
-    pub(super) async fn payload(&mut self) -> io::Result<(Bytes, u8)> {
+    pub(crate) async fn payload(&mut self) -> io::Result<(Bytes, u8)> {
         loop {
             if let Some(payload) = self.inbound.feed(&mut self.input) {
                 let payload = payload.map_err(io::Error::other)?;
@@ -53,7 +53,7 @@ impl<R: AsyncRead + Unpin> Reading<R> {
 
 impl<W: AsyncWrite + Unpin> Writing<W> {
     /// Sends payloads, continuing the sequence numbers.
-    pub(super) async fn say(&mut self, payloads: &[&[u8]]) -> io::Result<()> {
+    pub(crate) async fn say(&mut self, payloads: &[&[u8]]) -> io::Result<()> {
         let mut out = Vec::new();
         for payload in payloads {
             write_packet(&mut out, &mut self.seq, payload);
@@ -62,7 +62,7 @@ impl<W: AsyncWrite + Unpin> Writing<W> {
     }
 
     /// Sends a command, which resets the sequence number.
-    pub(super) async fn command(&mut self, payload: &[u8]) -> io::Result<()> {
+    pub(crate) async fn command(&mut self, payload: &[u8]) -> io::Result<()> {
         self.seq = 0;
         self.say(&[payload]).await
     }

@@ -9,15 +9,15 @@ use kingbus_api::states::{DiskState, NodeRole};
 use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::chunk::{Chunk, Part};
+use kingbus_sim::oracles::{OneHistory, Violation};
+use kingbus_sim::replica::Replica;
+use kingbus_sim::rng::{Rng, mix};
+use kingbus_sim::source::Source;
 use tokio::sync::Notify;
 
 use super::impostor;
 use super::plan::{NODES, Plan, REPLICAS, node_host};
 use super::storage::{NOTHING_IS_LOST, Storage};
-use crate::oracles::{OneHistory, Violation};
-use crate::replica::Replica;
-use crate::rng::{Rng, mix};
-use crate::source::Source;
 
 /// Within this time a deposed leader notices and stops contacting the source.
 const DEPOSED_MS_MAX: u64 = 3_000;
@@ -27,27 +27,27 @@ const LAST_COMMITS: u64 = 5;
 
 /// Each host's handle to the shared state.
 #[derive(Clone)]
-pub(super) struct World(Rc<RefCell<State>>);
+pub(crate) struct World(Rc<RefCell<State>>);
 
 /// The shared state of a simulation.
-pub(super) struct State {
-    pub(super) plan: Plan,
-    pub(super) source: Source,
+pub(crate) struct State {
+    pub(crate) plan: Plan,
+    pub(crate) source: Source,
     /// Everything that the source committed, which is what replicas may receive.
-    pub(super) history: OneHistory,
-    pub(super) replicas: Vec<Replica>,
+    pub(crate) history: OneHistory,
+    pub(crate) replicas: Vec<Replica>,
     /// Each node's last status. Reset when faults heal.
-    pub(super) nodes: Vec<Option<Status>>,
+    pub(crate) nodes: Vec<Option<Status>>,
     /// Milliseconds since the start of the run.
-    pub(super) now_ms: u64,
+    pub(crate) now_ms: u64,
     /// The number of transactions that the source has yet to commit. `None` means unlimited.
-    pub(super) commits_left: Option<u64>,
+    pub(crate) commits_left: Option<u64>,
     /// Notified when the source commits.
-    pub(super) committed: Rc<Notify>,
-    pub(super) violation: Option<Violation>,
+    pub(crate) committed: Rc<Notify>,
+    pub(crate) violation: Option<Violation>,
     /// The trace, one line per event, and its hash.
-    pub(super) lines: Vec<String>,
-    pub(super) hash: u64,
+    pub(crate) lines: Vec<String>,
+    pub(crate) hash: u64,
     /// For each node, the transactions whose last chunk has been durable, even if it was
     /// overwritten later.
     durable: Vec<GtidSet>,
@@ -57,18 +57,18 @@ pub(super) struct State {
     leaders: BTreeMap<u64, u64>,
     terms: [u64; NODES],
     /// The shutdown signal of each running node.
-    pub(super) stops: Vec<Option<Rc<Notify>>>,
+    pub(crate) stops: Vec<Option<Rc<Notify>>>,
     /// When each node that is still running was asked to stop.
-    pub(super) told: Vec<Option<u64>>,
+    pub(crate) told: Vec<Option<u64>>,
     /// Whether each node has shut down, so that its host should be stopped.
-    pub(super) stopped: Vec<bool>,
-    pub(super) storage: Storage,
+    pub(crate) stopped: Vec<bool>,
+    pub(crate) storage: Storage,
     /// A replica has yet to read the whole archive.
-    pub(super) reads_once_more: bool,
+    pub(crate) reads_once_more: bool,
 }
 
 impl World {
-    pub(super) fn new(plan: Plan) -> World {
+    pub(crate) fn new(plan: Plan) -> World {
         let (seed, settings) = (plan.seed, &plan.settings);
         let source = Source::new(seed, settings);
         let replica = |number| Replica::new(seed, number, settings, &source);
@@ -98,17 +98,17 @@ impl World {
     }
 
     /// Borrows the state. Do not hold the borrow across an await.
-    pub(super) fn state(&self) -> RefMut<'_, State> {
+    pub(crate) fn state(&self) -> RefMut<'_, State> {
         self.0.borrow_mut()
     }
 
-    pub(super) fn note(&self, line: String) {
+    pub(crate) fn note(&self, line: String) {
         self.state().note(line);
     }
 }
 
 impl State {
-    pub(super) fn note(&mut self, line: String) {
+    pub(crate) fn note(&mut self, line: String) {
         let line = format!("{:>6} {line}", self.now_ms);
         self.hash = line
             .bytes()
@@ -117,13 +117,13 @@ impl State {
     }
 
     /// Records a violation. Only the first one is reported.
-    pub(super) fn fail(&mut self, oracle: &'static str, text: String) {
+    pub(crate) fn fail(&mut self, oracle: &'static str, text: String) {
         self.note(format!("VIOLATION {oracle}: {text}"));
         self.violation.get_or_insert(Violation { oracle, text });
     }
 
     /// Records that all faults have ended.
-    pub(super) fn healed(&mut self) {
+    pub(crate) fn healed(&mut self) {
         self.nodes = vec![None; NODES];
         self.commits_left = Some(LAST_COMMITS);
         self.storage.objects().plan.fault_ppm = 0;
@@ -131,7 +131,7 @@ impl State {
     }
 
     /// Moves the object store's events into the trace.
-    pub(super) fn poll_storage(&mut self) {
+    pub(crate) fn poll_storage(&mut self) {
         let news = std::mem::take(&mut self.storage.objects().news);
         for one in news {
             match one {
@@ -143,14 +143,14 @@ impl State {
 
     /// Picks one of the newest files as a purge target, whether or not the earlier files are
     /// archived.
-    pub(super) fn next_purge(&self, rng: &mut Rng) -> Option<String> {
+    pub(crate) fn next_purge(&self, rng: &mut Rng) -> Option<String> {
         self.plan.archive?;
         let file = self.source.files().iter().nth_back(rng.below(4) as usize)?;
         Some(file.name.clone())
     }
 
     /// Whether the nodes have only the last file, and the source has made its last commit.
-    pub(super) fn last_reading_is_due(&self) -> bool {
+    pub(crate) fn last_reading_is_due(&self) -> bool {
         let last = self.source.files().last().map(|file| &file.name);
         let has_one = |status: &Option<Status>| {
             status
@@ -161,7 +161,7 @@ impl State {
     }
 
     /// Records that a node's process has ended.
-    pub(super) fn ended(&mut self, node: usize) {
+    pub(crate) fn ended(&mut self, node: usize) {
         self.stops[node - 1] = None;
         self.told[node - 1] = None;
         self.stopped[node - 1] = false;
@@ -204,7 +204,7 @@ impl State {
     }
 
     /// Handles an acknowledgement of all transactions before `before`.
-    pub(super) fn acknowledge(&mut self, before: usize) {
+    pub(crate) fn acknowledge(&mut self, before: usize) {
         let known = self.acknowledged.last().map_or(0, |(_, before)| *before);
         if before > known {
             self.poll_disks();
@@ -222,7 +222,7 @@ impl State {
     /// Checks promise 1: a node's dump request includes every transaction that was ever
     /// acknowledged, except the last one, which it may request again. `since_ms` is a time at which
     /// the node believed itself to be leader.
-    pub(super) fn asked(&mut self, node: &str, executed: &GtidSet, since_ms: u64) {
+    pub(crate) fn asked(&mut self, node: &str, executed: &GtidSet, since_ms: u64) {
         self.note(format!("source: {node} asks for all but {executed}"));
         let Some(count) = self.is_prefix(executed) else {
             let text = format!("{node} asks the source for all but {executed}");
@@ -250,7 +250,7 @@ impl State {
     }
 
     /// Checks a node's status.
-    pub(super) fn status(&mut self, node: usize, status: Status) {
+    pub(crate) fn status(&mut self, node: usize, status: Status) {
         let count = self.is_prefix(&status.executed);
         self.note(format!(
             "node {node}: {} in term {}, commit {}, applied {}, last {}, {} transactions{}",
@@ -300,7 +300,7 @@ impl State {
     }
 
     /// Describes the first thing that has not converged after healing.
-    pub(super) fn missing(&mut self) -> Option<String> {
+    pub(crate) fn missing(&mut self) -> Option<String> {
         self.history.follow(&self.source);
         let all = self.source.transactions().len();
         if self.commits_left != Some(0) {

@@ -4,9 +4,8 @@
 use std::fmt;
 
 use kingbus_platform::os::Disk;
-
-use crate::rng::Rng;
-use crate::schedule::Settings;
+use kingbus_sim::rng::Rng;
+use kingbus_sim::schedule::Settings;
 
 /// The number of nodes.
 pub const NODES: usize = 3;
