@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use kingbus_admin_api::endpoints;
 use kingbus_api::refusal::ErrorCode;
+use kingbus_base::backoff::Backoff;
 
 use super::{Client, ClientError};
 use crate::terminal::progress;
@@ -12,9 +13,8 @@ use crate::terminal::progress;
 /// How long a command waits for a leader. An election takes about a second.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The first pause between two attempts. It doubles up to the maximum.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pause between two attempts.
+const PAUSE: Backoff = Backoff::new(100, 1_000);
 
 impl Client {
     /// Calls `attempt` until it is no longer refused for lack of a leader, or the time is up.
@@ -29,12 +29,13 @@ impl Client {
             matches!(error.code(), ErrorCode::NoLeader | ErrorCode::NotLeader)
         };
         let mut result = attempt();
-        let (deadline, mut pause) = (Instant::now() + self.leader_timeout, PAUSE_MIN);
+        let deadline = Instant::now() + self.leader_timeout;
+        let mut pause_ms = 0;
         while result.as_ref().is_err_and(needs_leader) && Instant::now() < deadline {
             progress::show("Waiting for a leader to be elected");
-            sleep(pause);
+            pause_ms = PAUSE.next_ms(pause_ms);
+            sleep(Duration::from_millis(pause_ms));
             progress::show("");
-            pause = PAUSE_MAX.min(2 * pause);
             // Each refused attempt is an event in the timeline, so wait for a leader first.
             if !self.reports_no_leader() {
                 result = attempt();
