@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use crate::source::replica_sql::{Dialect, quoted};
+use kingbus_base::sql;
+
+use crate::source::replica_sql::Dialect;
 
 const LISTED: &str = "SELECT CHANNEL_NAME, HOST, PORT FROM \
     performance_schema.replication_asynchronous_connection_failover";
@@ -15,9 +17,9 @@ pub fn statements(dialect: Dialect, nodes: &[(String, u16)], user: &str, passwor
     let (host, port) = &nodes[0];
     let change = |more: &[&[&str]]| {
         dialect.change_source(
-            (&quoted(bare(host)), *port),
-            &quoted(user),
-            &quoted(password),
+            (&sql::string(bare(host)), *port),
+            &sql::string(user),
+            &sql::string(password),
             more,
         )
     };
@@ -27,7 +29,7 @@ pub fn statements(dialect: Dialect, nodes: &[(String, u16)], user: &str, passwor
         out += &change(&[&retry, &["CONNECTION_AUTO_FAILOVER=1"]]);
         let _ = writeln!(out, "SET PERSIST {} = 2;", dialect.net_timeout());
         for (host, port) in nodes {
-            let host = quoted(bare(host));
+            let host = sql::string(bare(host));
             // A former replica still has its list, and adding a node twice is an error.
             let _ = writeln!(
                 out,

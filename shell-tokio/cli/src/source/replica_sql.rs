@@ -96,11 +96,6 @@ impl Dialect {
     }
 }
 
-/// Quotes a MySQL string literal.
-pub fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

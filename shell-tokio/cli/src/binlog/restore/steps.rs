@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use kingbus_api::dump::user_until;
 use kingbus_api::input::position::Position;
+use kingbus_base::sql;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_platform::os::timestamp;
@@ -13,7 +14,7 @@ use serde_json::json;
 use super::target;
 use crate::binlog::find::parse_position;
 use crate::client::node_args::NodeArgs;
-use crate::source::replica_sql::{DialectArgs, quoted};
+use crate::source::replica_sql::DialectArgs;
 use crate::status::fetch_status;
 use crate::terminal::output::done;
 
@@ -70,7 +71,12 @@ impl RestorePointArgs {
             .map(|line| format!("-- {line}\n"))
             .collect();
         let change = |user: &str| {
-            dialect.change_source(("'NODE'", point.port), &quoted(user), "'PASSWORD'", &[])
+            dialect.change_source(
+                ("'NODE'", point.port),
+                &sql::string(user),
+                "'PASSWORD'",
+                &[],
+            )
         };
         let (replica, column) = match dialect.is_current() {
             true => ("REPLICA", "Replica_SQL_Running"),
