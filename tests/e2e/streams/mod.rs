@@ -2,6 +2,7 @@
 
 mod isolation;
 mod placement;
+mod query_server;
 mod real_sources;
 mod sinks;
 

@@ -96,7 +96,7 @@ impl Connection<'_> {
                     node,
                     server,
                     &self.port.keys,
-                    &self.port.host.logins,
+                    &node.host.logins,
                     Some(&login),
                 )
                 .await
