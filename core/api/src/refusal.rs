@@ -57,7 +57,8 @@ string_enum! {
 }
 
 /// The error of an admin request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
+#[error("{text}")]
 pub struct Refusal {
     /// What callers act on.
     pub code: ErrorCode,
@@ -66,36 +67,24 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    pub fn new(code: ErrorCode, text: impl Into<String>) -> Refusal {
-        let text = text.into();
+    pub fn new(code: ErrorCode, text: impl fmt::Display) -> Refusal {
+        let text = text.to_string();
         Refusal { code, text }
     }
 
     /// Shorthand for [`ErrorCode::Unavailable`].
-    pub fn unavailable(text: impl Into<String>) -> Refusal {
+    pub fn unavailable(text: impl fmt::Display) -> Refusal {
         Refusal::new(ErrorCode::Unavailable, text)
     }
 
     /// Shorthand for [`ErrorCode::Rejected`].
-    pub fn rejected(text: impl Into<String>) -> Refusal {
+    pub fn rejected(text: impl fmt::Display) -> Refusal {
         Refusal::new(ErrorCode::Rejected, text)
     }
 
     /// Builds the refusal that a peer sent. Releases that predate error codes send only the text.
     pub fn received(code: Option<ErrorCode>, text: String) -> Refusal {
         Refusal::new(code.unwrap_or_else(|| released_code(&text)), text)
-    }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl From<Refusal> for String {
-    fn from(refusal: Refusal) -> String {
-        refusal.text
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::text::printable;
 use kingbus_base::types::NodeId;
 use kingbus_binlog::gtid::Uuid;
@@ -20,16 +21,19 @@ pub const STREAMS_MAX: usize = 500;
 const NAME_BYTES_MAX: usize = 32;
 
 /// Checks a stream name. It must be usable as it is in a login name, a URL and a file name.
-pub fn parse_name(name: &str) -> Result<String, String> {
+pub fn parse_name(name: &str) -> Result<String, InvalidValue> {
     let is_plain = |c| matches!(c, 'a'..='z' | '0'..='9' | '-' | '_');
     let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len())
         && name.chars().all(is_plain)
         && !name.starts_with(['-', '_']);
-    is_valid.then(|| name.to_owned()).ok_or_else(|| format!(
-        "'{:.64}' is not a valid stream name. Use up to {NAME_BYTES_MAX} lowercase letters, digits, \
-         '-' and '_', starting with a letter or digit.",
-        printable(name)
-    ))
+    if !is_valid {
+        return Err(InvalidValue::new(format!(
+            "'{:.64}' is not a valid stream name. Use up to {NAME_BYTES_MAX} lowercase \
+             letters, digits, '-' and '_', starting with a letter or digit.",
+            printable(name)
+        )));
+    }
+    Ok(name.to_owned())
 }
 
 /// Returns the name with which `user` logs in to a stream on the shared MySQL port.
@@ -224,7 +228,7 @@ mod tests {
             &"x".repeat(33),
         ] {
             assert!(
-                parse_name(name).is_err_and(|text| !text.contains('\n')),
+                parse_name(name).is_err_and(|text| !text.to_string().contains('\n')),
                 "{name}"
             );
         }

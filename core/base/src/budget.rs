@@ -56,7 +56,7 @@ pub struct Reservation {
 }
 
 /// The error for memory that the budget denies.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Exhausted {
     account: Arc<str>,
     wanted_bytes: usize,
@@ -236,8 +236,6 @@ impl fmt::Display for Exhausted {
         )
     }
 }
-
-impl std::error::Error for Exhausted {}
 
 #[cfg(test)]
 mod tests {

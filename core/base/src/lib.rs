@@ -9,6 +9,7 @@ pub mod buffers;
 pub mod checksum;
 pub mod fingerprint;
 pub mod injected;
+pub mod invalid;
 pub mod reader;
 pub mod sealed;
 pub mod sql;

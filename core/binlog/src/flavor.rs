@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use kingbus_base::invalid::InvalidValue;
+
 /// A server family. The two have different GTIDs and events, and a stream never mixes them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Flavor {
@@ -33,12 +35,12 @@ impl Flavor {
     }
 
     /// Fails unless a server of this flavor can continue the binlog, whose flavor is `stored`.
-    pub fn check_stored(self, stored: Option<Flavor>) -> Result<(), String> {
+    pub fn check_stored(self, stored: Option<Flavor>) -> Result<(), InvalidValue> {
         match stored {
-            Some(stored) if stored != self => Err(format!(
+            Some(stored) if stored != self => Err(InvalidValue::new(format!(
                 "the server is {self}, but the stored binlog is from {stored}. Use a {stored} server, or \
                  run `kingbus stream create` for this one"
-            )),
+            ))),
             Some(_) | None => Ok(()),
         }
     }

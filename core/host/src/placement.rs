@@ -1,6 +1,7 @@
 //! Chooses the nodes of a stream, and checks an operator's choice.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::{DEFAULT, parse_name};
@@ -22,7 +23,7 @@ pub struct NodeChoice {
     pub copies: Option<usize>,
 }
 
-fn invalid(text: impl Into<String>) -> Refusal {
+fn invalid(text: impl Display) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, text)
 }
 
@@ -269,6 +270,6 @@ impl View {
         let text = format!("No member has cluster.id = {node}. See `kingbus members`.");
         self.nodes()
             .remove(&node)
-            .ok_or(Refusal::new(ErrorCode::NotFound, text))
+            .ok_or_else(|| Refusal::new(ErrorCode::NotFound, text))
     }
 }

@@ -1,6 +1,7 @@
 //! Validates the names of new accounts. An account is a user name without a host, and so is valid
 //! from every host, like `'name'@'%'` in MySQL.
 
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::text::{is_unprintable, printable};
 
 /// MySQL's maximum user name length.
@@ -10,24 +11,26 @@ const CHARACTERS_MAX: usize = 32;
 const HOST_CHARACTERS_MAX: usize = 255;
 
 /// Checks a user name. The error is a message for the user.
-pub fn check(name: &str) -> Result<(), String> {
+pub fn check(name: &str) -> Result<(), InvalidValue> {
     if name.is_empty() || name.chars().count() > CHARACTERS_MAX {
-        return Err(format!(
+        return Err(InvalidValue::new(format!(
             "A user name must have 1 to {CHARACTERS_MAX} characters."
-        ));
+        )));
     }
     match name.contains(is_unprintable) {
-        true => Err("A user name must not contain line breaks or control characters.".to_owned()),
+        true => Err(InvalidValue::new(
+            "A user name must not contain line breaks or control characters.",
+        )),
         false => Ok(()),
     }
 }
 
 /// Returns the user name of `name`, `name@%` or `'name'@'%'`. Fails for any other host.
-pub fn without_host(account: &str) -> Result<&str, String> {
+pub fn without_host(account: &str) -> Result<&str, InvalidValue> {
     match account.rsplit_once('@') {
         None => Ok(account),
         Some((name, host)) if unquoted(host) == "%" => Ok(unquoted(name)),
-        Some((_, host)) => Err(host_refusal(unquoted(host))),
+        Some((_, host)) => Err(InvalidValue::new(host_refusal(unquoted(host)))),
     }
 }
 
@@ -60,7 +63,7 @@ mod tests {
         }
         for account in ["a@10.%", "'a'@'10.%'"] {
             let refusal = without_host(account).expect_err("refused");
-            assert!(refusal.contains("('10.%')"), "{refusal}");
+            assert!(refusal.to_string().contains("('10.%')"), "{refusal}");
         }
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use kingbus_base::invalid::InvalidValue;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::crypt::{self, SALT_LEN};
@@ -125,13 +126,13 @@ impl PasswordHash {
     }
 
     /// Validates and wraps a hash copied from another server.
-    pub fn copied(plugin: Plugin, text: String) -> Result<PasswordHash, String> {
+    pub fn copied(plugin: Plugin, text: String) -> Result<PasswordHash, InvalidValue> {
         match plugin {
             Plugin::CachingSha2 => crypt::check(&text)?,
             Plugin::Native if Verifier::of_native_text(&text).is_none() => {
                 let text = "is not a mysql_native_password hash, which is `*` followed by 40 hexadecimal \
                             digits";
-                return Err(text.to_owned());
+                return Err(InvalidValue::new(text));
             }
             Plugin::Native => {}
         }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::sealed::Sealed;
 use serde::{Deserialize, Serialize};
 
@@ -38,15 +39,16 @@ impl fmt::Display for SslMode {
 }
 
 impl FromStr for SslMode {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<SslMode, String> {
+    fn from_str(text: &str) -> Result<SslMode, InvalidValue> {
         let name = text.trim().to_ascii_lowercase().replace('-', "_");
         let found = MODES.iter().find(|(_, known)| *known == name);
         found.map(|(mode, _)| *mode).ok_or_else(|| {
-            format!(
-                "unknown mode `{text}`; expected disabled, preferred, required, verify_ca or verify_identity"
-            )
+            InvalidValue::new(format!(
+                "unknown mode `{text}`; expected disabled, preferred, required, verify_ca \
+                 or verify_identity"
+            ))
         })
     }
 }
@@ -96,7 +98,9 @@ impl Encryption {
         key: Option<Sealed>,
     ) -> Result<Encryption, (&'static str, String)> {
         let mode = match (mode, &ca) {
-            (Some(text), _) => text.parse().map_err(|text| ("ssl_mode", text))?,
+            (Some(text), _) => text
+                .parse()
+                .map_err(|error: InvalidValue| ("ssl_mode", error.to_string()))?,
             (None, Some(_)) => SslMode::VerifyCa,
             (None, None) => SslMode::default(),
         };

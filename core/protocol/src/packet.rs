@@ -56,27 +56,18 @@ pub struct Payload {
 }
 
 /// An invalid or unacceptable packet stream. The error is fatal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PacketError {
     /// A payload exceeds the limit.
+    #[error("a packet is longer than {limit} bytes")]
     TooLong {
         /// The limit in bytes.
         limit: usize,
     },
     /// The packets of one payload are not numbered consecutively.
+    #[error("the packets of one payload are out of order")]
     Sequence,
 }
-
-impl std::fmt::Display for PacketError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            PacketError::TooLong { limit } => write!(f, "a packet is longer than {limit} bytes"),
-            PacketError::Sequence => f.write_str("the packets of one payload are out of order"),
-        }
-    }
-}
-
-impl std::error::Error for PacketError {}
 
 /// Reassembles packets into payloads of bounded length. Used for everything except the event
 /// stream.

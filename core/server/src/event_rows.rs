@@ -1,5 +1,6 @@
 //! Builds the rows of SHOW BINLOG EVENTS from the events of a dump.
 
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::event::listing::{FIRST_BYTES, Listing, ListingRow};
 use kingbus_binlog::event::{Checksum, HEADER_LEN, Header, Rotate, event_len, flags, kind};
@@ -88,12 +89,12 @@ impl EventRows {
     }
 
     /// Returns the rows, or an error if they exceed the size limit.
-    pub fn rows(self) -> Result<Vec<EventRow>, String> {
+    pub fn rows(self) -> Result<Vec<EventRow>, InvalidValue> {
         match self.too_many {
-            true => Err(format!(
+            true => Err(InvalidValue::new(format!(
                 "The result is larger than {} MiB. Use LIMIT and FROM to page through the events",
                 ROWS_BYTES_MAX >> 20
-            )),
+            ))),
             false => Ok(self.rows),
         }
     }

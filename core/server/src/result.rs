@@ -1,5 +1,7 @@
 //! Encodes responses to commands: OK, error, EOF and result sets.
 
+use std::fmt::Display;
+
 use kingbus_base::reader::put_lenenc;
 use kingbus_protocol::packet::{ERROR_TEXT_BYTES_MAX, write_packet};
 
@@ -42,12 +44,12 @@ pub(super) struct SqlError {
 }
 
 impl SqlError {
-    pub(super) fn new(code: u16, state: &'static str, text: impl Into<String>) -> SqlError {
+    pub(super) fn new(code: u16, state: &'static str, text: impl Display) -> SqlError {
         assert!(state.len() == 5, "an SQL state has five characters");
         SqlError {
             code,
             state,
-            text: text.into(),
+            text: text.to_string(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use kingbus_api::input::{named, size};
 use kingbus_api::sink_settings::SinkSettings;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_cdc::StreamOptions;
 use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX};
 use kingbus_rows::{Decimals, Format};
@@ -64,12 +65,12 @@ pub struct Topics {
 
 impl Config {
     /// The error starts with the name of the setting.
-    pub fn new(name: &str, settings: SinkSettings) -> Result<Config, String> {
+    pub fn new(name: &str, settings: SinkSettings) -> Result<Config, InvalidValue> {
         let is_kafka = settings.kafka.is_some();
         if is_kafka == settings.url.is_some() {
-            return Err(
-                "give either kafka or url. To replace one by the other, set it to ''".to_owned(),
-            );
+            return Err(InvalidValue::new(
+                "give either kafka or url. To replace one by the other, set it to ''",
+            ));
         }
         let applies = |key: &str| {
             if is_kafka {
@@ -79,13 +80,19 @@ impl Config {
             }
         };
         if let Some(key) = given(&settings).keys().find(|key| !applies(key)) {
-            return Err(format!(
-                "{key}: does not apply to {}",
-                if is_kafka { "Kafka" } else { "a webhook" }
+            return Err(InvalidValue::of(
+                key,
+                format!(
+                    "does not apply to {}",
+                    if is_kafka { "Kafka" } else { "a webhook" }
+                ),
             ));
         }
         if settings.ssl_cert.is_some() != settings.ssl_key.is_some() {
-            return Err("ssl_cert: give it together with ssl_key".to_owned());
+            return Err(InvalidValue::of(
+                "ssl_cert",
+                "give it together with ssl_key",
+            ));
         }
         let prefix = settings.topic_prefix.as_deref().unwrap_or(name);
         Ok(Config {
@@ -100,7 +107,7 @@ impl Config {
 }
 
 impl Topics {
-    fn new(settings: &SinkSettings, prefix: &str) -> Result<Topics, String> {
+    fn new(settings: &SinkSettings, prefix: &str) -> Result<Topics, InvalidValue> {
         let template = settings
             .topic
             .as_deref()
@@ -127,9 +134,12 @@ impl Topics {
                 || topic.trim_matches('.').is_empty()
                 || topic.len() > TOPIC_BYTES_MAX
             {
-                return Err(format!(
-                    "{key}: {topic:?} is not a topic name. Use letters, digits, dots, dashes and \
+                return Err(InvalidValue::of(
+                    key,
+                    format!(
+                        "{topic:?} is not a topic name. Use letters, digits, dots, dashes and \
                      underscores, and in `topic` also {{prefix}}, {{database}} and {{table}}"
+                    ),
                 ));
             }
         }
@@ -148,30 +158,31 @@ impl Topics {
     }
 }
 
-pub fn check_name(name: &str) -> Result<(), String> {
+pub fn check_name(name: &str) -> Result<(), InvalidValue> {
     match name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(is_legal)
         && name.len() <= CONSUMER_NAME_BYTES_MAX
         && name != ARCHIVE
     {
         true => Ok(()),
-        false => Err(format!(
+        false => Err(InvalidValue::new(format!(
             "invalid sink name {name:?}: use up to {CONSUMER_NAME_BYTES_MAX} letters, digits, dots, dashes \
              and underscores, starting with a letter or digit. The name '{ARCHIVE}' is reserved"
-        )),
+        ))),
     }
 }
 
 /// Applies changed settings to the stored ones.
-pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettings, String> {
+pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettings, InvalidValue> {
     if stored.password.is_some()
         && changed.password.is_none()
         && changed.kafka.is_some()
         && changed.kafka != stored.kafka
     {
-        return Err(
-            "password: missing. A stored password is never sent to other brokers".to_owned(),
-        );
+        return Err(InvalidValue::of(
+            "password",
+            "missing. A stored password is never sent to other brokers",
+        ));
     }
     let mut all = given(stored);
     all.extend(given(changed));
@@ -191,7 +202,7 @@ fn is_legal(c: char) -> bool {
     c.is_ascii_alphanumeric() || "._-".contains(c)
 }
 
-fn stream_options(settings: &SinkSettings, prefix: &str) -> Result<StreamOptions, String> {
+fn stream_options(settings: &SinkSettings, prefix: &str) -> Result<StreamOptions, InvalidValue> {
     let is_kafka = settings.kafka.is_some();
     let tables = settings
         .tables
@@ -199,17 +210,22 @@ fn stream_options(settings: &SinkSettings, prefix: &str) -> Result<StreamOptions
         .unwrap_or_default()
         .parse::<Selection>();
     let filter = tables
-        .map_err(|error| format!("tables: {error}"))?
+        .map_err(|error| InvalidValue::of("tables", error))?
         .without_columns(settings.exclude_columns.as_deref().unwrap_or_default());
     let format =
         settings
             .format
             .as_deref()
             .unwrap_or(if is_kafka { "debezium" } else { "kingbus" });
-    let format = format.parse().map_err(|error| format!("format: {error}"))?;
+    let format = format
+        .parse()
+        .map_err(|error| InvalidValue::of("format", error))?;
     let with_schema = settings.schema == Some(true);
     if (with_schema || settings.decimals.is_some()) && format != Format::Debezium {
-        return Err("format: schema and decimals apply only to the debezium format".to_owned());
+        return Err(InvalidValue::of(
+            "format",
+            "schema and decimals apply only to the debezium format",
+        ));
     }
     let modes = [
         ("string", Decimals::String),
@@ -217,7 +233,7 @@ fn stream_options(settings: &SinkSettings, prefix: &str) -> Result<StreamOptions
         ("double", Decimals::Double),
     ];
     Ok(StreamOptions {
-        filter: filter.map_err(|error| format!("exclude_columns: {error}"))?,
+        filter: filter.map_err(|error| InvalidValue::of("exclude_columns", error))?,
         // Accounts and their password hashes are not for a sink.
         privileges: "!mysql.*".parse().expect("a pattern"),
         format,
@@ -228,15 +244,18 @@ fn stream_options(settings: &SinkSettings, prefix: &str) -> Result<StreamOptions
         splits_key_changes: is_kafka,
         server_name: Some(prefix.to_owned()),
         decimals: named(settings.decimals.as_deref().unwrap_or("string"), &modes)
-            .map_err(|error| format!("decimals: {error}"))?,
+            .map_err(|error| InvalidValue::of("decimals", error))?,
         ..StreamOptions::default()
     })
 }
 
-fn producer(name: &str, settings: &SinkSettings) -> Result<Vec<(&'static str, String)>, String> {
+fn producer(
+    name: &str,
+    settings: &SinkSettings,
+) -> Result<Vec<(&'static str, String)>, InvalidValue> {
     let one_of = |key, text: &str, all: &[&'static str]| {
         let pairs: Vec<_> = all.iter().map(|one| (*one, *one)).collect();
-        named(text, &pairs).map_err(|error| format!("{key}: {error}"))
+        named(text, &pairs).map_err(|error| InvalidValue::of(key, error))
     };
     let compression = one_of(
         "compression",
@@ -250,20 +269,26 @@ fn producer(name: &str, settings: &SinkSettings) -> Result<Vec<(&'static str, St
             &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"],
         )?),
         (None, None, None) => None,
-        _ => return Err("sasl_mechanism: give it together with user and password".to_owned()),
+        _ => {
+            return Err(InvalidValue::of(
+                "sasl_mechanism",
+                "give it together with user and password",
+            ));
+        }
     };
     let record_bytes = size::parse(settings.max_record_size.as_deref().unwrap_or("1MiB"))
-        .map_err(|error| format!("max_record_size: {error}"))?;
+        .map_err(|error| InvalidValue::of("max_record_size", error))?;
     if !RECORD_BYTES.contains(&record_bytes) {
-        return Err("max_record_size: must be 1KiB to 96MiB".to_owned());
+        return Err(InvalidValue::of("max_record_size", "must be 1KiB to 96MiB"));
     }
     for (key, count) in [
         ("partitions", settings.partitions),
         ("replication_factor", settings.replication_factor),
     ] {
         if count.is_some_and(|count| count == 0 || settings.create_topics.is_none()) {
-            return Err(format!(
-                "{key}: must be at least 1, and needs create_topics"
+            return Err(InvalidValue::of(
+                key,
+                "must be at least 1, and needs create_topics",
             ));
         }
     }

@@ -9,11 +9,14 @@ pub mod zone;
 
 use std::fmt;
 
+use kingbus_base::invalid::InvalidValue;
+
 /// Values are truncated to this length in errors.
 const QUOTED_CHARS_MAX: usize = 80;
 
 /// Why a value was refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub enum InputError {
     /// The value has two plausible readings. The message gives both.
     Ambiguous(String),
@@ -30,21 +33,6 @@ impl InputError {
 
     fn invalid(value: &str, problem: impl fmt::Display) -> InputError {
         InputError::Invalid(format!("`{value:.QUOTED_CHARS_MAX$}` {problem}"))
-    }
-}
-
-impl fmt::Display for InputError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (InputError::Ambiguous(text) | InputError::Invalid(text)) = self;
-        f.write_str(text)
-    }
-}
-
-impl std::error::Error for InputError {}
-
-impl From<InputError> for String {
-    fn from(error: InputError) -> String {
-        error.to_string()
     }
 }
 
@@ -95,16 +83,22 @@ impl<'a> Quantity<'a> {
 }
 
 /// Looks up one of several keywords, in any case.
-pub fn named<T: Copy>(text: &str, all: &[(&str, T)]) -> Result<T, String> {
+pub fn named<T: Copy>(text: &str, all: &[(&str, T)]) -> Result<T, InvalidValue> {
     let wanted = text.trim().replace('_', "-");
     let found = all
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case(&wanted));
     found.map(|(_, value)| *value).ok_or_else(|| {
         let names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
-        format!(
+        InvalidValue::new(format!(
             "unknown value {text:?}; expected one of {}",
             names.join(", ")
-        )
+        ))
     })
+}
+
+impl From<InputError> for InvalidValue {
+    fn from(error: InputError) -> InvalidValue {
+        InvalidValue::new(error)
+    }
 }

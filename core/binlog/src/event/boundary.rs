@@ -13,8 +13,6 @@
 //!
 //! MariaDB has no BEGIN or XA START. Its GTID event says whether one statement or several follow.
 
-use std::fmt;
-
 use super::{Checksum, EventError, GtidEvent, Header, Query, kind, mariadb};
 use crate::gtid::Gtid;
 
@@ -36,50 +34,31 @@ pub enum Step {
 }
 
 /// An event that is invalid at its position in the stream.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BoundaryError {
     /// A transaction without a GTID: ANONYMOUS_GTID.
+    #[error(
+        "the source sent an anonymous transaction, written before gtid_mode=ON. Start after those \
+         binlog files, or delete them on the source with PURGE BINARY LOGS"
+    )]
     Anonymous,
     /// An event of this kind outside a transaction: the source writes no GTID events.
+    #[error(
+        "the source sent an event of type {0} outside a GTID transaction, probably written before \
+         gtid_mode=ON. Start after those binlog files, or delete them on the source with PURGE BINARY \
+         LOGS"
+    )]
     Outside(u8),
     /// An event of this kind before the end of the open transaction.
+    #[error("the source sent an unexpected event of type {1} inside transaction {0}")]
     Open(Gtid, u8),
     /// An event that cannot be parsed.
+    #[error("malformed event of type {0}: {1}")]
     Malformed(u8, EventError),
     /// A file that MariaDB has encrypted.
+    #[error("encrypt_binlog is not supported. Start after such files")]
     Encrypted,
 }
-
-impl fmt::Display for BoundaryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BoundaryError::Anonymous => {
-                f.write_str(
-                    "the source sent an anonymous transaction, written before gtid_mode=ON. Start after \
-                     those binlog files, or delete them on the source with PURGE BINARY LOGS",
-                )
-            }
-            BoundaryError::Outside(kind) => write!(
-                f,
-                "the source sent an event of type {kind} outside a GTID transaction, probably written \
-                 before gtid_mode=ON. Start after those binlog files, or delete them on the source with \
-                 PURGE BINARY LOGS"
-            ),
-            BoundaryError::Open(gtid, kind) => write!(
-                f,
-                "the source sent an unexpected event of type {kind} inside transaction {gtid}"
-            ),
-            BoundaryError::Encrypted => {
-                f.write_str("encrypt_binlog is not supported. Start after such files")
-            }
-BoundaryError::Malformed(kind, e) => {
-                write!(f, "malformed event of type {kind}: {e}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for BoundaryError {}
 
 /// The parser state between two events of a stream. An error leaves it unchanged.
 #[derive(Clone, Debug, Default)]

@@ -20,8 +20,6 @@ mod query;
 mod rotate;
 mod scn_event;
 
-use std::fmt;
-
 use crate::gtid::GtidError;
 pub use collation::{charset, collation};
 pub use file_extractor::FileExtractor;
@@ -62,38 +60,27 @@ impl Checksum {
 }
 
 /// An error from parsing an event.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventError {
     /// The event ends before its fields do, or its length does not match the header.
+    #[error("the event is truncated")]
     Truncated,
     /// The event is not of the expected kind.
+    #[error("unexpected event of type {0}")]
     Kind(u8),
     /// The binlog is of a version other than 4.
+    #[error("binlog version {0} is not supported; expected 4")]
     BinlogVersion(u16),
     /// The checksum algorithm is not known.
+    #[error("unknown checksum algorithm {0}")]
     ChecksumAlgorithm(u8),
     /// A field has a value that no source writes.
+    #[error("invalid value in event field {0}")]
     Field(&'static str),
     /// The GTID set in it is malformed.
+    #[error("{0}")]
     Gtid(GtidError),
 }
-
-impl fmt::Display for EventError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            EventError::Truncated => f.write_str("the event is truncated"),
-            EventError::Kind(n) => write!(f, "unexpected event of type {n}"),
-            EventError::BinlogVersion(n) => {
-                write!(f, "binlog version {n} is not supported; expected 4")
-            }
-            EventError::ChecksumAlgorithm(n) => write!(f, "unknown checksum algorithm {n}"),
-            EventError::Field(name) => write!(f, "invalid value in event field {name}"),
-            EventError::Gtid(e) => e.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for EventError {}
 
 impl From<GtidError> for EventError {
     fn from(e: GtidError) -> Self {

@@ -8,8 +8,6 @@ mod set;
 mod text;
 mod tsid;
 
-use std::fmt;
-
 pub use set::GtidSet;
 pub use tsid::{Tag, Tsid, Uuid};
 
@@ -27,41 +25,28 @@ pub struct Gtid {
 }
 
 /// An error from parsing a GTID or a GTID set.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GtidError {
     /// Malformed text.
+    #[error("malformed GTID text: expected {expected} at byte {at}")]
     Text {
         /// Byte offset of the error.
         at: usize,
         expected: &'static str,
     },
     /// The binary encoding is too short.
+    #[error("malformed GTID set encoding: too short")]
     Truncated,
     /// The binary encoding has trailing bytes.
+    #[error("malformed GTID set encoding: too long")]
     Trailing,
     /// The binary encoding has an unknown format.
+    #[error("malformed GTID set encoding: unknown format {0}")]
     Format(u8),
     /// The binary encoding has an invalid tag.
+    #[error("malformed GTID set encoding: bad tag")]
     Tag,
     /// The binary form has an interval that is empty, out of order or out of bounds.
+    #[error("malformed GTID set encoding: bad interval")]
     Interval,
 }
-
-impl fmt::Display for GtidError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            GtidError::Text { at, expected } => {
-                write!(f, "malformed GTID text: expected {expected} at byte {at}")
-            }
-            GtidError::Truncated => f.write_str("malformed GTID set encoding: too short"),
-            GtidError::Trailing => f.write_str("malformed GTID set encoding: too long"),
-            GtidError::Format(n) => {
-                write!(f, "malformed GTID set encoding: unknown format {n}")
-            }
-            GtidError::Tag => f.write_str("malformed GTID set encoding: bad tag"),
-            GtidError::Interval => f.write_str("malformed GTID set encoding: bad interval"),
-        }
-    }
-}
-
-impl std::error::Error for GtidError {}

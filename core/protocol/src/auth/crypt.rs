@@ -4,6 +4,7 @@
 //! The digest is SHA-crypt (Ulrich Drepper, "Unix crypt using SHA-256 and SHA-512") with a longer
 //! salt. The hexadecimal number gives the rounds in thousands.
 
+use kingbus_base::invalid::InvalidValue;
 use sha2::{Digest, Sha256};
 
 /// Salt length in characters.
@@ -18,12 +19,12 @@ const DIGEST_CHARACTERS: usize = 43;
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// Checks that a password is short enough to be hashed.
-pub fn check_length(password: &[u8]) -> Result<(), String> {
+pub fn check_length(password: &[u8]) -> Result<(), InvalidValue> {
     match password.len() {
         ..=PASSWORD_BYTES_MAX => Ok(()),
-        len => Err(format!(
+        len => Err(InvalidValue::new(format!(
             "The password has {len} bytes. Use at most {PASSWORD_BYTES_MAX}."
-        )),
+        ))),
     }
 }
 
@@ -35,19 +36,18 @@ pub fn make(password: &[u8], salt: [u8; SALT_LEN]) -> String {
 }
 
 /// Checks that a hash is one that [`is`] can verify.
-pub fn check(kept: &str) -> Result<(), String> {
+pub fn check(kept: &str) -> Result<(), InvalidValue> {
     let Some((rounds, _)) = parts(kept) else {
-        return Err(
+        return Err(InvalidValue::new(
             "is not a caching_sha2_password hash, which is $A$005$ followed by 63 characters. Copy it from \
-             SHOW CREATE USER"
-                .to_owned(),
-        );
+             SHOW CREATE USER",
+        ));
     };
     match (1..=ROUNDS_MAX).contains(&rounds) {
         true => Ok(()),
-        false => Err(format!(
+        false => Err(InvalidValue::new(format!(
             "uses {rounds},000 rounds; the maximum is {ROUNDS_MAX},000"
-        )),
+        ))),
     }
 }
 
@@ -179,7 +179,12 @@ mod tests {
     fn other_texts_are_refused() {
         let kept = make(b"x", [0; SALT_LEN]);
         let slow = kept.replace("$005$", "$FFF$");
-        assert!(check(&slow).expect_err("refused").contains("4095,000"));
+        assert!(
+            check(&slow)
+                .expect_err("refused")
+                .to_string()
+                .contains("4095,000")
+        );
         for text in [
             "",
             "$A$005$",

@@ -79,24 +79,15 @@ impl std::fmt::Debug for Password {
 }
 
 /// An error in the RSA password exchange.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
     /// The server sent an unusable RSA public key.
+    #[error("cannot parse the server's RSA public key")]
     PublicKey,
     /// The password does not fit into one RSA block of the server's key.
+    #[error("the password is too long for the server's RSA key")]
     PasswordTooLong,
 }
-
-impl std::fmt::Display for AuthError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            AuthError::PublicKey => "cannot parse the server's RSA public key",
-            AuthError::PasswordTooLong => "the password is too long for the server's RSA key",
-        })
-    }
-}
-
-impl std::error::Error for AuthError {}
 
 /// Client: computes the response to a challenge; empty for an empty password.
 pub fn scramble(plugin: Plugin, nonce: &Nonce, password: &Password) -> Vec<u8> {

@@ -8,6 +8,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use kingbus_base::invalid::InvalidValue;
 use serde::{Deserialize, Serialize};
 
 mod packet;
@@ -73,18 +74,22 @@ impl Algorithms {
 
 impl FromStr for Algorithms {
     /// A message with the problem and the allowed values.
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Algorithms, String> {
+    fn from_str(text: &str) -> Result<Algorithms, InvalidValue> {
         let allowed = "expected a comma-separated list of zlib, zstd and uncompressed";
         let mut all = Vec::new();
         for name in text.split(',').map(str::trim) {
             let named = |algorithm: &Algorithm| algorithm.name().eq_ignore_ascii_case(name);
             let Some(algorithm) = Algorithm::ALL.into_iter().find(named) else {
-                return Err(format!("unknown compression algorithm `{name}`; {allowed}"));
+                return Err(InvalidValue::new(format!(
+                    "unknown compression algorithm `{name}`; {allowed}"
+                )));
             };
             if all.contains(&algorithm) {
-                return Err(format!("`{name}` is listed twice; {allowed}"));
+                return Err(InvalidValue::new(format!(
+                    "`{name}` is listed twice; {allowed}"
+                )));
             }
             all.push(algorithm);
         }
@@ -118,7 +123,8 @@ impl CompressionSettings {
         let mut wanted = CompressionSettings::default();
         if let Some(text) = algorithms {
             let algorithms = text.parse();
-            wanted.algorithms = algorithms.map_err(|text| ("compression_algorithms", text))?;
+            wanted.algorithms = algorithms
+                .map_err(|error: InvalidValue| ("compression_algorithms", error.to_string()))?;
         }
         if let Some(level) = zstd_level {
             wanted.zstd_level = level;
@@ -178,7 +184,7 @@ mod tests {
         ] {
             let error = text.parse::<Algorithms>().unwrap_err();
             for part in [what, "zlib, zstd and uncompressed"] {
-                assert!(error.contains(part), "{error}");
+                assert!(error.to_string().contains(part), "{error}");
             }
         }
     }

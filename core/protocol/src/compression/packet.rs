@@ -3,7 +3,6 @@
 //! slice of the packet stream.
 
 use std::cell::RefCell;
-use std::fmt;
 
 use bytes::{Buf, BytesMut};
 use libdeflater::{CompressionLvl, Compressor, Decompressor};
@@ -136,29 +135,18 @@ fn pack_one(method: Method, seq: &mut u8, block: &[u8], room: &mut [u8], out: &m
 }
 
 /// An invalid or unacceptable compressed stream. The error is fatal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecompressError {
     /// The compressed or the declared uncompressed length exceeds the limit.
+    #[error("a compressed packet is longer than {limit} bytes")]
     TooLong {
         /// The limit in bytes.
         limit: usize,
     },
     /// The content does not decompress to the declared length.
+    #[error("malformed compressed packet")]
     Malformed,
 }
-
-impl fmt::Display for DecompressError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DecompressError::TooLong { limit } => {
-                write!(f, "a compressed packet is longer than {limit} bytes")
-            }
-            DecompressError::Malformed => f.write_str("malformed compressed packet"),
-        }
-    }
-}
-
-impl std::error::Error for DecompressError {}
 
 /// Consumes one compressed packet from `input` and appends its content to `plain`; None if it is
 /// incomplete. Allocates nothing if either length exceeds `limit`.
