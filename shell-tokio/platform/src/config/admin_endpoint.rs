@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
+use kingbus_base::invalid::InvalidValue;
 use serde::Deserialize;
 
 use super::sections::AdminSection;
@@ -15,7 +16,7 @@ use crate::secret::Secret;
 pub struct AdminEndpoint {
     pub address: SocketAddr,
     /// The token, if there is one, or the reason why it cannot be read.
-    pub token: Result<Option<Secret>, String>,
+    pub token: Result<Option<Secret>, InvalidValue>,
     /// Whether unencrypted requests are rejected.
     pub requires_tls: bool,
 }
@@ -28,14 +29,15 @@ struct File {
 
 impl AdminEndpoint {
     /// Parses only the `[admin]` section of a configuration.
-    pub fn parse(text: &str) -> Result<AdminEndpoint, String> {
+    pub fn parse(text: &str) -> Result<AdminEndpoint, InvalidValue> {
         let read = toml::from_str(text);
-        let File { admin } =
-            read.map_err(|error: toml::de::Error| without_value(error.message()))?;
+        let File { admin } = read
+            .map_err(|error: toml::de::Error| InvalidValue::new(without_value(error.message())))?;
         let listen = admin.listen.as_deref().unwrap_or(ADMIN_DEFAULT);
         let found = listen.to_socket_addrs().ok();
         let found = found.and_then(|mut found| found.next());
-        let mut address = found.ok_or("admin.listen does not resolve to an address")?;
+        let mut address = found
+            .ok_or_else(|| InvalidValue::new("admin.listen does not resolve to an address"))?;
         match address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
             IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
@@ -47,7 +49,9 @@ impl AdminEndpoint {
             (None, Some(file)) => {
                 user_input::path(&file, std::env::var("HOME").ok()).and_then(|file| {
                     let text = user_input::read(&file);
-                    let wrong = |error| format!("admin.token_file {}: {error}", file.display());
+                    let wrong = |error| {
+                        InvalidValue::new(format!("admin.token_file {}: {error}", file.display()))
+                    };
                     text.map(Some).map_err(wrong)
                 })
             }
@@ -76,6 +80,11 @@ mod tests {
         assert_eq!(found.address.to_string(), ADMIN_DEFAULT);
         assert_eq!(found.token, Ok(None));
         let found = read("[admin]\ntoken_file = \"/none\"\nrequire_tls = true");
-        assert!(found.requires_tls && found.token.is_err_and(|text| text.contains("/none")));
+        assert!(
+            found.requires_tls
+                && found
+                    .token
+                    .is_err_and(|error| error.to_string().contains("/none"))
+        );
     }
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kingbus_api::input::{duration, is_unlimited};
+use kingbus_base::invalid::InvalidValue;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
@@ -50,25 +51,29 @@ struct File {
 
 /// Validates the section. The error holds the key and the problem.
 pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, String)> {
-    archive_url::parse(&section.url).map_err(|text| ("archive.url", text))?;
+    archive_url::parse(&section.url).map_err(|error| ("archive.url", error.to_string()))?;
     let keys = section
         .key_file
         .as_deref()
         .map(Archive::keys_in)
         .transpose();
     let keep = section.keep_for.filter(|text| !is_unlimited(text));
-    let keep = keep.map(|text| match duration::parse_limit(&text)? {
-        seconds if seconds >= KEEP_S_MIN => Ok(seconds),
-        _ => Err(
-            "must be at least one day, such as \"365d\"; omit it to keep files forever".to_owned(),
-        ),
-    });
-    let interval = section
-        .upload_interval
-        .map(|text| match duration::parse_seconds(&text)? {
+    let keep =
+        keep.map(
+            |text| match duration::parse_limit(&text).map_err(|error| error.to_string())? {
+                seconds if seconds >= KEEP_S_MIN => Ok(seconds),
+                _ => Err(
+                    "must be at least one day, such as \"365d\"; omit it to keep files forever"
+                        .to_owned(),
+                ),
+            },
+        );
+    let interval = section.upload_interval.map(|text| {
+        match duration::parse_seconds(&text).map_err(|error| error.to_string())? {
             seconds if seconds <= UPLOAD_INTERVAL_S_MAX => Ok(seconds),
             _ => Err("must be at most one day, such as \"5min\"".to_owned()),
-        });
+        }
+    });
     let credentials_file = section.credentials_file.as_deref().map(resolve);
     Ok(Archive {
         upload_interval_s: interval
@@ -76,12 +81,12 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
             .map_err(|text| ("archive.upload_interval", text))?
             .filter(|seconds| *seconds != UPLOAD_INTERVAL_S_DEFAULT),
         ca_pem: (section.ca_file.as_deref().map(certificates_in).transpose())
-            .map_err(|text| ("archive.ca_file", text))?,
+            .map_err(|error| ("archive.ca_file", error.to_string()))?,
         credentials_file: credentials_file
             .transpose()
-            .map_err(|text| ("archive.credentials_file", text))?,
+            .map_err(|error| ("archive.credentials_file", error.to_string()))?,
         keys: keys
-            .map_err(|text| ("archive.key_file", text))?
+            .map_err(|error| ("archive.key_file", error.to_string()))?
             .unwrap_or_default(),
         keep_s: keep
             .transpose()
@@ -94,16 +99,20 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
     })
 }
 
-fn resolve(file: &Path) -> Result<PathBuf, String> {
+fn resolve(file: &Path) -> Result<PathBuf, InvalidValue> {
     user_input::path(file, std::env::var("HOME").ok())
 }
 
-fn certificates_in(file: &Path) -> Result<String, String> {
+fn certificates_in(file: &Path) -> Result<String, InvalidValue> {
     let file = resolve(file)?;
-    let pem = user_input::read(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+    let pem = user_input::read(&file)
+        .map_err(|error| InvalidValue::new(format!("{}: {error}", file.display())))?;
     match CertificateDer::from_pem_slice(pem.as_bytes()) {
         Ok(_) => Ok(pem),
-        Err(_) => Err(format!("{} contains no PEM certificate", file.display())),
+        Err(_) => Err(InvalidValue::new(format!(
+            "{} contains no PEM certificate",
+            file.display()
+        ))),
     }
 }
 
@@ -114,18 +123,18 @@ impl Archive {
     }
 
     /// Parses only the `[archive]` section of a configuration. Returns `None` if it is absent.
-    pub fn parse(text: &str) -> Result<Option<Archive>, String> {
+    pub fn parse(text: &str) -> Result<Option<Archive>, InvalidValue> {
         let file: Result<File, _> = toml::from_str(text);
         let section = file
-            .map_err(|error| without_value(error.message()))?
+            .map_err(|error| InvalidValue::new(without_value(error.message())))?
             .archive;
         let archive = section.map(read).transpose();
-        archive.map_err(|(key, text)| format!("{key}: {text}"))
+        archive.map_err(|(key, text)| InvalidValue::of(key, text))
     }
 
     /// Builds the settings for a URL given on the command line. Everything else comes from the
     /// environment.
-    pub fn at(url: &str) -> Result<Archive, String> {
+    pub fn at(url: &str) -> Result<Archive, InvalidValue> {
         archive_url::parse(url)?;
         Ok(Archive {
             url: url.to_owned(),
@@ -134,7 +143,7 @@ impl Archive {
     }
 
     /// Reads the keys from a file. Errors include the file name.
-    pub fn keys_in(file: &Path) -> Result<Vec<Key>, String> {
+    pub fn keys_in(file: &Path) -> Result<Vec<Key>, InvalidValue> {
         let file = resolve(file)?;
         if user_input::is_world_readable(&file) {
             tracing::warn!(
@@ -144,8 +153,8 @@ impl Archive {
         }
         let text = user_input::read(&file)
             .map(zeroize::Zeroizing::new)
-            .map_err(|error| error.to_string());
+            .map_err(InvalidValue::new);
         let keys = text.and_then(|text| Key::all_in(&text));
-        keys.map_err(|text| format!("{}: {text}", file.display()))
+        keys.map_err(|text| InvalidValue::new(format!("{}: {text}", file.display())))
     }
 }

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 
 use kingbus_api::input::position::{Position, parse_gtids};
 use kingbus_api::retention::Limits;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::catalog::Start;
 use kingbus_node::config::NodeOptions;
@@ -220,7 +221,7 @@ pub struct Cluster {
 }
 
 /// A configuration error, with the file, the key and a suggested fix.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigError {
     /// The configuration file.
     pub file: PathBuf,
@@ -239,8 +240,6 @@ impl std::fmt::Display for ConfigError {
         f.write_str(&self.text)
     }
 }
-
-impl std::error::Error for ConfigError {}
 
 impl Config {
     /// Reads a configuration file. Secrets that it omits may come from the environment.
@@ -275,7 +274,7 @@ impl Config {
 }
 
 /// Parses where an empty store starts: `earliest`, `now` or after a GTID set.
-pub fn parse_start(text: &str) -> Result<Start, String> {
+pub fn parse_start(text: &str) -> Result<Start, InvalidValue> {
     let wrong = "must be `earliest`, `now` or a GTID set";
     match Position::parse(text, &timestamp::clock()) {
         Ok(Position::Earliest) => Ok(Start::Earliest),
@@ -285,11 +284,11 @@ pub fn parse_start(text: &str) -> Result<Start, String> {
         Ok(Position::Gtid(gtid)) => Ok(Start::After(GtidSet::of(gtid))),
         Ok(Position::Scn(_) | Position::Time(_) | Position::File { .. }) | Err(_) => {
             let why = parse_gtids(text).err().map(|error| format!(": {error}"));
-            Err(format!(
+            Err(InvalidValue::new(format!(
                 "`{}` {wrong}{}",
                 text.trim(),
                 why.unwrap_or_default()
-            ))
+            )))
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Parses the settings of a source or candidate, and encrypts their secrets.
 
+use kingbus_base::invalid::InvalidValue;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
 use kingbus_source::settings::{NamedSettings, SettingError};
@@ -73,7 +74,7 @@ fn about_fields(error: &serde_json::Error) -> bool {
 
 impl NewSource {
     /// Applies [`with_defaults`](Self::with_defaults) if the request describes a source from scratch.
-    pub fn with_defaults_if_complete(self) -> Result<NewSource, String> {
+    pub fn with_defaults_if_complete(self) -> Result<NewSource, InvalidValue> {
         match self.host.is_some() && self.user.is_some() && self.password.is_some() {
             true => self.with_defaults(),
             false => Ok(self),
@@ -81,7 +82,7 @@ impl NewSource {
     }
 
     /// Treats the request as a complete description, in which omitted settings have their defaults.
-    pub fn with_defaults(self) -> Result<NewSource, String> {
+    pub fn with_defaults(self) -> Result<NewSource, InvalidValue> {
         for (name, value) in [
             ("host", &self.host),
             ("user", &self.user),
@@ -89,7 +90,7 @@ impl NewSource {
         ] {
             value
                 .as_ref()
-                .ok_or_else(|| format!("missing field `{name}`"))?;
+                .ok_or_else(|| InvalidValue::new(format!("missing field `{name}`")))?;
         }
         Ok(NewSource {
             port: self.port.or(Some(MYSQL_PORT)),
@@ -99,13 +100,17 @@ impl NewSource {
     }
 
     /// Returns the server that the request names, given the stored one.
-    pub fn server(&self, stored: Option<&SourceDefinition>) -> Result<(String, u16), String> {
+    pub fn server(&self, stored: Option<&SourceDefinition>) -> Result<(String, u16), InvalidValue> {
         let host = self.host.as_deref().or(stored.map(|one| &*one.host));
-        let host = host.ok_or("host: missing, and there is no stored value to keep")?;
+        let host = host.ok_or_else(|| {
+            InvalidValue::of("host", "missing, and there is no stored value to keep")
+        })?;
         if host.trim().is_empty() || self.user.as_deref() == Some("") || self.port == Some(0) {
-            return Err("host and user must not be empty, and port must be 1 to 65535".to_owned());
+            return Err(InvalidValue::new(
+                "host and user must not be empty, and port must be 1 to 65535",
+            ));
         }
-        let invalid = |text| format!("host: {text}");
+        let invalid = |text| InvalidValue::of("host", text);
         let (_, in_host) = user_input::host(host).map_err(invalid)?;
         let port = self.port.or(in_host).or(stored.map(|one| one.port));
         user_input::server(host, port.unwrap_or(MYSQL_PORT)).map_err(invalid)
@@ -116,7 +121,7 @@ impl NewSource {
         self,
         stored: Option<&SourceDefinition>,
         keys: &Keys,
-    ) -> Result<NamedSettings, String> {
+    ) -> Result<NamedSettings, InvalidValue> {
         let (host, port) = self.server(stored)?;
         let seal = |text| keys.seal(&Secret::new(text));
         let start = self.start.as_deref().map(parse_start).transpose();
@@ -126,11 +131,11 @@ impl NewSource {
             resets: self.resets,
             user: self.user,
             password: self.password.map(seal),
-            start: start.map_err(|text| format!("start: {text}"))?,
+            start: start.map_err(|text| InvalidValue::of("start", text))?,
             semi_sync: self.semi_sync,
             compression_algorithms: self.compression_algorithms,
             zstd_compression_level: self.zstd_compression_level,
-            ssl_mode: ssl_mode.map_err(|text| format!("ssl_mode: {text}"))?,
+            ssl_mode: ssl_mode.map_err(|text| InvalidValue::of("ssl_mode", text))?,
             ssl_ca: self.ssl_ca,
             ssl_cert: self.ssl_cert,
             ssl_key: self.ssl_key.map(seal),
@@ -144,7 +149,7 @@ impl NewSource {
         self,
         stored: Option<&SourceDefinition>,
         keys: &Keys,
-    ) -> Result<SourceDefinition, String> {
+    ) -> Result<SourceDefinition, InvalidValue> {
         let definition = self.named(stored, keys)?.merge(stored).map_err(describe)?;
         tls::check_source(&definition.encryption, keys).map_err(describe)?;
         Ok(definition)
@@ -152,8 +157,8 @@ impl NewSource {
 }
 
 /// Formats the error for the user.
-pub fn describe((setting, text): SettingError) -> String {
-    format!("{setting}: {text}")
+pub fn describe((setting, text): SettingError) -> InvalidValue {
+    InvalidValue::of(setting, text)
 }
 
 #[cfg(test)]
@@ -164,8 +169,9 @@ mod tests {
         Keys::new(&Secret::new("0123456789abcdef"))
     }
 
-    fn read(body: &str) -> Result<SourceDefinition, String> {
-        let new: NewSource = serde_json::from_str(body).map_err(|error| without_values(&error))?;
+    fn read(body: &str) -> Result<SourceDefinition, InvalidValue> {
+        let new: NewSource = serde_json::from_str(body)
+            .map_err(|error| InvalidValue::new(without_values(&error)))?;
         new.with_defaults()?.apply(None, &keys())
     }
 
@@ -210,7 +216,7 @@ mod tests {
         ] {
             let error = read(body).expect_err("refused");
             assert!(
-                error.contains(part) && !error.contains("hunter2"),
+                error.to_string().contains(part) && !error.to_string().contains("hunter2"),
                 "{error}"
             );
         }

@@ -6,6 +6,8 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use kingbus_base::invalid::InvalidValue;
+
 use super::{Config, user_input};
 use crate::os;
 use crate::secret::Secret;
@@ -13,17 +15,17 @@ use crate::secret::Secret;
 impl Config {
     /// Loads the token from `admin.token_file`, creating the file if it is missing. The error is a
     /// message for the operator.
-    pub fn with_token(mut self) -> Result<Config, String> {
+    pub fn with_token(mut self) -> Result<Config, InvalidValue> {
         let Some(file) = self.admin.token_file_missing.take() else {
             return Ok(self);
         };
         let token = generate(&file).and_then(|()| user_input::read(&file));
         let token = token.map_err(|error| {
             let file = file.display();
-            format!(
-                "admin.token_file = {file}: cannot create the file: {error}. Choose a directory that this \
-                 user can write to"
-            )
+            InvalidValue::new(format!(
+                "admin.token_file = {file}: cannot create the file: {error}. Choose a \
+                 directory that this user can write to"
+            ))
         })?;
         tracing::info!("admin.token_file: created {}", file.display());
         self.admin.token = Some(Secret::new(user_input::secret(&token)));
@@ -98,6 +100,9 @@ mod tests {
     fn token_that_cannot_be_made_is_an_error() {
         let wrong = config(Path::new("/proc/none/admin.token")).with_token();
         let error = wrong.expect_err("no such directory");
-        assert!(error.contains("admin.token_file = /proc/none"), "{error}");
+        assert!(
+            error.to_string().contains("admin.token_file = /proc/none"),
+            "{error}"
+        );
     }
 }

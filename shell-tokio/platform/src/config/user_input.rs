@@ -4,6 +4,8 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
+use kingbus_base::invalid::InvalidValue;
+
 const MYSQL_PORT: u16 = 3306;
 
 /// The characters that web pages and word processors substitute for quotes and spaces.
@@ -87,7 +89,7 @@ pub fn secret(text: &str) -> &str {
 
 /// Expands a leading `~` to the home directory, as a shell does. If the literal path exists, as
 /// earlier versions created it, it is used unchanged.
-pub fn path(path: &Path, home: Option<String>) -> Result<PathBuf, String> {
+pub fn path(path: &Path, home: Option<String>) -> Result<PathBuf, InvalidValue> {
     let Some(Component::Normal(first)) = path.components().next() else {
         return Ok(path.to_owned());
     };
@@ -99,34 +101,34 @@ pub fn path(path: &Path, home: Option<String>) -> Result<PathBuf, String> {
             let rest = path.strip_prefix(first).unwrap_or(path);
             Ok(Path::new(&home).join(rest))
         }
-        (Some(""), None) => Err(format!(
+        (Some(""), None) => Err(InvalidValue::new(format!(
             "`{}`: cannot expand ~ because HOME is not set. Use an absolute path",
             path.display()
-        )),
-        (Some(_), _) => Err(format!(
+        ))),
+        (Some(_), _) => Err(InvalidValue::new(format!(
             "`{0}`: ~USER is not expanded. Use an absolute path, or ./{0} for a name that starts with ~",
             path.display()
-        )),
+        ))),
     }
 }
 
 /// Parses the host and port of a MySQL server: `db1`, `db1:3307`, `mysql://db1`, `::1`,
 /// `[::1]:3307`. A port in `text` overrides the default port.
-pub fn server(text: &str, port: u16) -> Result<(String, u16), String> {
+pub fn server(text: &str, port: u16) -> Result<(String, u16), InvalidValue> {
     match host(text)? {
         (host, None) => Ok((host, port)),
         (host, Some(named)) if port == named || port == MYSQL_PORT => Ok((host, named)),
         (_, Some(named)) => {
             let text = text.trim();
-            Err(format!(
+            Err(InvalidValue::new(format!(
                 "`{text}` includes port {named}, which conflicts with port = {port}"
-            ))
+            )))
         }
     }
 }
 
 /// Splits `text` into the host, with IPv6 addresses in brackets, and an optional port.
-pub fn host(text: &str) -> Result<(String, Option<u16>), String> {
+pub fn host(text: &str) -> Result<(String, Option<u16>), InvalidValue> {
     let text = text.trim();
     let text = text.strip_prefix("mysql://").unwrap_or(text);
     let text = text.strip_suffix('/').unwrap_or(text);
@@ -138,24 +140,27 @@ pub fn host(text: &str) -> Result<(String, Option<u16>), String> {
         Some(_) | None => (text, None),
     };
     if host.is_empty() || host.contains(['/', '@']) || host.contains(char::is_whitespace) {
-        return Err(format!(
+        return Err(InvalidValue::new(format!(
             "`{text}` is not a valid host name or address, such as db1.example.com"
-        ));
+        )));
     }
     let port = named.map(|named| match named.parse::<u16>() {
         Ok(port) if port != 0 => Ok(port),
-        Ok(_) | Err(_) => Err(format!(
+        Ok(_) | Err(_) => Err(InvalidValue::new(format!(
             "`{named}` in `{text}` is not a valid port (1 to 65535)"
-        )),
+        ))),
     });
     Ok((host.to_owned(), port.transpose()?))
 }
 
 /// Parses name server addresses.
-pub fn name_servers(texts: &[String]) -> Result<Vec<std::net::SocketAddr>, String> {
+pub fn name_servers(texts: &[String]) -> Result<Vec<std::net::SocketAddr>, InvalidValue> {
     let read = |text: &String| {
-        let wrong =
-            || format!("`{text}` is not a valid address, such as 10.0.0.2 or 127.0.0.1:8600");
+        let wrong = || {
+            InvalidValue::new(format!(
+                "`{text}` is not a valid address, such as 10.0.0.2 or 127.0.0.1:8600"
+            ))
+        };
         crate::os::srv::name_server(text.trim()).ok_or_else(wrong)
     };
     texts.iter().map(read).collect()
@@ -208,8 +213,10 @@ mod tests {
         ] {
             assert_eq!(meant(text), Ok(PathBuf::from(expected)), "{text}");
         }
-        assert!(meant("~you/a").is_err_and(|text| text.contains("absolute path")));
-        assert!(path(Path::new("~/a"), None).is_err_and(|text| text.contains("HOME")));
+        assert!(meant("~you/a").is_err_and(|error| error.to_string().contains("absolute path")));
+        assert!(
+            path(Path::new("~/a"), None).is_err_and(|error| error.to_string().contains("HOME"))
+        );
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use kingbus_base::invalid::InvalidValue;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -14,7 +15,7 @@ const BIND_TIMEOUT: Duration = Duration::from_secs(2);
 const BIND_PAUSE: Duration = Duration::from_millis(20);
 
 /// Binds a listener, retrying briefly because the kernel may still be cleaning up a killed process.
-pub async fn bind(key: &str, address: &str) -> Result<TcpListener, String> {
+pub async fn bind(key: &str, address: &str) -> Result<TcpListener, InvalidValue> {
     let began = Instant::now();
     loop {
         match TcpListener::bind(address).await {
@@ -36,9 +37,9 @@ pub async fn bind(key: &str, address: &str) -> Result<TcpListener, String> {
                 sleep(BIND_PAUSE).await;
             }
             Err(error) => {
-                return Err(format!(
+                return Err(InvalidValue::new(format!(
                     "{key} = {address}: cannot listen: {error}. Choose a free port on an address of this host"
-                ));
+                )));
             }
         }
     }

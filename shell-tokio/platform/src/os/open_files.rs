@@ -1,5 +1,7 @@
 //! Checks the process's open file limit against the configured number of connections.
 
+use kingbus_base::invalid::InvalidValue;
+
 /// File descriptors that a node needs besides client connections: segments, the index, peers and
 /// admin connections.
 const OPEN_FILES_OWN: u64 = 600;
@@ -12,25 +14,29 @@ pub fn check_streams(
     streams: usize,
     connections_max: usize,
     open_files_max: u64,
-) -> Result<(), String> {
+) -> Result<(), InvalidValue> {
     let needed = streams as u64 * OPEN_FILES_STREAM + connections_max as u64 + OPEN_FILES_OWN;
-    (needed <= open_files_max).then_some(()).ok_or_else(|| format!(
-            "{streams} streams need {needed} open files, but the limit is {open_files_max}. Raise it \
-             (LimitNOFILE= in the systemd unit, or ulimit -n)"))
+    if needed <= open_files_max {
+        return Ok(());
+    }
+    Err(InvalidValue::new(format!(
+        "{streams} streams need {needed} open files, but the limit is {open_files_max}. \
+         Raise it (LimitNOFILE= in the systemd unit, or ulimit -n)"
+    )))
 }
 
 /// Checks that the clients leave enough descriptors for the node, which cannot read its disk
 /// without them.
-pub fn check(connections_max: usize, open_files_max: u64) -> Result<(), String> {
+pub fn check(connections_max: usize, open_files_max: u64) -> Result<(), InvalidValue> {
     let needed = connections_max as u64 + OPEN_FILES_OWN;
     if needed <= open_files_max {
         return Ok(());
     }
-    Err(format!(
+    Err(InvalidValue::new(format!(
         "replicas.connections_max = {connections_max} needs {needed} open files, but the limit is \
          {open_files_max}. Raise it (LimitNOFILE= in the systemd unit, or ulimit -n), or allow fewer \
          connections"
-    ))
+    )))
 }
 
 #[cfg(test)]
@@ -47,7 +53,7 @@ mod tests {
             "limit is 1024",
             "LimitNOFILE",
         ] {
-            assert!(error.contains(part), "{error}");
+            assert!(error.to_string().contains(part), "{error}");
         }
     }
 }

@@ -23,6 +23,20 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer responses are fetched over TCP.
 const DATAGRAM_BYTES_MAX: usize = 4096;
 
+/// Why a name cannot be resolved.
+#[derive(Debug, thiserror::Error)]
+pub enum ResolveError {
+    #[error("/etc/resolv.conf lists no name server. Set `name_servers`")]
+    NoServer,
+    #[error("name server {server}: {error}")]
+    Failed {
+        server: SocketAddr,
+        error: io::Error,
+    },
+    #[error("name server {server}: timed out")]
+    Timeout { server: SocketAddr },
+}
+
 /// Parses a name server address with an optional port.
 pub fn name_server(text: &str) -> Option<SocketAddr> {
     let usual = |ip: IpAddr| SocketAddr::new(ip, 53);
@@ -31,18 +45,18 @@ pub fn name_server(text: &str) -> Option<SocketAddr> {
 
 /// Returns the targets of a name's SRV records, at least one. Uses the system's name servers if
 /// `servers` is empty.
-pub async fn resolve(name: &str, servers: &[SocketAddr]) -> Result<Targets, String> {
+pub async fn resolve(name: &str, servers: &[SocketAddr]) -> Result<Targets, ResolveError> {
     let mut servers = servers.to_vec();
     if servers.is_empty() {
         let text = os::blocking(|| std::fs::read_to_string("/etc/resolv.conf").ok()).await;
         servers = listed(&text.flatten().unwrap_or_default());
     }
-    let mut failure = "/etc/resolv.conf lists no name server. Set `name_servers`".to_owned();
+    let mut failure = ResolveError::NoServer;
     for server in servers.into_iter().take(SERVERS_MAX) {
         failure = match timeout(ANSWER_TIMEOUT, ask(name, server)).await {
             Ok(Ok(targets)) => return Ok(targets),
-            Ok(Err(error)) => format!("name server {server}: {error}"),
-            Err(_) => format!("name server {server}: timed out"),
+            Ok(Err(error)) => ResolveError::Failed { server, error },
+            Err(_) => ResolveError::Timeout { server },
         };
     }
     Err(failure)

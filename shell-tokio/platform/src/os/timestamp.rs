@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub use kingbus_api::input::time::format as text;
 use kingbus_api::input::time::{self, Clock};
 use kingbus_api::input::zone::Zone;
+use kingbus_base::invalid::InvalidValue;
 
 /// Returns the current time, formatted by [`text`].
 pub fn now() -> String {
@@ -30,6 +31,6 @@ pub fn clock() -> Clock {
 }
 
 /// Parses a time into Unix microseconds.
-pub fn parse(text: &str) -> Result<u64, String> {
+pub fn parse(text: &str) -> Result<u64, InvalidValue> {
     Ok(time::parse(text, &clock())?)
 }

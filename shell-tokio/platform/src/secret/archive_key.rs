@@ -9,6 +9,7 @@
 
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
+use kingbus_base::invalid::InvalidValue;
 use zeroize::Zeroizing;
 
 use crate::os;
@@ -30,18 +31,20 @@ impl std::fmt::Debug for Key {
 
 impl Key {
     /// Parses a key file with one key per line. Errors never contain key material.
-    pub fn all_in(text: &str) -> Result<Vec<Key>, String> {
+    pub fn all_in(text: &str) -> Result<Vec<Key>, InvalidValue> {
         let how = "a key is 64 hexadecimal digits; generate one with `openssl rand -hex 32`";
         let lines = text.split(['\n', '\r']).map(str::trim);
         let lines = lines
             .filter(|line| !line.is_empty() && !line.starts_with('#'))
             .zip(1..);
-        let keys =
-            lines.map(|(line, nth)| Key::parse(line).ok_or(format!("key {nth} is invalid: {how}")));
-        let keys = keys.collect::<Result<Vec<Key>, String>>()?;
+        let keys = lines.map(|(line, nth)| {
+            Key::parse(line)
+                .ok_or_else(|| InvalidValue::new(format!("key {nth} is invalid: {how}")))
+        });
+        let keys = keys.collect::<Result<Vec<Key>, InvalidValue>>()?;
         Some(keys)
             .filter(|keys| !keys.is_empty())
-            .ok_or(format!("the file contains no key: {how}"))
+            .ok_or_else(|| InvalidValue::new(format!("the file contains no key: {how}")))
     }
 
     fn parse(line: &str) -> Option<Key> {
@@ -114,7 +117,7 @@ mod tests {
         ] {
             let error = Key::all_in(&text).expect_err("no key");
             assert!(
-                error.contains("openssl") && !error.contains("a5"),
+                error.to_string().contains("openssl") && !error.to_string().contains("a5"),
                 "{error}"
             );
         }

@@ -1,5 +1,6 @@
 //! Sets up TLS to the source, following the SSL modes of MySQL clients.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +14,28 @@ use tokio_rustls::TlsConnector;
 
 use super::{Stream, certificates, private_key, provider, reason, roots_of};
 use crate::os::TcpStream;
-use crate::secret::{Keys, Secret, rsa};
+use crate::secret::{Keys, Secret, WrongSecret, rsa};
 
 /// TLS handshake timeout.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// The server name used when the host is not a valid certificate name.
 const NAMELESS: &str = "source";
+
+/// Why a connection to a server cannot be encrypted.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    #[error("{0}")]
+    Secret(WrongSecret),
+    #[error("{}", reason(.0))]
+    Handshake(io::Error),
+    #[error("{setting} {text}")]
+    Setting { setting: &'static str, text: String },
+    #[error("`{host}` is not a valid name for a certificate")]
+    HostName { host: String },
+    #[error("the server did not respond")]
+    Timeout,
+}
 
 /// The operator's TLS settings for a source. Certificates and keys are in PEM format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,7 +83,7 @@ impl Given {
 /// Checks that the certificates and keys can be used. The error holds the setting and the problem.
 pub fn check_source(encryption: &Encryption, keys: &Keys) -> Result<(), (&'static str, String)> {
     if let PublicKey::Given(text) = &encryption.public_key {
-        rsa::check_public_key(text).map_err(|text| ("public_key", text))?;
+        rsa::check_public_key(text).map_err(|error| ("public_key", error.to_string()))?;
     }
     let key = encryption
         .key
@@ -84,14 +100,16 @@ pub async fn encrypt(
     host: &str,
     encryption: &Encryption,
     keys: &Keys,
-) -> Result<Stream, String> {
+) -> Result<Stream, TlsError> {
     let key = encryption.key.as_ref().map(|key| keys.open(key));
-    let key = key.transpose().map_err(|wrong| wrong.to_string())?;
+    let key = key.transpose().map_err(TlsError::Secret)?;
     let config = config(encryption, key.as_ref());
-    let config = config.map_err(|(setting, text)| format!("{setting} {text}"))?;
+    let config = config.map_err(|(setting, text)| TlsError::Setting { setting, text })?;
     let name = match ServerName::try_from(host.to_owned()) {
         Err(_) if encryption.mode == SslMode::VerifyIdentity => {
-            return Err(format!("`{host}` is not a valid name for a certificate"));
+            return Err(TlsError::HostName {
+                host: host.to_string(),
+            });
         }
         Err(_) => ServerName::try_from(NAMELESS).expect("a name"),
         Ok(name) => name,
@@ -99,8 +117,8 @@ pub async fn encrypt(
     let shaken = TlsConnector::from(Arc::new(config)).connect(name, stream);
     match timeout(HANDSHAKE_MAX, shaken).await {
         Ok(Ok(stream)) => Ok(Stream::Encrypted(Box::new(stream.into()))),
-        Ok(Err(error)) => Err(reason(&error)),
-        Err(_) => Err("the server did not respond".to_owned()),
+        Ok(Err(error)) => Err(TlsError::Handshake(error)),
+        Err(_) => Err(TlsError::Timeout),
     }
 }
 
@@ -117,8 +135,8 @@ fn config(
     let (Some(certificate), Some(key)) = (&encryption.certificate, key) else {
         return Ok(builder.with_no_client_auth());
     };
-    let chain = certificates(certificate).map_err(|text| ("ssl_cert", text))?;
-    let key = private_key(key).map_err(|text| ("ssl_key", text))?;
+    let chain = certificates(certificate).map_err(|error| ("ssl_cert", error.to_string()))?;
+    let key = private_key(key).map_err(|error| ("ssl_key", error.to_string()))?;
     builder.with_client_auth_cert(chain, key).map_err(|error| {
         let text = format!("does not match the certificate in ssl_cert: {error}");
         ("ssl_key", text)
@@ -138,12 +156,14 @@ impl Verifier {
         let verifies = encryption.mode >= SslMode::VerifyCa;
         let authorities = encryption.ca.as_ref().filter(|_| verifies);
         let authorities = authorities.map(|text| {
-            let roots = roots_of(text)?;
+            let roots = roots_of(text).map_err(|error| error.to_string())?;
             let built = WebPkiServerVerifier::builder_with_provider(roots, provider());
             built.build().map_err(|error| error.to_string())
         });
         Ok(Verifier {
-            authorities: authorities.transpose().map_err(|text| ("ssl_ca", text))?,
+            authorities: authorities
+                .transpose()
+                .map_err(|error| ("ssl_ca", error.to_string()))?,
             by_name: encryption.mode == SslMode::VerifyIdentity,
         })
     }

@@ -10,6 +10,7 @@ mod stream;
 use std::io;
 use std::sync::Arc;
 
+use kingbus_base::invalid::InvalidValue;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -17,7 +18,7 @@ use rustls::{CertificateError, RootCertStore};
 
 pub use self::authority::Authority;
 pub use self::certificate::{Validity, subject};
-pub use self::client::{Given, check_source, encrypt};
+pub use self::client::{Given, TlsError, check_source, encrypt};
 pub use self::peer_certificates::PeerCertificates;
 pub use self::server::{acceptor, acceptor_of, check_authorities};
 pub use self::stream::Stream;
@@ -33,36 +34,42 @@ pub fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Parses the certificates in a PEM text. Fails if there are none.
-pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, InvalidValue> {
     // The files that MySQL generates end with a NUL, which would hide the next certificate of a bundle.
     let text = text.replace('\0', "");
     let found: Result<Vec<_>, pem::Error> =
         CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let found = found.map_err(|error| format!("contains an invalid certificate: {error}"))?;
+    let found = found
+        .map_err(|error| InvalidValue::new(format!("contains an invalid certificate: {error}")))?;
     match found.is_empty() {
-        true => Err("contains no certificate; expected -----BEGIN CERTIFICATE-----".to_owned()),
+        true => Err(InvalidValue::new(
+            "contains no certificate; expected -----BEGIN CERTIFICATE-----",
+        )),
         false => Ok(found),
     }
 }
 
 /// Parses the CA certificates in a PEM text.
-fn roots_of(text: &str) -> Result<Arc<RootCertStore>, String> {
+fn roots_of(text: &str) -> Result<Arc<RootCertStore>, InvalidValue> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(text)? {
         let added = roots.add(certificate);
-        added.map_err(|error| format!("contains an invalid CA certificate: {error}"))?;
+        added.map_err(|error| {
+            InvalidValue::new(format!("contains an invalid CA certificate: {error}"))
+        })?;
     }
     Ok(Arc::new(roots))
 }
 
 /// Parses the private key in a PEM text.
-pub fn private_key(text: &Secret) -> Result<PrivateKeyDer<'static>, String> {
+pub fn private_key(text: &Secret) -> Result<PrivateKeyDer<'static>, InvalidValue> {
     if text.reveal().contains("ENCRYPTED") {
         let text = "contains a passphrase-protected key. Remove the passphrase with `openssl pkey`";
-        return Err(text.to_owned());
+        return Err(InvalidValue::new(text));
     }
-    PrivateKeyDer::from_pem_slice(text.reveal().as_bytes())
-        .map_err(|_| "contains no private key; expected -----BEGIN PRIVATE KEY-----".to_owned())
+    PrivateKeyDer::from_pem_slice(text.reveal().as_bytes()).map_err(|_| {
+        InvalidValue::new("contains no private key; expected -----BEGIN PRIVATE KEY-----")
+    })
 }
 
 /// Explains why a TLS handshake failed.

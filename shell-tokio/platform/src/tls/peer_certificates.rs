@@ -32,7 +32,7 @@ impl PeerCertificates {
     /// problem.
     pub fn parse(&self) -> Result<Parsed, (&'static str, String)> {
         let mut roots = RootCertStore::empty();
-        for certificate in certificates(&self.ca).map_err(|text| ("ssl_ca", text))? {
+        for certificate in certificates(&self.ca).map_err(|error| ("ssl_ca", error.to_string()))? {
             let added = roots.add(certificate);
             added.map_err(|error| {
                 (
@@ -42,8 +42,9 @@ impl PeerCertificates {
             })?;
         }
         let roots = Arc::new(roots);
-        let chain = certificates(&self.certificate).map_err(|text| ("ssl_cert", text))?;
-        let key = private_key(&self.key).map_err(|text| ("ssl_key", text))?;
+        let chain =
+            certificates(&self.certificate).map_err(|error| ("ssl_cert", error.to_string()))?;
+        let key = private_key(&self.key).map_err(|error| ("ssl_key", error.to_string()))?;
         let wrong = |error: rustls::Error| {
             let text = format!("does not match the certificate in ssl_cert: {error}");
             ("ssl_key", text)

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use kingbus_base::invalid::InvalidValue;
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -23,8 +24,8 @@ pub fn acceptor(
     key: &Secret,
     authorities: Option<&str>,
 ) -> Result<TlsAcceptor, SettingError> {
-    let chain = certificates(certificate).map_err(|text| ("ssl_cert", text))?;
-    let key = private_key(key).map_err(|text| ("ssl_key", text))?;
+    let chain = certificates(certificate).map_err(|error| ("ssl_cert", error.to_string()))?;
+    let key = private_key(key).map_err(|error| ("ssl_key", error.to_string()))?;
     with(chain, key, authorities)
 }
 
@@ -54,7 +55,7 @@ fn with(
     authorities: Option<&str>,
 ) -> Result<TlsAcceptor, SettingError> {
     let verifier = match authorities {
-        Some(text) => verifier(text).map_err(|text| ("ssl_ca", text))?,
+        Some(text) => verifier(text).map_err(|error| ("ssl_ca", error.to_string()))?,
         None => WebPkiClientVerifier::no_client_auth(),
     };
     let config = ServerConfig::builder_with_provider(provider())
@@ -70,15 +71,15 @@ fn with(
 }
 
 /// Checks that the CAs in `text` can be used to verify clients.
-pub fn check_authorities(text: &str) -> Result<(), String> {
+pub fn check_authorities(text: &str) -> Result<(), InvalidValue> {
     verifier(text).map(|_| ())
 }
 
 /// Builds a verifier for optional client certificates.
-fn verifier(text: &str) -> Result<Arc<dyn ClientCertVerifier>, String> {
+fn verifier(text: &str) -> Result<Arc<dyn ClientCertVerifier>, InvalidValue> {
     let roots = roots_of(text)?;
     WebPkiClientVerifier::builder_with_provider(roots, provider())
         .allow_unauthenticated()
         .build()
-        .map_err(|error| error.to_string())
+        .map_err(InvalidValue::new)
 }

@@ -8,9 +8,11 @@ mod quantities;
 mod readers;
 
 use std::cell::RefCell;
+use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
+use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_failover::{HookOptions, LoginRules};
 use kingbus_node::config::{
@@ -142,11 +144,11 @@ pub fn is_address(text: &str) -> bool {
 }
 
 impl ConfigReader<'_> {
-    fn error(&self, key: &str, text: impl Into<String>) -> ConfigError {
+    fn error(&self, key: &str, text: impl Display) -> ConfigError {
         ConfigError {
             file: self.file.to_owned(),
             key: key.to_owned(),
-            text: text.into(),
+            text: text.to_string(),
         }
     }
 
@@ -296,9 +298,9 @@ impl ConfigReader<'_> {
         let client_authorities = self.pem("replicas.ssl_ca", section.ssl_ca.as_deref())?;
         match &client_authorities {
             Some(text) => tls::check_authorities(text),
-            None if section.require_x509 => {
-                Err("missing: require_x509 needs a CA to verify client certificates".to_owned())
-            }
+            None if section.require_x509 => Err(InvalidValue::new(
+                "missing: require_x509 needs a CA to verify client certificates",
+            )),
             None => Ok(()),
         }
         .map_err(|text| self.error("replicas.ssl_ca", text))?;
@@ -315,8 +317,8 @@ impl ConfigReader<'_> {
             connections_max,
             compression: match section.compression_algorithms {
                 Some(text) => text
-                    .parse()
-                    .map_err(|text: String| self.error("replicas.compression_algorithms", text))?,
+                    .parse::<Algorithms>()
+                    .map_err(|text| self.error("replicas.compression_algorithms", text))?,
                 None => Algorithms::all(),
             },
             certificate: self.certificate("replicas", section.ssl_cert, section.ssl_key)?,

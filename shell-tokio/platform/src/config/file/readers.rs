@@ -68,7 +68,7 @@ impl ConfigReader<'_> {
                 .map_err(|error| wrong(&format!("exclude_columns: {error}")))?;
             all.push(ChangeReader {
                 stream: parse_name(stream.as_deref().unwrap_or(DEFAULT))
-                    .map_err(|text| wrong(&text))?,
+                    .map_err(|text| wrong(&text.to_string()))?,
                 name,
                 token,
                 tables,

@@ -8,6 +8,7 @@ use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rsa::{
     OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, OaepPublicEncryptingKey, PublicEncryptingKey,
 };
+use kingbus_base::invalid::InvalidValue;
 use kingbus_protocol::auth::{self, AuthError, NONCE_LEN, Password, ServerKey};
 use pem::{EncodeConfig, LineEnding, Pem};
 
@@ -49,13 +50,12 @@ pub fn encrypt(pem: &str, plain: &[u8]) -> Result<Vec<u8>, AuthError> {
 }
 
 /// Checks that this is a public key (PEM) that can encrypt a password.
-pub fn check_public_key(pem: &str) -> Result<(), String> {
+pub fn check_public_key(pem: &str) -> Result<(), InvalidValue> {
     match auth::encrypt_password(pem.as_bytes(), &[1; NONCE_LEN], &Password::new(""), encrypt) {
         Ok(_) => Ok(()),
-        Err(_) => Err(
-            "contains no RSA public key. Use public_key.pem from the source's data directory"
-                .to_owned(),
-        ),
+        Err(_) => Err(InvalidValue::new(
+            "contains no RSA public key. Use public_key.pem from the source's data directory",
+        )),
     }
 }
 
