@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 mod checks;
+pub mod error;
 pub mod guards;
 mod mariadb;
 mod run;

@@ -6,6 +6,7 @@ use kingbus_failover::mysql::{Action, StoreAccount, Threads};
 
 use crate::Target;
 use crate::checks::{blockers, channel_blockers, local_gtids, shown};
+use crate::error::RestoreError;
 use crate::server::Server;
 use crate::watch::{Failure, Progress, Watch};
 
@@ -46,7 +47,11 @@ pub struct Restore<'a> {
 
 /// Fails with every reason not to restore this server. To see its filters, this creates a channel and
 /// removes it again without starting it.
-pub fn check(server: &mut Server<'_>, target: &Target, settings: &Settings) -> Result<(), String> {
+pub fn check(
+    server: &mut Server<'_>,
+    target: &Target,
+    settings: &Settings,
+) -> Result<(), RestoreError> {
     server.lock()?;
     let last = |user| split_until(user).map(|(_, last)| last);
     // A target such as `2 hours ago` moves between two attempts.
@@ -54,10 +59,10 @@ pub fn check(server: &mut Server<'_>, target: &Target, settings: &Settings) -> R
         && Some(earlier) != last(&settings.account.user)
     {
         let replica = server.seen.dialect().replica();
-        return Err(format!(
-            "An interrupted restore had another target. To resume it, use --through {earlier}. To give \
-             it up, run STOP {replica}; RESET {replica} ALL; on the server."
-        ));
+        return Err(RestoreError::OtherTarget {
+            earlier: earlier.to_string(),
+            replica: replica.to_string(),
+        });
     }
     refuse(blockers(server, target, settings.allows_local_changes))?;
     if server.channel().is_some() || server.seen.executed.contains_set(&target.expected) {
@@ -71,7 +76,7 @@ pub fn check(server: &mut Server<'_>, target: &Target, settings: &Settings) -> R
 }
 
 /// Refuses a server with a channel of its own, which may be applying the mistake again.
-pub fn check_channels(server: &Server<'_>) -> Result<(), String> {
+pub fn check_channels(server: &Server<'_>) -> Result<(), RestoreError> {
     refuse(channel_blockers(&server.seen))
 }
 
@@ -81,7 +86,7 @@ impl<'a> Restore<'a> {
         mut server: Server<'a>,
         target: &Target,
         settings: &Settings,
-    ) -> Result<Restore<'a>, String> {
+    ) -> Result<Restore<'a>, RestoreError> {
         server.lock()?;
         remove_channel(&mut server, settings)?;
         check(&mut server, target, settings)?;
@@ -103,7 +108,7 @@ impl<'a> Restore<'a> {
     }
 
     /// Looks at the server `now_ms` after the start. Returns `None` once it has reached the target.
-    pub fn poll(&mut self, now_ms: u64) -> Result<Option<Progress>, String> {
+    pub fn poll(&mut self, now_ms: u64) -> Result<Option<Progress>, RestoreError> {
         self.server.refresh()?;
         let failure =
             match self
@@ -115,37 +120,33 @@ impl<'a> Restore<'a> {
             };
         let StoreAccount { host, port, .. } = &self.settings.account;
         let error = match failure {
-            Failure::Applier(error) => format!(
-                "The server cannot apply a transaction, probably because its data does not match its \
-                 GTIDs. Its error log has the details: {}",
-                self.server.worker_error().unwrap_or(error)
-            ),
-            Failure::Receiver(error) => format!(
-                "The server cannot read the binlog from {host}:{port}: {error}\n\
-                 If it cannot log in, check --node and the replication account. If binlog is missing, \
-                 run `kingbus verify`."
-            ),
-            Failure::Stopped => "Another client has stopped replication on the server.".to_owned(),
+            Failure::Applier(error) => RestoreError::Applier {
+                error: self.server.worker_error().unwrap_or(error),
+            },
+            Failure::Receiver(error) => RestoreError::Receiver {
+                host: host.to_string(),
+                port: *port,
+                error,
+            },
+            Failure::Stopped => RestoreError::Stopped,
         };
         Err(self.abandon(error))
     }
 
     /// Removes the channel and verifies the result. Returns the number of applied transactions.
-    pub fn finish(mut self) -> Result<u64, String> {
+    pub fn finish(mut self) -> Result<u64, RestoreError> {
         self.clean_up()?;
         let executed = &self.server.seen.executed;
         if *executed != self.expected {
-            return Err(format!(
-                "The server is not at the target: something else has written to it. Unexpected GTIDs: \
-                 '{}'. Missing GTIDs: '{}'. Keep clients away from it and restore the backup again.",
-                shown(&executed.minus(&self.expected)),
-                shown(&self.expected.minus(executed)),
-            ));
+            return Err(RestoreError::MissedTarget {
+                unexpected: shown(&executed.minus(&self.expected)),
+                missing: shown(&self.expected.minus(executed)),
+            });
         }
         Ok(self.watch.total())
     }
 
-    fn replicate(&mut self) -> Result<(), String> {
+    fn replicate(&mut self) -> Result<(), RestoreError> {
         for (name, value) in [
             ("replica_parallel_type", "LOGICAL_CLOCK".to_owned()),
             (
@@ -170,14 +171,17 @@ impl<'a> Restore<'a> {
     }
 
     /// Cleans up as far as possible, and returns the error that made it necessary.
-    fn abandon(&mut self, error: String) -> String {
+    fn abandon(&mut self, error: RestoreError) -> RestoreError {
         match self.clean_up() {
             Ok(()) => error,
-            Err(also) => format!("{error}\nThe replication channel could not be removed: {also}"),
+            Err(also) => RestoreError::ChannelLeft {
+                error: Box::new(error),
+                also: Box::new(also),
+            },
         }
     }
 
-    fn clean_up(&mut self) -> Result<(), String> {
+    fn clean_up(&mut self) -> Result<(), RestoreError> {
         remove_channel(&mut self.server, &self.settings)?;
         while let Some((name, previous)) = self.changed.pop() {
             self.server.set(name, &previous)?;
@@ -187,7 +191,7 @@ impl<'a> Restore<'a> {
 }
 
 /// Removes the channel of a restore, if there is one. Afterwards the observed GTIDs are final.
-fn remove_channel(server: &mut Server<'_>, settings: &Settings) -> Result<(), String> {
+fn remove_channel(server: &mut Server<'_>, settings: &Settings) -> Result<(), RestoreError> {
     server.refresh()?;
     if server.channel().is_some() {
         server.act(
@@ -200,12 +204,9 @@ fn remove_channel(server: &mut Server<'_>, settings: &Settings) -> Result<(), St
     Ok(())
 }
 
-fn refuse(blockers: Vec<String>) -> Result<(), String> {
+fn refuse(blockers: Vec<String>) -> Result<(), RestoreError> {
     match blockers.is_empty() {
         true => Ok(()),
-        false => Err(format!(
-            "Cannot restore this server:\n- {}",
-            blockers.join("\n- ")
-        )),
+        false => Err(RestoreError::Blocked(blockers)),
     }
 }

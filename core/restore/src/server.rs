@@ -8,8 +8,10 @@ use kingbus_failover::mysql::{
 };
 use kingbus_source::{Release, Reply};
 
+use crate::error::RestoreError;
+
 /// A session that executes one statement at a time. An error means that the connection is lost.
-pub type Connection<'a> = &'a mut dyn FnMut(&str) -> Result<Reply, String>;
+pub type Connection<'a> = &'a mut dyn FnMut(&str) -> Result<Reply, RestoreError>;
 
 /// `wait_timeout` releases the lock of a client that has vanished.
 const SESSION: &str = "SET SESSION  wait_timeout = 60, sql_mode = 'NO_BACKSLASH_ESCAPES'";
@@ -45,7 +47,10 @@ pub struct Server<'a> {
 
 impl<'a> Server<'a> {
     /// Reads the server's state. `stored` has the GTIDs of the cluster.
-    pub fn inspect(connection: Connection<'a>, stored: &'a GtidSet) -> Result<Server<'a>, String> {
+    pub fn inspect(
+        connection: Connection<'a>,
+        stored: &'a GtidSet,
+    ) -> Result<Server<'a>, RestoreError> {
         let mut server = Server {
             connection,
             stored,
@@ -60,16 +65,12 @@ impl<'a> Server<'a> {
         server.ask(Question::MariadbIdentity)?;
         let own = Flavor::of(&server.seen.version);
         if let Some(other) = stored.flavor().filter(|flavor| *flavor != own) {
-            return Err(format!(
-                "The server is {own}, but the binlog is from {other}. Use a {other} server."
-            ));
+            return Err(RestoreError::WrongFlavor { own, other });
         }
         let variables = server.execute("SHOW GLOBAL VARIABLES")?;
         Question::Variables.record(&mut server.seen, variables)?;
         if own.is_mariadb() && !server.seen.is_on("log_bin") {
-            let text = "The server to restore has no binlog, without which MariaDB keeps no record \
-                of local writes. Restart it with log_bin.";
-            return Err(text.to_owned());
+            return Err(RestoreError::NoBinlog);
         }
         server.ask(Question::Grants)?;
         server.refresh()?;
@@ -86,7 +87,7 @@ impl<'a> Server<'a> {
     }
 
     /// Reads the channels and the GTIDs again.
-    pub(crate) fn refresh(&mut self) -> Result<(), String> {
+    pub(crate) fn refresh(&mut self) -> Result<(), RestoreError> {
         self.ask(Question::Channels)?;
         self.ask(Question::Gtids)?;
         if self.seen.is_mariadb() {
@@ -111,7 +112,7 @@ impl<'a> Server<'a> {
     }
 
     /// Takes the lock that a restore holds until its session ends, and reads the state again.
-    pub(crate) fn lock(&mut self) -> Result<(), String> {
+    pub(crate) fn lock(&mut self) -> Result<(), RestoreError> {
         match self
             .value("SELECT GET_LOCK('kingbus_restore', 5)")?
             .as_deref()
@@ -120,7 +121,7 @@ impl<'a> Server<'a> {
                 self.is_locked = true;
                 self.refresh()
             }
-            _ => Err("Another `kingbus restore` is running on this server.".to_owned()),
+            _ => Err(RestoreError::Locked),
         }
     }
 
@@ -131,7 +132,11 @@ impl<'a> Server<'a> {
             .map(|error| error.replace(char::is_control, " "))
     }
 
-    pub(crate) fn act(&mut self, action: &Action, account: &StoreAccount) -> Result<(), String> {
+    pub(crate) fn act(
+        &mut self,
+        action: &Action,
+        account: &StoreAccount,
+    ) -> Result<(), RestoreError> {
         assert!(self.is_locked, "{action} without the lock");
         let statements = action.statements(self.seen.dialect(), account);
         statements
@@ -140,7 +145,7 @@ impl<'a> Server<'a> {
     }
 
     /// Sets a global variable, given by its name in MySQL 8.4, to a number or a keyword.
-    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), RestoreError> {
         assert!(self.is_locked, "set {name} without the lock");
         let name = name_in(self.seen.release(), name);
         let value: String = value
@@ -156,31 +161,32 @@ impl<'a> Server<'a> {
             .map(drop)
     }
 
-    fn ask(&mut self, question: Question) -> Result<(), String> {
+    fn ask(&mut self, question: Question) -> Result<(), RestoreError> {
         let Some(sql) = question.sql(&self.seen, Details::default()) else {
             return Ok(());
         };
         let reply = (self.connection)(&sql)?;
-        question.record(&mut self.seen, reply)
+        Ok(question.record(&mut self.seen, reply)?)
     }
 
-    fn value(&mut self, query: &str) -> Result<Option<String>, String> {
+    fn value(&mut self, query: &str) -> Result<Option<String>, RestoreError> {
         Ok(match self.execute(query)? {
             Reply::Rows { rows, .. } => rows.into_iter().flatten().next(),
             Reply::Done | Reply::Error { .. } => None,
         })
     }
 
-    fn execute(&mut self, statement: &str) -> Result<Reply, String> {
+    fn execute(&mut self, statement: &str) -> Result<Reply, RestoreError> {
         let shown = without_literals(statement);
         match (self.connection)(statement)? {
             Reply::Error {
                 code: PARSE_ERROR, ..
-            } => Err(format!("The server cannot parse `{shown}`.")),
-            Reply::Error { code, message } => Err(format!(
-                "`{shown}` failed with error {code}: {}",
-                printable(&message)
-            )),
+            } => Err(RestoreError::Syntax { shown }),
+            Reply::Error { code, message } => Err(RestoreError::Statement {
+                shown,
+                code,
+                message: printable(&message),
+            }),
             reply => Ok(reply),
         }
     }

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use kingbus_protocol::packet::Inbound;
 
 use crate::reply::ServerError;
-use crate::{WHOLE_EVENT_BYTES_MAX, dump};
+use crate::{Failure, WHOLE_EVENT_BYTES_MAX, dump};
 
 #[derive(Debug)]
 pub struct HeaderReader {
@@ -29,12 +29,13 @@ impl HeaderReader {
     }
 
     /// Consumes packets, and returns the header once it is complete.
-    pub fn receive(&mut self, input: &mut BytesMut) -> Result<Option<[Vec<u8>; 2]>, String> {
+    pub fn receive(&mut self, input: &mut BytesMut) -> Result<Option<[Vec<u8>; 2]>, Failure> {
         while let Some(payload) = self.inbound.feed(input) {
             let payload = payload.map_err(|error| error.to_string())?.bytes;
             let Some((0, event)) = payload.split_first() else {
                 return Err(ServerError::parse(&payload)
-                    .map_or("the dump has ended".to_owned(), |error| error.to_string()));
+                    .map_or("the dump has ended".to_owned(), |error| error.to_string())
+                    .into());
             };
             self.events.push(event.to_vec());
             if let [_rotate, format, gtids] = &mut *self.events {

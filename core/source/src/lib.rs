@@ -144,7 +144,8 @@ pub enum Output {
 }
 
 /// Why a connection to a source ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{text}")]
 pub struct Failure {
     /// The message for the status: what failed, where, and the remedy.
     pub text: String,
@@ -226,12 +227,6 @@ impl From<String> for Failure {
             answered: false,
             cause: None,
         }
-    }
-}
-
-impl From<Failure> for String {
-    fn from(failure: Failure) -> String {
-        failure.text
     }
 }
 

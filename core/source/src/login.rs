@@ -106,26 +106,24 @@ impl Login {
         }
         let Some((plugin, nonce)) = self.challenge else {
             let greeting = Greeting::parse(bytes).ok_or(MALFORMED)?;
-            return Ok(self.greeted(settings, greeting)?);
+            return self.greeted(settings, greeting);
         };
         match bytes.first() {
             Some(&OK) => Ok(Next::Done),
             Some(&SWITCH) if !self.switched => Ok(Next::Send(self.switch(settings, &bytes[1..])?)),
-            Some(&MORE_DATA) if plugin == Plugin::CachingSha2 => {
-                Ok(self.more(settings, &nonce, bytes)?)
-            }
+            Some(&MORE_DATA) if plugin == Plugin::CachingSha2 => self.more(settings, &nonce, bytes),
             _ => Err(MALFORMED.into()),
         }
     }
 
-    fn greeted(&mut self, settings: &Settings, greeting: Greeting<'_>) -> Result<Next, String> {
+    fn greeted(&mut self, settings: &Settings, greeting: Greeting<'_>) -> Result<Next, Failure> {
         let required = required() | CapabilityFlags::from_bits_retain(self.capabilities);
         if !greeting.capabilities.contains(required) {
             let version = String::from_utf8_lossy(greeting.version);
-            return Err(format!(
+            return Err(Failure::from(format!(
                 "the source ({version}) is too old or is not MySQL: it does not support {:?}",
                 required.difference(greeting.capabilities)
-            ));
+            )));
         }
         // If the account uses another plugin, the server sends a switch request regardless of this
         // response.
@@ -154,7 +152,7 @@ impl Login {
         Ok(auth::scramble(plugin, nonce, &settings.password))
     }
 
-    fn more(&mut self, settings: &Settings, nonce: &Nonce, bytes: &[u8]) -> Result<Next, String> {
+    fn more(&mut self, settings: &Settings, nonce: &Nonce, bytes: &[u8]) -> Result<Next, Failure> {
         if self.key_asked {
             return encrypted_password(&bytes[1..], nonce, settings);
         }
@@ -165,7 +163,7 @@ impl Login {
             Ok(Next::Send([password, &[0]].concat()))
         } else if bytes == auth::FULL_AUTH_NEEDED {
             match &settings.public_key {
-                PublicKey::None => Err(NO_KEY.to_owned()),
+                PublicKey::None => Err(NO_KEY.into()),
                 PublicKey::Given(key) => encrypted_password(key.as_bytes(), nonce, settings),
                 PublicKey::Fetched => {
                     self.key_asked = true;
@@ -173,15 +171,15 @@ impl Login {
                 }
             }
         } else {
-            Err(MALFORMED.to_owned())
+            Err(MALFORMED.into())
         }
     }
 }
 
-fn encrypted_password(key: &[u8], nonce: &Nonce, settings: &Settings) -> Result<Next, String> {
+fn encrypted_password(key: &[u8], nonce: &Nonce, settings: &Settings) -> Result<Next, Failure> {
     auth::encrypt_password(key, nonce, &settings.password, settings.rsa_encrypt)
         .map(Next::Send)
-        .map_err(|error| format!("cannot send the password to the source: {error}"))
+        .map_err(|error| Failure::from(format!("cannot send the password to the source: {error}")))
 }
 
 /// The fields of the server greeting that are used.
@@ -233,7 +231,7 @@ fn required() -> CapabilityFlags {
 fn compression(
     wanted: &CompressionSettings,
     has: CapabilityFlags,
-) -> Result<Option<Method>, String> {
+) -> Result<Option<Method>, Failure> {
     let mut algorithms = wanted.algorithms.iter();
     let found = algorithms.find_map(|algorithm| match algorithm {
         Algorithm::Uncompressed => Some(None),
@@ -243,25 +241,28 @@ fn compression(
         })),
     });
     found.ok_or_else(|| {
-        format!(
-            "the source supports none of the requested compression algorithms ({}); {COMPRESSION_REMEDY}",
+        Failure::from(format!(
+            "the source supports none of the requested compression algorithms ({}); \
+             {COMPRESSION_REMEDY}",
             wanted.algorithms
-        )
+        ))
     })
 }
 
 /// Decides whether to use TLS with a source that has these capabilities.
-fn encrypted(mode: SslMode, has: CapabilityFlags) -> Result<bool, String> {
+fn encrypted(mode: SslMode, has: CapabilityFlags) -> Result<bool, Failure> {
     match mode {
         SslMode::Disabled => Ok(false),
         SslMode::Preferred => Ok(has.contains(TLS)),
         SslMode::Required | SslMode::VerifyCa | SslMode::VerifyIdentity if has.contains(TLS) => {
             Ok(true)
         }
-        SslMode::Required | SslMode::VerifyCa | SslMode::VerifyIdentity => Err(format!(
-            "the source does not support TLS, which ssl_mode = {mode} requires. Enable TLS on the source \
+        SslMode::Required | SslMode::VerifyCa | SslMode::VerifyIdentity => {
+            Err(Failure::from(format!(
+                "the source does not support TLS, which ssl_mode = {mode} requires. Enable TLS on the source \
              (ssl_cert, ssl_key), or use --ssl-mode preferred"
-        )),
+            )))
+        }
     }
 }
 
@@ -270,9 +271,11 @@ fn response(
     plugin: Plugin,
     to: &Greeting<'_>,
     login: &Login,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, Failure> {
     if settings.user.contains('\0') {
-        return Err("the user name must not contain a NUL character".to_owned());
+        return Err(Failure::from(
+            "the user name must not contain a NUL character",
+        ));
     }
     let (compressed, zstd_level) = match login.compression {
         None => (CapabilityFlags::empty(), None),

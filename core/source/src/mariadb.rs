@@ -31,6 +31,21 @@ const INTERVALS_ALERT: usize = INTERVALS_MAX / 10;
 const INTERVALS_REMEDY: &str = "Give each server that writes its own gtid_domain_id, and do not filter \
     replication to the source";
 
+/// Why a GTID cannot follow the earlier ones.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SequenceError {
+    #[error(
+        "{gtid} follows {end}, so it was written without gtid_strict_mode. Sequence numbers must rise. \
+         Create a new stream with --start now"
+    )]
+    NotRising { gtid: Gtid, end: Gtid },
+    #[error(
+        "the GTIDs have jumped or changed server {INTERVALS_MAX} times, which is the limit. \
+         {INTERVALS_REMEDY}. Then create a new stream with --start now"
+    )]
+    TooManyIntervals,
+}
+
 /// Parses the reply to [`FACTS`].
 pub(crate) fn facts(row: &[Value]) -> Result<SourceFacts, Failure> {
     let [version, server_id, checksum, purged, replicated, state] = row else {
@@ -123,17 +138,13 @@ impl Sequences {
         }
     }
 
-    pub(crate) fn add(&mut self, domain: u32, gtid: Gtid) -> Result<(), String> {
+    pub(crate) fn add(&mut self, domain: u32, gtid: Gtid) -> Result<(), Box<SequenceError>> {
         match self.ends.insert(domain, gtid) {
-            Some(end) if end.gno >= gtid.gno => Err(format!(
-                "{gtid} follows {end}, so it was written without gtid_strict_mode. Sequence numbers must \
-                 rise. Create a new stream with --start now"
-            )),
+            Some(end) if end.gno >= gtid.gno => {
+                Err(Box::new(SequenceError::NotRising { gtid, end }))
+            }
             Some(end) if (end.tsid, end.gno + 1) == (gtid.tsid, gtid.gno) => Ok(()),
-            _ if self.intervals >= INTERVALS_MAX => Err(format!(
-                "the GTIDs have jumped or changed server {INTERVALS_MAX} times, which is the limit. \
-                 {INTERVALS_REMEDY}. Then create a new stream with --start now"
-            )),
+            _ if self.intervals >= INTERVALS_MAX => Err(Box::new(SequenceError::TooManyIntervals)),
             _ => {
                 self.intervals += 1;
                 Ok(())
@@ -151,7 +162,10 @@ mod tests {
         let mut sequences = Sequences::after(&"0-1-1..213,1-1-5".parse().unwrap());
         assert_eq!(sequences.add(1, "1-2-9".parse().unwrap()), Ok(()));
         let error = sequences.add(0, "0-2-213".parse().unwrap()).unwrap_err();
-        assert!(error.starts_with("0-2-213 follows 0-1-213"), "{error}");
+        assert!(
+            error.to_string().starts_with("0-2-213 follows 0-1-213"),
+            "{error}"
+        );
     }
 
     #[test]

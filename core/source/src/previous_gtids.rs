@@ -13,7 +13,7 @@ use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_log::state::meta::LastTransaction;
 use serde::{Deserialize, Serialize};
 
-use crate::mariadb::Sequences;
+use crate::mariadb::{SequenceError, Sequences};
 
 /// What a connection discovered about the source's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ impl History {
     }
 
     /// Records an incoming transaction.
-    pub(super) fn goes_on(&mut self, gtid: Gtid) -> Result<(), String> {
+    pub(super) fn goes_on(&mut self, gtid: Gtid) -> Result<(), Box<SequenceError>> {
         if let Some(domain) = gtid.tsid.domain() {
             self.sequences.add(domain, gtid)?;
         }

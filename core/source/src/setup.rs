@@ -409,14 +409,14 @@ fn facts(row: &[Value]) -> Result<SourceFacts, Failure> {
     })
 }
 
-pub(super) fn parsed<T: FromStr>(name: &str, value: &Value) -> Result<T, String> {
+pub(super) fn parsed<T: FromStr>(name: &str, value: &Value) -> Result<T, Failure> {
     let bytes = value
         .as_deref()
         .ok_or_else(|| unexpected_value(name, b"NULL"))?;
     str::from_utf8(bytes)
         .ok()
         .and_then(|text| text.parse().ok())
-        .ok_or_else(|| unexpected_value(name, bytes))
+        .ok_or_else(|| unexpected_value(name, bytes).into())
 }
 
 fn checked(settings: &Settings, facts: SourceFacts) -> Result<SourceFacts, Failure> {

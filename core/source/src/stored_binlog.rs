@@ -13,6 +13,13 @@ use kingbus_binlog::event::{Checksum, FileFingerprint, HEADER_LEN, Header, kind}
 use kingbus_log::state::meta::LastTransaction;
 use serde::{Deserialize, Serialize};
 
+/// How an event contradicts the stored binlog.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum OverlapError {
+    #[error("an event of type {kind} starts at {start}, but this file is stored up to {stored}")]
+    BeforeEnd { kind: u8, start: u64, stored: u64 },
+}
+
 /// The last stored binlog file, from which a connection resumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredFile {
@@ -47,7 +54,7 @@ impl StoredFile {
         step: Step,
         start: u64,
         checksum: Checksum,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, Box<OverlapError>> {
         if kind::is_previous_gtids(head.kind) {
             return Ok(true);
         }
@@ -66,10 +73,11 @@ impl StoredFile {
         };
         match has {
             true => Ok(true),
-            false => Err(format!(
-                "an event of type {} starts at {start}, but this file is stored up to {}",
-                head.kind, self.position
-            )),
+            false => Err(Box::new(OverlapError::BeforeEnd {
+                kind: head.kind,
+                start,
+                stored: self.position,
+            })),
         }
     }
 

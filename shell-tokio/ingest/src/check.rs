@@ -13,11 +13,11 @@ use kingbus_source::{Failure, Misconfiguration, Release, mariadb};
 pub async fn check(
     source: &SourceDefinition,
     keys: &Keys,
-) -> Result<(String, SourceFacts), String> {
+) -> Result<(String, SourceFacts), Failure> {
     let identity = crate::Identity::anonymous(keys);
     match crate::test_connection(&identity, source).await {
         Ok(facts) => Ok((found(source, &facts), facts)),
-        Err(failure) => Err(with_remedy(failure, &source.user)),
+        Err(failure) => Err(with_remedy(failure, &source.user).into()),
     }
 }
 
@@ -26,7 +26,7 @@ pub async fn has_standby(
     source: &SourceDefinition,
     keys: &Keys,
     config: &Config,
-) -> Result<bool, String> {
+) -> Result<bool, Failure> {
     let seen = crate::inspect(&crate::Identity::anonymous(keys), config, source).await?;
     Ok(doctor::has_standby(&seen, false))
 }

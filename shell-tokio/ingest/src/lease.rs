@@ -6,6 +6,7 @@ use kingbus_base::types::Epoch;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_node::io::SourceInput;
 use kingbus_platform::tasks::Tasks;
+use kingbus_source::Failure;
 use kingbus_source::lease::{Claim, Lease, Permission, Step};
 use kingbus_sql_client::{CONNECT_TIMEOUT, Options, SqlClient};
 use kingbus_store::node::inbox::Inbox;
@@ -49,7 +50,7 @@ pub(crate) fn hold(
 impl Holder {
     async fn run(mut self) {
         while let Err(error) = self.session().await {
-            let step = self.lease.session_failed(&error);
+            let step = self.lease.session_failed(&error.to_string());
             if !self.take(step).await {
                 return;
             }
@@ -57,7 +58,7 @@ impl Holder {
     }
 
     /// Runs one session until the lease is no longer wanted.
-    async fn session(&mut self) -> Result<(), String> {
+    async fn session(&mut self) -> Result<(), Failure> {
         let options = Options {
             timeout: CONNECT_TIMEOUT,
             like: None,

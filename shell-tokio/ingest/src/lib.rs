@@ -511,7 +511,8 @@ fn settings(identity: &Identity, definition: &SourceDefinition) -> Result<Settin
             .unwrap_or(identity.port),
         heartbeat_ms: HEARTBEAT_MS,
         timeout_ms: TIMEOUT_MS,
-        ..kingbus_sql_client::login_settings(definition, &identity.keys).map_err(lost)?
+        ..kingbus_sql_client::login_settings(definition, &identity.keys)
+            .map_err(|wrong| lost(wrong.to_string()))?
     })
 }
 

@@ -9,7 +9,8 @@ use kingbus_platform::os;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls::Stream;
 use kingbus_source::{Failure, HeaderReader, Input, Output, Session};
-use kingbus_sql_client::{Options, SqlClient, late};
+use kingbus_sql_client::error::SqlFault;
+use kingbus_sql_client::{Options, SqlClient};
 use tokio::time::timeout;
 
 use super::{
@@ -56,7 +57,7 @@ pub(crate) async fn fetch_facts(
             Err(liveness::confirm(failure, &definition, &identity.keys).await)
         }
         Ok(result) => result,
-        Err(_) => Err(late(CONNECT_TIMEOUT).into()),
+        Err(_) => Err(SqlFault::Timeout(CONNECT_TIMEOUT).into()),
     }
 }
 
@@ -83,7 +84,7 @@ pub(crate) async fn fetch_header(
     };
     let fetched = timeout(CONNECT_TIMEOUT, fetch)
         .await
-        .unwrap_or_else(|_| Err("timed out".to_owned()));
+        .unwrap_or_else(|_| Err(Failure::from("timed out")));
     fetched.map_err(|error| {
         CloseReason::Lost(Failure {
             answered: true,
@@ -197,7 +198,7 @@ pub async fn test_connection(
         Ok(facts)
     };
     let tested = timeout(TRY_TIMEOUT, both).await;
-    let tested = tested.unwrap_or_else(|_| Err(Failure::from(late(TRY_TIMEOUT))));
+    let tested = tested.unwrap_or_else(|_| Err(Failure::from(SqlFault::Timeout(TRY_TIMEOUT))));
     tested.map_err(|failure| failure.at(&source.server().to_string()))
 }
 
@@ -208,6 +209,7 @@ pub async fn test_settings(server: &SourceDefinition, keys: &Keys) -> Result<Fla
         test_connection(&Identity::anonymous(keys), server),
     )
     .await;
-    let late = |_| Failure::from(late(CONNECT_TIMEOUT)).at(&server.server().to_string());
+    let late =
+        |_| Failure::from(SqlFault::Timeout(CONNECT_TIMEOUT)).at(&server.server().to_string());
     tested.map_err(late)?.map(|facts| facts.flavor())
 }

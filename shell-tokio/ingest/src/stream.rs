@@ -39,7 +39,7 @@ impl SourceStream<'_> {
             host, encryption, ..
         } = self.definition;
         let encrypted = tls::encrypt(stream, host, encryption, self.keys).await;
-        self.stream = encrypted.map_err(CloseReason::NotEncrypted)?;
+        self.stream = encrypted.map_err(|error| CloseReason::NotEncrypted(error.to_string()))?;
         Ok(())
     }
 }

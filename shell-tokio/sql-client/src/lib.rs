@@ -1,5 +1,6 @@
 //! Executes statements on a MySQL server. Every connection that does not replicate uses this client.
 
+pub mod error;
 pub mod logins;
 
 use std::borrow::Cow;
@@ -13,7 +14,7 @@ use kingbus_binlog::gtid::Uuid;
 use kingbus_cdc::snapshot::Rows;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::os::{self, TcpStream};
-use kingbus_platform::secret::Keys;
+use kingbus_platform::secret::{Keys, WrongSecret};
 use kingbus_platform::tls::{self, Stream};
 use kingbus_protocol::auth::Password;
 use kingbus_protocol::encryption::SslMode;
@@ -22,6 +23,7 @@ use kingbus_source::{Client, ClientOutput, Failure, Reply, SESSION_SETUP, Settin
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+use crate::error::{SqlError, SqlFault};
 use crate::logins::Logins;
 
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -94,7 +96,7 @@ impl SqlClient {
         };
         let result = timeout(limit, attempts)
             .await
-            .unwrap_or_else(|_| Err(late(limit).into()));
+            .unwrap_or_else(|_| Err(SqlFault::Timeout(limit).into()));
         result.map_err(|failure: Failure| {
             Failure {
                 answered,
@@ -115,8 +117,10 @@ impl SqlClient {
         loop {
             let stream = connect(&address).await?;
             let local = os::keep_alive(&stream).and(stream.local_addr());
-            let mut client =
-                Client::new(login_settings(&server, keys).inspect_err(|_| *answered = true)?);
+            let mut client = Client::new(login_settings(&server, keys).map_err(|wrong| {
+                *answered = true;
+                wrong.to_string()
+            })?);
             options
                 .like
                 .inspect(|login| client.mirror(login.capabilities, login.collation));
@@ -126,7 +130,7 @@ impl SqlClient {
                 address: address.clone(),
                 timeout: options.timeout,
                 input: BytesMut::new(),
-                local: local.map_err(|error| error.to_string())?.ip(),
+                local: local.map_err(SqlFault::Io)?.ip(),
             };
             if session.response(answered).await? == ClientOutput::LoggedIn {
                 return Ok(session);
@@ -137,7 +141,8 @@ impl SqlClient {
             match tls::encrypt(plain, &server.host, &server.encryption, keys).await {
                 Ok(stream) => {
                     session.stream = stream;
-                    return session.response(answered).await.map(|_| session);
+                    session.response(answered).await?;
+                    return Ok(session);
                 }
                 Err(text) => {
                     let failed = || format!("the TLS handshake failed: {text}");
@@ -151,23 +156,23 @@ impl SqlClient {
         self.client.flavor()
     }
 
-    pub async fn query(&mut self, statement: &str) -> Result<Reply, String> {
+    pub async fn query(&mut self, statement: &str) -> Result<Reply, SqlError> {
         self.command(&query(statement)).await
     }
 
     /// Like [`query`](Self::query), for a statement that must succeed.
-    pub async fn rows(&mut self, statement: &str) -> Result<Rows, String> {
+    pub async fn rows(&mut self, statement: &str) -> Result<Rows, SqlError> {
         match self.query(statement).await? {
             Reply::Done => Ok(Rows::new()),
             Reply::Rows { rows, .. } => Ok(rows),
-            Reply::Error { code, message } => Err(self.error(format!("error {code}: {message}"))),
+            Reply::Error { code, message } => Err(self.error(SqlFault::Server { code, message })),
         }
     }
 
     pub async fn rows_of_each<const N: usize>(
         &mut self,
         statements: [String; N],
-    ) -> Result<[Rows; N], String> {
+    ) -> Result<[Rows; N], SqlError> {
         let mut all = [const { Rows::new() }; N];
         for (rows, statement) in all.iter_mut().zip(statements) {
             *rows = self.rows(&statement).await?;
@@ -175,31 +180,31 @@ impl SqlClient {
         Ok(all)
     }
 
-    pub async fn command(&mut self, payload: &[u8]) -> Result<Reply, String> {
+    pub async fn command(&mut self, payload: &[u8]) -> Result<Reply, SqlError> {
         self.client.command(payload);
         match timeout(self.timeout, self.response(&mut true)).await {
             Ok(Ok(ClientOutput::Reply(reply))) => Ok(reply),
-            Ok(Ok(_)) => Err(self.error("an unexpected response")),
-            Ok(Err(failure)) => Err(self.error(failure.text)),
-            Err(_) => Err(self.error(late(self.timeout))),
+            Ok(Ok(_)) => Err(self.error(SqlFault::UnexpectedResponse)),
+            Ok(Err(fault)) => Err(self.error(fault)),
+            Err(_) => Err(self.error(SqlFault::Timeout(self.timeout))),
         }
     }
 
     /// Sends a command whose response the caller takes from [`input`](Self::input).
-    pub async fn send(&mut self, payload: &[u8]) -> Result<(), String> {
+    pub async fn send(&mut self, payload: &[u8]) -> Result<(), SqlError> {
         self.client.command(payload);
         match self.client.poll() {
             Some(ClientOutput::Send(bytes)) => {
-                self.write(&bytes).await.map_err(|text| self.error(text))
+                self.write(&bytes).await.map_err(|fault| self.error(fault))
             }
-            _ => Err(self.error("an unexpected response")),
+            _ => Err(self.error(SqlFault::UnexpectedResponse)),
         }
     }
 
     /// Waits for more input. Cancel safe. The caller enforces a timeout, because only it knows how long a
     /// response may take.
-    pub async fn receive(&mut self) -> Result<(), String> {
-        self.read().await.map_err(|text| self.error(text))
+    pub async fn receive(&mut self) -> Result<(), SqlError> {
+        self.read().await.map_err(|fault| self.error(fault))
     }
 
     /// Ends the session, so that the server does not log it as aborted.
@@ -212,7 +217,7 @@ impl SqlClient {
     }
 
     /// Runs the connection until it has something other than bytes to send.
-    async fn response(&mut self, answered: &mut bool) -> Result<ClientOutput, Failure> {
+    async fn response(&mut self, answered: &mut bool) -> Result<ClientOutput, SqlFault> {
         loop {
             match self.client.poll() {
                 Some(ClientOutput::Send(bytes)) => self.write(&bytes).await?,
@@ -226,33 +231,32 @@ impl SqlClient {
         }
     }
 
-    async fn read(&mut self) -> Result<(), String> {
+    async fn read(&mut self) -> Result<(), SqlFault> {
         self.input.reserve(READ_BYTES);
         match self.stream.read_buf(&mut self.input).await {
-            Ok(0) => Err("the server closed the connection".to_owned()),
+            Ok(0) => Err(SqlFault::Closed),
             Ok(_) => Ok(()),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), SqlFault> {
         let write = async {
             self.stream.write_all(bytes).await?;
             self.stream.flush().await
         };
         match timeout(self.timeout, write).await {
-            Ok(written) => written.map_err(|error| error.to_string()),
-            Err(_) => Err(late(self.timeout)),
+            Ok(written) => written.map_err(SqlFault::Io),
+            Err(_) => Err(SqlFault::Timeout(self.timeout)),
         }
     }
 
-    fn error(&self, what: impl std::fmt::Display) -> String {
-        format!("{}: {what}", self.address)
+    fn error(&self, fault: SqlFault) -> SqlError {
+        SqlError {
+            address: self.address.clone(),
+            fault: Box::new(fault),
+        }
     }
-}
-
-pub fn late(limit: Duration) -> String {
-    format!("no response within {} s", limit.as_secs())
 }
 
 /// Returns the same server with TLS disabled, as a fallback when the handshake fails, as it may with an old
@@ -268,23 +272,17 @@ pub fn query(statement: &str) -> Vec<u8> {
     [b"\x03", statement.as_bytes()].concat()
 }
 
-pub async fn connect(address: &str) -> Result<TcpStream, String> {
+pub async fn connect(address: &str) -> Result<TcpStream, SqlFault> {
     let connect = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
     let connected = connect.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let stream = connected.map_err(|error| {
-        format!("cannot connect: {error}. Check the host and port, and that the server is running")
-    })?;
-    stream
-        .set_nodelay(true)
-        .map_err(|error| error.to_string())?;
+    let stream = connected.map_err(|error| SqlFault::Connect { error })?;
+    stream.set_nodelay(true)?;
     Ok(stream)
 }
 
 /// Returns the settings of a connection that does not replicate.
-pub fn login_settings(server: &SourceDefinition, keys: &Keys) -> Result<Settings, String> {
-    let password = keys
-        .open(&server.password)
-        .map_err(|wrong| wrong.to_string())?;
+pub fn login_settings(server: &SourceDefinition, keys: &Keys) -> Result<Settings, WrongSecret> {
+    let password = keys.open(&server.password)?;
     Ok(Settings {
         user: server.user.clone(),
         password: Password::new(password.reveal().as_bytes()),
@@ -300,4 +298,65 @@ pub fn login_settings(server: &SourceDefinition, keys: &Keys) -> Result<Settings
         public_key: server.encryption.public_key.clone(),
         rsa_encrypt: kingbus_platform::secret::rsa::encrypt,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_platform::config::new_source::NewSource;
+    use kingbus_platform::os::TcpListener;
+    use kingbus_platform::secret::Secret;
+
+    use super::*;
+
+    const GREETING: &[u8] =
+        b"\x0a8.4.0\0\x01\0\0\0abcdefgh\0\0\x82\x2d\0\0\x08\0\x15\0\0\0\0\0\0\0\0\0\0\
+        ijklmnopqrst\0caching_sha2_password\0";
+    const OK: &[u8] = &[0; 7];
+
+    /// Sends each packet, and reads one after it.
+    async fn serve(listener: TcpListener, packets: &[(u8, &[u8])]) -> io::Result<()> {
+        let (mut stream, _) = listener.accept().await?;
+        for &(sequence, payload) in packets {
+            stream
+                .write_all(&[payload.len() as u8, 0, 0, sequence])
+                .await?;
+            stream.write_all(payload).await?;
+            let len = stream.read_u32_le().await? & 0xff_ffff;
+            stream.read_exact(&mut vec![0; len as usize]).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn error_has_the_servers_number_whatever_its_message_says() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let packets = &[
+            (0, GREETING),
+            (2, OK),
+            (1, OK),
+            (1, b"\xff\x6c\x06#45000error 1062: no"),
+        ];
+        let serving = tokio::spawn(serve(listener, packets));
+        let keys = Keys::new(&Secret::new("0123456789abcdef"));
+        let server = NewSource {
+            host: Some(address.to_string()),
+            user: Some("u".to_owned()),
+            password: Some("p".to_owned()),
+            ..NewSource::default()
+        };
+        let server = server.apply(None, &keys).unwrap();
+        let mut client = SqlClient::connect(&server, &keys, &Logins::default(), Options::default())
+            .await
+            .unwrap();
+
+        let refused = client.rows("DO 1").await.unwrap_err();
+        assert_eq!(refused.code(), Some(1644));
+        assert_eq!(
+            refused.to_string(),
+            format!("{address}: error 1644: error 1062: no")
+        );
+        assert_eq!(client.rows("DO 1").await.unwrap_err().code(), None);
+        serving.await.unwrap().unwrap();
+    }
 }

@@ -281,7 +281,9 @@ impl Connection {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
                 Err(error) => return Err(error.to_string()),
             }
-            self.client.receive(&mut self.input).map_err(String::from)?;
+            self.client
+                .receive(&mut self.input)
+                .map_err(|failure| failure.text)?;
         }
     }
 }

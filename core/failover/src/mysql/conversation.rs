@@ -19,6 +19,7 @@ use super::action::{Action, Dialect, StoreAccount};
 use super::observation::Observation;
 use super::questions::{Details, LOCK, Question, RESCUE_LOCK};
 use super::{printable, without_literals};
+use crate::mysql::QuestionError;
 
 /// `ER_PARSE_ERROR`, whose message quotes the statement.
 const PARSE_ERROR: u16 = 1064;
@@ -98,7 +99,7 @@ pub struct Conversation {
     steps: VecDeque<Step>,
     /// The step whose reply is awaited.
     current: Option<Step>,
-    seen: Result<Observation, String>,
+    seen: Result<Observation, QuestionError>,
     details: Details,
     error: Option<ChangeError>,
 }
@@ -191,9 +192,9 @@ impl Conversation {
                 return next;
             }
         }
-        let observed = self.seen.clone().map_err(|text| Unobserved {
+        let observed = self.seen.clone().map_err(|error| Unobserved {
             answered: true,
-            text,
+            text: error.to_string(),
         });
         let error = self.error.clone();
         Next::Done(Box::new(VisitResult { observed, error }))

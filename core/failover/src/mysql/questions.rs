@@ -89,6 +89,17 @@ const SESSIONS: &str = "SELECT p.ID, p.USER, p.HOST, p.COMMAND, p.TIME, LEFT(p.I
     AND p.USER NOT IN ('system user', 'unauthenticated user') \
     ORDER BY p.COMMAND = 'Killed', t.trx_started IS NULL, p.COMMAND = 'Sleep', t.trx_started, p.TIME DESC";
 
+/// Why a reply does not answer its question.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QuestionError {
+    #[error("{OBSERVERS_MAX} earlier checks are still hanging there. See SHOW PROCESSLIST")]
+    Hanging,
+    #[error("unexpected reply to the query for {question:?}")]
+    Malformed { question: Question },
+    #[error("error {code}: {message}")]
+    Refused { code: u16, message: String },
+}
+
 /// The parts of an observation that are too expensive to read at every visit.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Details {
@@ -284,13 +295,11 @@ impl Question {
     }
 
     /// Adds a reply to the observation. An error here makes the whole observation unusable.
-    pub fn record(self, seen: &mut Observation, reply: Reply) -> Result<(), String> {
+    pub fn record(self, seen: &mut Observation, reply: Reply) -> Result<(), QuestionError> {
         match reply {
             Reply::Error { code, message } => self.refused(seen, code, &message),
             Reply::Rows { rows, .. } if self == Question::Admission && rows == [["0"]] => {
-                Err(format!(
-                    "{OBSERVERS_MAX} earlier checks are still hanging there. See SHOW PROCESSLIST"
-                ))
+                Err(QuestionError::Hanging)
             }
             Reply::Done => self.parse(seen, &[], &[]).ok_or_else(|| self.malformed()),
             Reply::Rows { columns, rows } => self
@@ -299,12 +308,20 @@ impl Question {
         }
     }
 
-    fn malformed(self) -> String {
-        format!("unexpected reply to the query for {self:?}")
+    fn malformed(self) -> QuestionError {
+        QuestionError::Malformed { question: self }
     }
 
-    fn refused(self, seen: &mut Observation, code: u16, message: &str) -> Result<(), String> {
-        let error = format!("error {code}: {}", printable(message));
+    fn refused(
+        self,
+        seen: &mut Observation,
+        code: u16,
+        message: &str,
+    ) -> Result<(), QuestionError> {
+        let error = QuestionError::Refused {
+            code,
+            message: printable(message),
+        };
         match (self, &mut seen.group) {
             (Question::Membership, Some(group)) if code == MEMBER_IS_OFFLINE => {
                 group.is_online = Some(false)
@@ -326,7 +343,7 @@ impl Question {
             (Question::Channels | Question::BinlogFilters, _) if DENIED.contains(&code) => {}
             (Question::Persisted, _) if !DENIED.contains(&code) => return Err(error),
             _ => match self.optional_subject() {
-                Some(subject) => drop(seen.unchecked.entry(subject).or_insert(error)),
+                Some(subject) => drop(seen.unchecked.entry(subject).or_insert(error.to_string())),
                 None => return Err(error),
             },
         }

@@ -21,6 +21,29 @@ const UNOBSERVED_MS_MAX: u64 = 3_000;
 /// The same for one whose commits are locked out, or that accepts a setting without any effect.
 const OBSTRUCTED_MS_MAX: u64 = 3_000;
 
+/// Why a promotion is given up.
+#[derive(Debug, thiserror::Error)]
+enum PromotionError {
+    #[error("The attempt to {action} has no effect.")]
+    NoEffect { action: String },
+    #[error("{origin} is back, with transactions that would be lost.")]
+    OriginReturned { origin: String },
+    #[error("It is still read-only after the `promote` hook.")]
+    StillReadOnly,
+    #[error("The `promote` hook failed: {error}.")]
+    Hook { error: String },
+    #[error("{error}.")]
+    Rejected { error: String },
+    #[error("It cannot be checked: {error}.")]
+    Unobserved { error: String },
+    #[error("A lock keeps it from committing.")]
+    Locked,
+    #[error("It has lost transactions.")]
+    LostTransactions,
+    #[error("kingbus cannot replicate from it.")]
+    NotStreaming,
+}
+
 impl Planner<'_> {
     pub(super) fn advance_promotion(&mut self, promotion: &Promotion) {
         let source = self.source();
@@ -44,7 +67,7 @@ impl Planner<'_> {
             }
         };
         if let Err(reason) = result.and_then(|()| self.check_deadline(promotion, &source)) {
-            self.fall_back(promotion, &source, &reason);
+            self.fall_back(promotion, &source, &reason.to_string());
         }
     }
 
@@ -53,7 +76,7 @@ impl Planner<'_> {
         promotion: &Promotion,
         source: &Server,
         seen: &Observation,
-    ) -> Result<(), String> {
+    ) -> Result<(), PromotionError> {
         if seen.group.is_some() {
             self.intents().promotion = None;
             return Ok(());
@@ -70,7 +93,9 @@ impl Planner<'_> {
                 .watch(source)
                 .is_some_and(|watch| watch.has_tried(&actions));
             let is_futile = was_tried && self.observed_ms(source) > OBSTRUCTED_MS_MAX;
-            let futile = is_futile.then(|| format!("The attempt to {first} has no effect."));
+            let futile = is_futile.then(|| PromotionError::NoEffect {
+                action: first.to_string(),
+            });
             self.change(source, seen, actions);
             return futile.map_or(Ok(()), Err);
         }
@@ -83,9 +108,9 @@ impl Planner<'_> {
             self.view.stream != Stream::Down || is_known || injected(Bug::PromotedBehind);
         let is_alone = !is_replacement || self.fence_others(source).is_none() || promotion.force;
         if let Some(origin) = self.returned_origin(promotion, seen) {
-            return Err(format!(
-                "{origin} is back, with transactions that would be lost."
-            ));
+            return Err(PromotionError::OriginReturned {
+                origin: origin.to_string(),
+            });
         }
         let is_recent = self
             .watch(source)
@@ -260,7 +285,7 @@ impl Planner<'_> {
         promotion: &Promotion,
         source: &Server,
         seen: &Observation,
-    ) -> Result<(), String> {
+    ) -> Result<(), PromotionError> {
         let hook = Hook {
             event: HookEvent::Promote,
             operation: promotion.id,
@@ -290,13 +315,12 @@ impl Planner<'_> {
                 self.log(true, text);
             }
             Some(Ok(())) => {
-                return Err("It is still read-only after the `promote` hook.".to_owned());
+                return Err(PromotionError::StillReadOnly);
             }
             Some(Err(error)) if !seen.is_writable() => {
-                return Err(format!(
-                    "The `promote` hook failed: {}.",
-                    error.trim_end_matches('.')
-                ));
+                return Err(PromotionError::Hook {
+                    error: error.trim_end_matches('.').to_string(),
+                });
             }
             // The server takes writes, so there is no way back. The hook is retried.
             Some(Err(_)) | None => {}
@@ -339,7 +363,7 @@ impl Planner<'_> {
         promotion: &Promotion,
         source: &Server,
         seen: &Observation,
-    ) -> Result<(), String> {
+    ) -> Result<(), PromotionError> {
         if !seen.is_writable() && Some(seen.boot) != self.view.intents.source.boot {
             // It restarted before its role was persisted. The hook has been queued already.
             let origin = promotion.origin.as_ref().map(|_| source.clone());
@@ -443,7 +467,7 @@ impl Planner<'_> {
     }
 
     /// Fails if the new source cannot be promoted.
-    fn check_deadline(&self, promotion: &Promotion, source: &Server) -> Result<(), String> {
+    fn check_deadline(&self, promotion: &Promotion, source: &Server) -> Result<(), PromotionError> {
         let Some(watch) = self
             .watch(source)
             .filter(|_| promotion.stage != Stage::Finishing)
@@ -455,12 +479,16 @@ impl Planner<'_> {
             && self.observed_ms(source) > OBSTRUCTED_MS_MAX
             && !promotion.force;
         match (&watch.rejected, watch.error()) {
-            (Some((_, error)), _) => Err(format!("{error}.")),
-            (None, Some(error)) if is_gone => Err(format!("It cannot be checked: {error}.")),
-            _ if is_locked => Err("A lock keeps it from committing.".to_owned()),
-            _ if self.view.is_refused => Err("It has lost transactions.".to_owned()),
+            (Some((_, error)), _) => Err(PromotionError::Rejected {
+                error: error.to_string(),
+            }),
+            (None, Some(error)) if is_gone => Err(PromotionError::Unobserved {
+                error: error.to_string(),
+            }),
+            _ if is_locked => Err(PromotionError::Locked),
+            _ if self.view.is_refused => Err(PromotionError::LostTransactions),
             _ if self.step_ms() > STAGE_MS_MAX && self.view.stream == Stream::Down => {
-                Err("kingbus cannot replicate from it.".to_owned())
+                Err(PromotionError::NotStreaming)
             }
             _ => Ok(()),
         }

@@ -340,7 +340,7 @@ impl Assembler {
         match &self.stored {
             Some(stored) if self.header == FileHeader::Stored => stored
                 .has(head, step, start, self.checksum()?)
-                .map_err(|text| self.lost(&text, GtidSet::new())),
+                .map_err(|error| self.lost(&error.to_string(), GtidSet::new())),
             Some(_) | None => Ok(false),
         }
     }
@@ -419,7 +419,7 @@ impl Assembler {
         if let Step::Begin { gtid, .. } = step {
             self.history
                 .goes_on(gtid)
-                .map_err(|text| self.wrong(&text))?;
+                .map_err(|error| self.wrong(&error.to_string()))?;
         }
         Ok(step)
     }

@@ -1,7 +1,8 @@
 //! Runs the operator's hook command and posts to the webhook.
 
 use std::ffi::OsStr;
-use std::process::Stdio;
+use std::io;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use kingbus_failover::{HOOK_TIMEOUT_MS, Hook};
@@ -14,6 +15,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::webhook;
+use crate::failover::webhook::PostError;
 
 const TIMEOUT: Duration = Duration::from_millis(HOOK_TIMEOUT_MS);
 
@@ -27,8 +29,25 @@ const STDERR_LINGER: Duration = Duration::from_millis(100);
 /// Environment variables with these prefixes are the archive's credentials.
 const ARCHIVE_PREFIXES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
 
+/// Why a hook has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HookError {
+    #[error("cannot run /bin/sh: {error}")]
+    Spawn { error: io::Error },
+    #[error("the command was killed after {seconds} s")]
+    Timeout { seconds: u64 },
+    #[error("cannot wait for the command: {error}")]
+    Wait { error: io::Error },
+    #[error("the command ended with {status}: {stderr}")]
+    Failed { status: ExitStatus, stderr: String },
+    #[error("the command ended with {status}")]
+    FailedSilently { status: ExitStatus },
+    #[error("the webhook at {host}: {error}")]
+    Webhook { host: String, error: PostError },
+}
+
 /// Runs the command, and then the webhook. The first failure ends the run.
-pub(crate) async fn run(config: &Config, hook: &Hook) -> Result<(), String> {
+pub(crate) async fn run(config: &Config, hook: &Hook) -> Result<(), HookError> {
     let (event, operation, to) = (hook.event.as_str(), hook.operation, hook.to.to_string());
     let from = hook
         .from
@@ -89,7 +108,7 @@ impl Drop for ProcessGroup {
 
 /// Runs a command in its own process group. The command line is not quoted in errors, because it may
 /// contain a secret.
-async fn execute(mut command: Command, limit: Duration) -> Result<(), String> {
+async fn execute(mut command: Command, limit: Duration) -> Result<(), HookError> {
     command
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -97,7 +116,7 @@ async fn execute(mut command: Command, limit: Duration) -> Result<(), String> {
         .process_group(0);
     let mut child = command
         .spawn()
-        .map_err(|error| format!("cannot run /bin/sh: {error}"))?;
+        .map_err(|error| HookError::Spawn { error })?;
     let mut group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
     let (mut stderr, mut tail) = (child.stderr.take().expect("it is piped"), Vec::new());
     let exited = timeout(limit, async {
@@ -107,22 +126,20 @@ async fn execute(mut command: Command, limit: Duration) -> Result<(), String> {
         }
     });
     let seconds = limit.as_secs();
-    let status = exited
-        .await
-        .map_err(|_| format!("the command was killed after {seconds} s"))?;
+    let status = exited.await.map_err(|_| HookError::Timeout { seconds })?;
     group.0 = None;
-    let status = status.map_err(|error| format!("cannot wait for the command: {error}"))?;
+    let status = status.map_err(|error| HookError::Wait { error })?;
     if status.success() {
         return Ok(());
     }
     let _ = timeout(STDERR_LINGER, read_tail(&mut stderr, &mut tail)).await;
     let tail = String::from_utf8_lossy(&tail);
     Err(match tail.lines().rfind(|line| !line.trim().is_empty()) {
-        Some(line) => format!(
-            "the command ended with {status}: {}",
-            line.replace(char::is_control, " ")
-        ),
-        None => format!("the command ended with {status}"),
+        Some(line) => HookError::Failed {
+            status,
+            stderr: line.replace(char::is_control, " "),
+        },
+        None => HookError::FailedSilently { status },
     })
 }
 
@@ -138,7 +155,7 @@ async fn read_tail(pipe: &mut (impl AsyncRead + Unpin), tail: &mut Vec<u8>) {
 mod tests {
     use super::*;
 
-    async fn shell(script: &str, limit: Duration) -> Result<(), String> {
+    async fn shell(script: &str, limit: Duration) -> Result<(), HookError> {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", script]);
         execute(command, limit).await
@@ -152,8 +169,8 @@ mod tests {
         )
         .await;
         assert_eq!(
-            failed,
-            Err("the command ended with exit status: 3: no route".to_owned())
+            failed.unwrap_err().to_string(),
+            "the command ended with exit status: 3: no route"
         );
     }
 

@@ -114,9 +114,17 @@ async fn run(
         Task::Test(server) => {
             TaskResult::Tested(super::test_settings(server, &identity.keys).await)
         }
-        Task::Resolve(name) => TaskResult::Resolved(srv::resolve(name, &config.name_servers).await),
+        Task::Resolve(name) => TaskResult::Resolved(
+            srv::resolve(name, &config.name_servers)
+                .await
+                .map_err(|error| error.to_string()),
+        ),
         Task::Hook(hook) => match permit.request().await {
-            true => TaskResult::HookRan(hooks::run(config, hook).await),
+            true => TaskResult::HookRan(
+                hooks::run(config, hook)
+                    .await
+                    .map_err(|error| error.to_string()),
+            ),
             false => TaskResult::HookCancelled,
         },
     }

@@ -10,7 +10,9 @@ use kingbus_failover::mysql::{
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::config::Config;
 use kingbus_protocol::compression::Algorithm;
-use kingbus_sql_client::{Options, SqlClient, late};
+use kingbus_source::Failure;
+use kingbus_sql_client::error::{SqlError, SqlFault};
+use kingbus_sql_client::{Options, SqlClient};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Permit, liveness};
@@ -21,13 +23,13 @@ pub async fn inspect(
     identity: &Identity,
     config: &Config,
     server: &SourceDefinition,
-) -> Result<Observation, String> {
+) -> Result<Observation, Failure> {
     let visit = Visit {
         change: None,
         details: Details::default(),
     };
     let result = run(identity, config, server, &visit, None).await;
-    result.observed.map_err(|unobserved| unobserved.text)
+    result.observed.map_err(|unobserved| unobserved.text.into())
 }
 
 /// Runs a visit. Without a permit it is an inspection, which changes nothing.
@@ -58,8 +60,8 @@ pub(crate) async fn run(
                 let conversation = Conversation::new(visit, &account);
                 match timeout_at(deadline, converse(client, conversation, permit)).await {
                     Ok(Ok(result)) => return result,
-                    Ok(Err(text)) => (true, text),
-                    Err(_) => (true, late(timeout)),
+                    Ok(Err(error)) => (true, error.to_string()),
+                    Err(_) => (true, SqlFault::Timeout(timeout).to_string()),
                 }
             }
         };
@@ -75,7 +77,7 @@ async fn converse(
     mut client: SqlClient,
     mut conversation: Conversation,
     mut permit: Option<&mut Permit>,
-) -> Result<Box<VisitResult>, String> {
+) -> Result<Box<VisitResult>, SqlError> {
     if permit.is_none() {
         conversation.include_settings();
     }

@@ -2,19 +2,35 @@
 
 use std::time::Duration;
 
-use kingbus_platform::webhook::{Options, WebhookClient};
+use kingbus_platform::webhook::{Options, WebhookClient, WebhookError};
 use reqwest::{Certificate, Url};
 use serde_json::Value;
 
+use crate::failover::hooks::HookError;
+
+/// Why a request was not accepted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PostError {
+    #[error("{0}")]
+    Url(url::ParseError),
+    #[error("{0}")]
+    Request(WebhookError),
+    #[error("HTTP status {status}")]
+    Status { status: u16 },
+}
+
 /// Posts `body` to `url`. An HTTPS server is verified against the system's CA certificates. Any
 /// status but 2xx is an error.
-pub(crate) async fn post(url: &str, body: &Value, timeout: Duration) -> Result<(), String> {
+pub(crate) async fn post(url: &str, body: &Value, timeout: Duration) -> Result<(), HookError> {
     let posted = send(url, body, timeout, None).await;
     // The rest of the URL often contains a token.
     let host = Url::parse(url)
         .ok()
         .and_then(|url| url.host_str().map(str::to_owned));
-    posted.map_err(|text| format!("the webhook at {}: {text}", host.unwrap_or_default()))
+    posted.map_err(|error| HookError::Webhook {
+        host: host.unwrap_or_default(),
+        error,
+    })
 }
 
 async fn send(
@@ -22,8 +38,8 @@ async fn send(
     body: &Value,
     timeout: Duration,
     ca: Option<Vec<Certificate>>,
-) -> Result<(), String> {
-    let url = Url::parse(url).map_err(|error| error.to_string())?;
+) -> Result<(), PostError> {
+    let url = Url::parse(url).map_err(PostError::Url)?;
     let options = Options {
         timeout,
         connect_timeout: None,
@@ -36,10 +52,10 @@ async fn send(
         let headers = [("content-type", "application/json")];
         client.post(&headers, body.to_string().into()).await
     };
-    let response = request.await.map_err(|error| error.to_string())?;
+    let response = request.await.map_err(PostError::Request)?;
     match response.status().as_u16() {
         200..300 => Ok(()),
-        status => Err(format!("HTTP status {status}")),
+        status => Err(PostError::Status { status }),
     }
 }
 
@@ -104,7 +120,7 @@ mod tests {
     }
 
     /// Posts an event, trusting `ca`.
-    async fn posted(url: &str, event: &str, ca: &Certificate) -> Result<(), String> {
+    async fn posted(url: &str, event: &str, ca: &Certificate) -> Result<(), PostError> {
         let body = json!({ "event": event });
         send(url, &body, Duration::from_secs(120), Some(vec![ca.clone()])).await
     }
@@ -113,9 +129,9 @@ mod tests {
     async fn webhook_accepts_or_vetoes_over_http_and_https() {
         let (address, ca) = server("127.0.0.1").await;
         for url in ["http", "https"].map(|scheme| format!("{scheme}://{address}/")) {
-            assert_eq!(posted(&url, "after", &ca).await, Ok(()));
+            posted(&url, "after", &ca).await.expect("accepted");
             let vetoed = posted(&url, "before", &ca).await;
-            assert_eq!(vetoed, Err("HTTP status 409".to_owned()));
+            assert_eq!(vetoed.unwrap_err().to_string(), "HTTP status 409");
         }
     }
 
@@ -123,7 +139,7 @@ mod tests {
     async fn redirect_from_http_to_https_uses_the_trusted_cas() {
         let (address, ca) = server("127.0.0.1").await;
         let url = format!("http://{address}/secure");
-        assert_eq!(posted(&url, "after", &ca).await, Ok(()));
+        posted(&url, "after", &ca).await.expect("accepted");
     }
 
     #[tokio::test]
@@ -133,7 +149,10 @@ mod tests {
         for address in [address, misnamed] {
             let refused = posted(&format!("https://{address}/"), "after", &ca).await;
             let refused = refused.expect_err("a wrong certificate");
-            assert!(refused.contains("invalid peer certificate"), "{refused}");
+            assert!(
+                refused.to_string().contains("invalid peer certificate"),
+                "{refused}"
+            );
         }
     }
 
@@ -143,8 +162,8 @@ mod tests {
         let url = format!("http://user:secret@{address}/moved?token=secret");
         let refused = post(&url, &json!({}), Duration::from_secs(30)).await;
         assert_eq!(
-            refused,
-            Err("the webhook at 127.0.0.1: HTTP status 303".to_owned())
+            refused.unwrap_err().to_string(),
+            "the webhook at 127.0.0.1: HTTP status 303"
         );
     }
 
@@ -153,6 +172,6 @@ mod tests {
         let (address, _) = server("127.0.0.1").await;
         let url = format!("http://{address}/hang");
         let ended = send(&url, &json!({}), Duration::from_millis(100), None).await;
-        assert_eq!(ended, Err("operation timed out".to_owned()));
+        assert_eq!(ended.unwrap_err().to_string(), "operation timed out");
     }
 }

@@ -1,0 +1,64 @@
+//! The errors of this crate.
+
+use kingbus_binlog::Flavor;
+use kingbus_failover::mysql::QuestionError;
+
+/// Why a restore cannot start, or has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error("{0}")]
+    Connection(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Question(#[from] QuestionError),
+    #[error(
+        "An interrupted restore had another target. To resume it, use --through {earlier}. To give it \
+         up, run STOP {replica}; RESET {replica} ALL; on the server."
+    )]
+    OtherTarget { earlier: String, replica: String },
+    #[error(
+        "The server cannot apply a transaction, probably because its data does not match its GTIDs. Its \
+         error log has the details: {error}"
+    )]
+    Applier { error: String },
+    #[error(
+        "The server cannot read the binlog from {host}:{port}: {error}\nIf it cannot log in, check \
+         --node and the replication account. If binlog is missing, run `kingbus verify`."
+    )]
+    Receiver {
+        host: String,
+        port: u16,
+        error: String,
+    },
+    #[error("Another client has stopped replication on the server.")]
+    Stopped,
+    #[error(
+        "The server is not at the target: something else has written to it. Unexpected GTIDs: \
+         '{unexpected}'. Missing GTIDs: '{missing}'. Keep clients away from it and restore the backup \
+         again."
+    )]
+    MissedTarget { unexpected: String, missing: String },
+    #[error("{error}\nThe replication channel could not be removed: {also}")]
+    ChannelLeft {
+        error: Box<RestoreError>,
+        also: Box<RestoreError>,
+    },
+    #[error("Cannot restore this server:\n- {}", .0.join("\n- "))]
+    Blocked(Vec<String>),
+    #[error("The server is {own}, but the binlog is from {other}. Use a {other} server.")]
+    WrongFlavor { own: Flavor, other: Flavor },
+    #[error(
+        "The server to restore has no binlog, without which MariaDB keeps no record of local writes. \
+         Restart it with log_bin."
+    )]
+    NoBinlog,
+    #[error("Another `kingbus restore` is running on this server.")]
+    Locked,
+    #[error("The server cannot parse `{shown}`.")]
+    Syntax { shown: String },
+    #[error("`{shown}` failed with error {code}: {message}")]
+    Statement {
+        shown: String,
+        code: u16,
+        message: String,
+    },
+}
