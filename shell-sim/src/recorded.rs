@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
+use kingbus_log::error::LogError;
 use kingbus_node::recording::{Difference, Part, RecordingReader, Replay};
 
 use crate::run::{self, FailureKind};
@@ -91,7 +92,7 @@ pub fn replay_file(path: &Path) -> Result<Report, String> {
         let mut bytes = vec![0; wanted as usize];
         let done = file.read_exact_at(&mut bytes, offset);
         done.map(|()| Bytes::from(bytes))
-            .map_err(|error| error.to_string())
+            .map_err(|error| LogError::Disk(error.into()))
     };
     replay(len, &mut read).map_err(named)
 }
@@ -99,7 +100,7 @@ pub fn replay_file(path: &Path) -> Result<Report, String> {
 /// Replays a recording of `len` bytes.
 pub fn replay(
     len: u64,
-    read: &mut dyn FnMut(u64, usize) -> Result<Bytes, String>,
+    read: &mut dyn FnMut(u64, usize) -> Result<Bytes, LogError>,
 ) -> Result<Report, String> {
     let mut reading = RecordingReader::default();
     let mut next = || reading.next(read).map_err(|error| error.to_string());

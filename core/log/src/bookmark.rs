@@ -6,6 +6,7 @@ use kingbus_base::checksum::crc32c;
 use kingbus_base::types::SegmentId;
 
 use super::record::{Kind, RECORD_HEADER_LEN, RecordHeader};
+use crate::error::LogError;
 use crate::state::index::{Checkpoint, IndexOp};
 
 /// Selects the first checkpoint of each segment from a node's index writes.
@@ -36,7 +37,7 @@ impl Bookmarks {
 /// that entry.
 pub(super) fn checkpoint(
     bookmark: &[u8],
-    read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, String>,
+    read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, LogError>,
 ) -> Option<Checkpoint> {
     let (bytes, crc) = bookmark.split_last_chunk()?;
     if crc32c(bytes).to_le_bytes() != *crc {

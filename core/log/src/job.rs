@@ -11,6 +11,7 @@ use super::record::{RECORD_HEADER_LEN, record_len};
 use super::record_reader::RecordReader;
 use super::reindex::{self, Reindexed};
 use super::verify_segments::{self, Checked};
+use crate::error::LogError;
 use crate::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 
 /// Maximum entries per job.
@@ -25,21 +26,21 @@ pub type LogPosition = (SegmentId, u64);
 /// Access to a node's segments and index. Errors carry the system's message.
 pub trait Store {
     /// Lists the existing segments, ascending.
-    fn segments(&mut self) -> Result<Vec<SegmentId>, String>;
+    fn segments(&mut self) -> Result<Vec<SegmentId>, LogError>;
     /// Reads `len` bytes from the disk itself, bypassing caches; fewer only at the end of the file.
-    fn read(&mut self, at: LogPosition, len: usize) -> Result<Bytes, String>;
+    fn read(&mut self, at: LogPosition, len: usize) -> Result<Bytes, LogError>;
     /// Writes durably into a sealed segment, creating it if it is missing.
-    fn write(&mut self, at: LogPosition, parts: &[Bytes]) -> Result<(), String>;
+    fn write(&mut self, at: LogPosition, parts: &[Bytes]) -> Result<(), LogError>;
     /// Returns the rows `from..to`.
-    fn rows(&mut self, from: Index, to: Index) -> Result<Vec<Row>, String>;
+    fn rows(&mut self, from: Index, to: Index) -> Result<Vec<Row>, LogError>;
     /// Returns the last checkpoint at or before an entry.
-    fn checkpoint(&mut self, at: Index) -> Result<Option<Checkpoint>, String>;
+    fn checkpoint(&mut self, at: Index) -> Result<Option<Checkpoint>, LogError>;
     /// Returns the last binlog file that starts at or before an entry.
-    fn file(&mut self, at: Index) -> Result<Option<BinlogFile>, String>;
+    fn file(&mut self, at: Index) -> Result<Option<BinlogFile>, LogError>;
     /// Empties the index. From then on the shell drops the node's index writes and read requests.
-    fn clear_index(&mut self) -> Result<(), String>;
+    fn clear_index(&mut self) -> Result<(), LogError>;
     /// Writes these operations to the index.
-    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), String>;
+    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), LogError>;
     /// Resumes serving the node's index writes and read requests.
     fn resume_index(&mut self);
     /// Stores the notes for [`Recovered::notes`](super::Recovered::notes). Losing them is harmless.
@@ -142,7 +143,7 @@ impl Job {
                 Ok(Done::Noted)
             }
         };
-        done.unwrap_or_else(Done::IndexFailed)
+        done.unwrap_or_else(|error| Done::IndexFailed(error.to_string()))
     }
 }
 
@@ -165,7 +166,7 @@ pub(super) fn batch(
     store: &mut dyn Store,
     first: Index,
     last: Index,
-) -> Result<Vec<Row>, String> {
+) -> Result<Vec<Row>, LogError> {
     let to = last
         .min(log.applied)
         .next()
@@ -177,10 +178,7 @@ pub(super) fn batch(
         let next = to.min(from + 4 + 2 * rows.len() as u64);
         let more = store.rows(Index(from), Index(next))?;
         if !more.iter().map(|row| row.index.0).eq(from..next) {
-            return Err(format!(
-                "the index is missing entries {from} to {}",
-                next - 1
-            ));
+            return Err(LogError::MissingEntries { from, to: next - 1 });
         }
         for row in more {
             let begins_file = row.chunk().is_some_and(|chunk| chunk.begins_file);
@@ -196,7 +194,7 @@ pub(super) fn batch(
 }
 
 /// Returns the first entry that ends after a position.
-fn locate(log: &StableLog, store: &mut dyn Store, place: LogPosition) -> Result<Index, String> {
+fn locate(log: &StableLog, store: &mut dyn Store, place: LogPosition) -> Result<Index, LogError> {
     let (mut low, mut high) = (log.first, log.applied.next());
     while low < high {
         let middle = Index(u64::midpoint(low.0, high.0));
@@ -213,7 +211,7 @@ fn read_repair_copies(
     store: &mut dyn Store,
     (first, last): (Index, Index),
     unapplied: &[Row],
-) -> Result<Done, String> {
+) -> Result<Done, LogError> {
     let rows = batch(log, store, first, last)?;
     let mut pages = RecordReader::new(store);
     let (mut repair_copies, mut unreadable, mut bytes) = (Vec::new(), None, 0);

@@ -5,6 +5,7 @@
 mod bookmark;
 pub mod chunk;
 mod effect;
+pub mod error;
 mod job;
 mod log_start;
 pub mod members;

@@ -9,6 +9,7 @@ use kingbus_binlog::gtid::Uuid;
 
 use super::record::Kind;
 use super::scan::{Read, scan};
+use crate::error::LogError;
 use crate::state::base::Base;
 use crate::state::stored::{self, v1, v2, v4};
 
@@ -69,7 +70,7 @@ impl LogStart {
 pub fn find_log_start(
     cluster: Uuid,
     segments: &[SegmentId],
-    read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, String>,
+    read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, LogError>,
 ) -> Option<LogStart> {
     let newest_first = segments.iter().rev();
     newest_first

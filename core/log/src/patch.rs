@@ -17,6 +17,7 @@ use super::record::{
 };
 use super::record_reader::RecordReader;
 use super::verify_segments::{CheckUnit, Checked, Gap, Walk, check};
+use crate::error::LogError;
 use crate::state::index::{Content, Row};
 
 /// The longest body of padding.
@@ -45,7 +46,7 @@ pub(super) fn patch(
     store: &mut dyn Store,
     (first, last): (Index, Index),
     repair_copies: &[RepairCopy],
-) -> Result<Checked, String> {
+) -> Result<Checked, LogError> {
     let walk = Walk::new(log, store, first, last)?;
     let mut pages = RecordReader::new(store);
     let previous = walk
@@ -81,7 +82,7 @@ pub(super) fn patch(
 impl Write {
     /// Writes the bytes. A bad block may extend past their end; the rest of it is overwritten only
     /// if other copies exist.
-    fn to(mut self, store: &mut dyn Store, has_copies: bool) -> Result<(), String> {
+    fn to(mut self, store: &mut dyn Store, has_copies: bool) -> Result<(), LogError> {
         let (written, rest) = (store.write(self.at, &self.parts), rest_of_block(self.end.1));
         if written.is_ok() || !has_copies || store.read(self.end, rest.len()).is_ok() {
             return written;

@@ -18,6 +18,7 @@ use super::record::{
 };
 use super::scan::{Corruption, Read, Tail, scan};
 use super::writer::{End, HardState};
+use crate::error::LogError;
 use crate::state::applied::Applied;
 use crate::state::apply::{CheckpointContext, count};
 use crate::state::index::{Checkpoint, IndexOp, Row};
@@ -145,7 +146,7 @@ impl Recovery {
     pub fn skip_to(
         &mut self,
         bookmark: &[u8],
-        read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, String>,
+        read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, LogError>,
     ) -> bool {
         let (from, state) = (self.from.max(SegmentId(1)), &mut self.fold.state);
         let Some(checkpoint) = bookmark::checkpoint(bookmark, read)
@@ -213,7 +214,7 @@ impl Recovery {
         if tail != Tail::Nothing && has_head {
             let (segment, offset) = (id, 0);
             let header = read(offset, SEGMENT_HEADER_LEN as usize);
-            let header = header.map_err(Unreadable::from);
+            let header = header.map_err(|error| Unreadable::from(error.to_string()));
             let header = header.and_then(|bytes| SegmentHeader::parse(&bytes));
             let header = header.map_err(|what| Corruption {
                 segment,

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::job::{Done, JOB_ROWS_MAX, LogPosition, StableLog, Store};
 use super::log_start::find_log_start;
 use super::recovery::Recovery;
+use crate::error::LogError;
 use crate::state::base::Base;
 use crate::state::index::IndexOp;
 
@@ -34,7 +35,7 @@ pub(super) fn reindex(
     before: Option<Reindexed>,
     durable: LogPosition,
     checkpoint_bytes: u64,
-) -> Result<Done, String> {
+) -> Result<Done, LogError> {
     if before.is_none() {
         store.clear_index()?;
     }
@@ -87,7 +88,9 @@ pub(super) fn reindex(
         ops.extend(more);
         if ops.len() >= JOB_ROWS_MAX {
             let ops = std::mem::take(&mut ops);
-            taken = taken.clone().and_then(|()| store.borrow_mut().put(ops));
+            if taken.is_ok() {
+                taken = store.borrow_mut().put(ops);
+            }
         }
     };
     for &id in ids.iter().filter(|id| (from..=to).contains(id)) {

@@ -10,6 +10,7 @@ use super::record::{
     ALIGNMENT, Kind, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN, SegmentHeader,
     header_crc, unknown_kind,
 };
+use crate::error::LogError;
 
 /// Bytes read at once.
 const WINDOW_BYTES: usize = 4 << 20;
@@ -24,7 +25,7 @@ const CLAIM_BYTES_INJECTED: usize = 1024;
 pub(super) const UNCHAINED: &str = "broken checksum chain";
 
 /// Reads a segment: `read(offset, len)` returns `len` bytes, fewer only at the end of the file.
-pub type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, String> + 'a;
+pub type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, LogError> + 'a;
 
 /// Stored bytes that have changed since they became durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +76,7 @@ struct Window<'a, 'b> {
 
 impl Window<'_, '_> {
     /// Returns the bytes at `offset`, fewer than `len` only at the end of the file.
-    fn get(&mut self, offset: u64, len: usize) -> Result<Bytes, String> {
+    fn get(&mut self, offset: u64, len: usize) -> Result<Bytes, LogError> {
         let inside =
             offset >= self.start && offset + len as u64 <= self.start + self.bytes.len() as u64;
         if !inside {
@@ -120,7 +121,7 @@ pub fn scan(
     let mut previous = if offset == 0 {
         let head = window
             .get(0, SEGMENT_HEADER_LEN as usize)
-            .map_err(|e| corruption(0, e.into()))?;
+            .map_err(|e| corruption(0, e.to_string().into()))?;
         if let Some(what) = wrong_header(&head, cluster, segment) {
             return if last && !what.is_later() && !claimed_durable(&mut window, segment, 0)? {
                 Ok(Tail::Nothing)
@@ -133,12 +134,12 @@ pub fn scan(
     } else {
         let head = window
             .get(offset, RECORD_HEADER_LEN as usize)
-            .map_err(|e| corruption(offset, e.into()))?;
+            .map_err(|e| corruption(offset, e.to_string().into()))?;
         RecordHeader::parse(&head).map_or(0, |header| header.previous)
     };
     loop {
         let record = record_at(&mut window, segment, offset, previous);
-        match record.map_err(|e| corruption(offset, e.into()))? {
+        match record.map_err(|e| corruption(offset, e.to_string().into()))? {
             Ok((header, crc, body)) => {
                 previous = crc;
                 each(&header, offset + RECORD_HEADER_LEN, body)
@@ -182,7 +183,7 @@ fn record_at(
     segment: SegmentId,
     offset: u64,
     previous: u32,
-) -> Result<Record, String> {
+) -> Result<Record, LogError> {
     let head = window.get(offset, RECORD_HEADER_LEN as usize)?;
     let Some(header) = RecordHeader::parse(&head) else {
         let later = unknown_kind(&head, (segment, offset, previous));
@@ -216,10 +217,10 @@ fn claimed_durable(
         false => WINDOW_BYTES,
     };
     loop {
-        let block = window.get(at, len).map_err(|what| Corruption {
+        let block = window.get(at, len).map_err(|error| Corruption {
             segment,
             offset: at,
-            what,
+            what: error.to_string(),
             later: false,
         })?;
         let mut from = 0;

@@ -3,19 +3,20 @@
 use kingbus_base::types::Span;
 
 use super::record::{RECORD_HEADER_LEN, RecordHeader};
+use crate::error::LogError;
 
 /// Checks that `head` and `body`, as read from disk, are the record whose body was written to
 /// `span`.
-pub fn check_body(span: Span, head: &[u8], body: &[u8]) -> Result<(), &'static str> {
-    let header = RecordHeader::parse(head).ok_or("record header checksum mismatch")?;
+pub fn check_body(span: Span, head: &[u8], body: &[u8]) -> Result<(), LogError> {
+    let header = RecordHeader::parse(head).ok_or(LogError::HeaderChecksum)?;
     let is_here = header.segment == span.segment
         && header.offset + RECORD_HEADER_LEN == span.offset
         && header.len == span.len;
     if !is_here {
-        return Err("misdirected record, or wrong record length");
+        return Err(LogError::WrongSpan);
     }
     if !header.body_is(body) {
-        return Err("record body checksum mismatch");
+        return Err(LogError::BodyChecksum);
     }
     Ok(())
 }
@@ -53,7 +54,7 @@ mod tests {
             len: BODY.len() as u32,
         };
         let check = |header: RecordHeader, body: &[u8]| check_body(span, &header.encode(), body);
-        assert_eq!(check(header(3, 1024), BODY), Ok(()));
+        check(header(3, 1024), BODY).expect("intact");
         assert!(check(header(3, 1024), b"a bodx").is_err(), "rotten");
         assert!(check(header(3, 512), BODY).is_err(), "of another place");
         assert!(check(header(2, 1024), BODY).is_err(), "of another segment");

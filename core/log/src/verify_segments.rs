@@ -17,6 +17,7 @@ use super::job::{LogPosition, StableLog, Store, batch, record_end, record_start}
 use super::record::{Kind, SEGMENT_HEADER_LEN, header_crc};
 use super::record_reader::RecordReader;
 use super::scan::{UNCHAINED, wrong_header};
+use crate::error::LogError;
 use crate::state::index::{BinlogFile, Row};
 
 /// The result of a check.
@@ -92,7 +93,7 @@ impl Walk {
         store: &mut dyn Store,
         first: Index,
         last: Index,
-    ) -> Result<Walk, String> {
+    ) -> Result<Walk, LogError> {
         let rows = batch(log, store, first, last)?;
         let before = match first > log.first {
             true => batch(log, store, Index(first.0 - 1), Index(first.0 - 1))?.pop(),
@@ -162,7 +163,7 @@ impl Gap {
         if offset == 0 {
             let head = pages
                 .get(self.from, SEGMENT_HEADER_LEN as usize)
-                .map_err(|what| (0, what))?;
+                .map_err(|error| (0, error.to_string()))?;
             if let Some(what) = wrong_header(&head, log.cluster, segment) {
                 return Err((0, what.to_string()));
             }
@@ -171,8 +172,10 @@ impl Gap {
         while self.to.is_none_or(|to| offset < to) {
             let header = pages
                 .header((segment, offset))
-                .map_err(|what| (offset, what))?;
-            pages.body(&header).map_err(|what| (offset, what))?;
+                .map_err(|error| (offset, error.to_string()))?;
+            pages
+                .body(&header)
+                .map_err(|error| (offset, error.to_string()))?;
             if previous
                 .replace(header.crc())
                 .is_some_and(|crc| crc != header.previous)
@@ -207,7 +210,7 @@ pub(super) fn check(
     store: &mut dyn Store,
     first: Index,
     last: Index,
-) -> Result<Checked, String> {
+) -> Result<Checked, LogError> {
     let Walk {
         before,
         stretches,
@@ -264,7 +267,7 @@ impl Checked {
                 Some(header.crc())
             }
             Err(what) => {
-                let corrupt_range = self.corrupt_range(row.index, place, what);
+                let corrupt_range = self.corrupt_range(row.index, place, what.to_string());
                 if let Some(chunk) = row.chunk() {
                     corrupt_range.gtids.union(&chunk.gtids);
                 }

@@ -11,6 +11,7 @@ use kingbus_base::types::{Index, SegmentId, Span, Term};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_log::DiskEffect;
+use kingbus_log::error::LogError;
 use kingbus_log::state::catalog::{Command, SourceDefinition, Start};
 use kingbus_log::state::index::{Checkpoint, IndexOp, Row};
 use kingbus_log::{
@@ -89,8 +90,11 @@ impl Disk {
         self.recover_with(None, &[], None)
     }
 
-    fn read(&self, segment: SegmentId, offset: u64, len: usize) -> Result<Bytes, String> {
-        let file = self.files.get(&segment.0).ok_or("no such file")?;
+    fn read(&self, segment: SegmentId, offset: u64, len: usize) -> Result<Bytes, LogError> {
+        let file = self
+            .files
+            .get(&segment.0)
+            .ok_or_else(|| LogError::Disk("no such file".into()))?;
         let from = (offset as usize).min(file.len());
         Ok(Bytes::copy_from_slice(
             &file[from..(from + len).min(file.len())],

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kingbus_base::types::{Index, SegmentId, Term};
 use kingbus_binlog::gtid::Uuid;
 use kingbus_log::DiskEffect;
+use kingbus_log::error::LogError;
 use kingbus_log::state::base::Base;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_log::{
@@ -85,17 +86,17 @@ fn purged_log() -> (Log, StableLog) {
 }
 
 impl Store for Log {
-    fn segments(&mut self) -> Result<Vec<SegmentId>, String> {
+    fn segments(&mut self) -> Result<Vec<SegmentId>, LogError> {
         Ok(self.files.keys().copied().collect())
     }
 
-    fn read(&mut self, (segment, offset): LogPosition, len: usize) -> Result<Bytes, String> {
+    fn read(&mut self, (segment, offset): LogPosition, len: usize) -> Result<Bytes, LogError> {
         self.read.insert(segment);
         let rest = self.files[&segment].iter().skip(offset as usize);
         Ok(rest.take(len).copied().collect())
     }
 
-    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), String> {
+    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), LogError> {
         for op in ops {
             if let IndexOp::Row(row) = op {
                 self.rows.push(row.index.0);
@@ -104,26 +105,26 @@ impl Store for Log {
         Ok(())
     }
 
-    fn checkpoint(&mut self, _: Index) -> Result<Option<Checkpoint>, String> {
+    fn checkpoint(&mut self, _: Index) -> Result<Option<Checkpoint>, LogError> {
         Ok(None)
     }
 
-    fn clear_index(&mut self) -> Result<(), String> {
+    fn clear_index(&mut self) -> Result<(), LogError> {
         self.rows.clear();
         Ok(())
     }
 
     fn resume_index(&mut self) {}
 
-    fn write(&mut self, _: LogPosition, _: &[Bytes]) -> Result<(), String> {
+    fn write(&mut self, _: LogPosition, _: &[Bytes]) -> Result<(), LogError> {
         unreachable!("a new index changes no segment")
     }
 
-    fn rows(&mut self, _: Index, _: Index) -> Result<Vec<Row>, String> {
+    fn rows(&mut self, _: Index, _: Index) -> Result<Vec<Row>, LogError> {
         unreachable!("it goes on from checkpoints")
     }
 
-    fn file(&mut self, _: Index) -> Result<Option<BinlogFile>, String> {
+    fn file(&mut self, _: Index) -> Result<Option<BinlogFile>, LogError> {
         unreachable!("it goes on from checkpoints")
     }
 

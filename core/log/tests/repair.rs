@@ -9,6 +9,7 @@ use kingbus_base::types::{Index, SegmentId, Term};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_log::DiskEffect;
+use kingbus_log::error::LogError;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, Content, IndexOp, Row};
 use kingbus_log::{
@@ -103,16 +104,16 @@ impl Log {
 }
 
 impl Store for Log {
-    fn segments(&mut self) -> Result<Vec<SegmentId>, String> {
+    fn segments(&mut self) -> Result<Vec<SegmentId>, LogError> {
         Ok(self.files.keys().copied().collect())
     }
 
-    fn read(&mut self, (segment, offset): LogPosition, len: usize) -> Result<Bytes, String> {
+    fn read(&mut self, (segment, offset): LogPosition, len: usize) -> Result<Bytes, LogError> {
         let rest = self.files[&segment].iter().skip(offset as usize);
         Ok(rest.take(len).copied().collect())
     }
 
-    fn write(&mut self, (segment, offset): LogPosition, parts: &[Bytes]) -> Result<(), String> {
+    fn write(&mut self, (segment, offset): LogPosition, parts: &[Bytes]) -> Result<(), LogError> {
         let (file, bytes) = (self.files.entry(segment).or_default(), parts.concat());
         let (from, to) = (offset as usize, offset as usize + bytes.len());
         file.resize(file.len().max(to), 0);
@@ -120,7 +121,7 @@ impl Store for Log {
         Ok(())
     }
 
-    fn rows(&mut self, from: Index, to: Index) -> Result<Vec<Row>, String> {
+    fn rows(&mut self, from: Index, to: Index) -> Result<Vec<Row>, LogError> {
         let rows = self
             .rows
             .iter()
@@ -128,19 +129,19 @@ impl Store for Log {
         Ok(rows.cloned().collect())
     }
 
-    fn checkpoint(&mut self, _: Index) -> Result<Option<Checkpoint>, String> {
+    fn checkpoint(&mut self, _: Index) -> Result<Option<Checkpoint>, LogError> {
         Ok(None)
     }
 
-    fn file(&mut self, _: Index) -> Result<Option<BinlogFile>, String> {
+    fn file(&mut self, _: Index) -> Result<Option<BinlogFile>, LogError> {
         Ok(None)
     }
 
-    fn clear_index(&mut self) -> Result<(), String> {
+    fn clear_index(&mut self) -> Result<(), LogError> {
         unreachable!("the index is sound")
     }
 
-    fn put(&mut self, _: Vec<IndexOp>) -> Result<(), String> {
+    fn put(&mut self, _: Vec<IndexOp>) -> Result<(), LogError> {
         unreachable!("the index is sound")
     }
 

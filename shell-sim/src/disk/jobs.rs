@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use kingbus_base::types::{Index as EntryIndex, SegmentId};
 use kingbus_base::version::Version;
+use kingbus_log::error::LogError;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_log::{Done, Job, LogPosition, StableLog, Store, check_body};
 
@@ -54,46 +55,46 @@ impl Disk {
 }
 
 impl Store for Disk {
-    fn segments(&mut self) -> Result<Vec<SegmentId>, String> {
+    fn segments(&mut self) -> Result<Vec<SegmentId>, LogError> {
         Ok(self.ids())
     }
 
-    fn read(&mut self, (segment, offset): LogPosition, len: usize) -> Result<Bytes, String> {
+    fn read(&mut self, (segment, offset): LogPosition, len: usize) -> Result<Bytes, LogError> {
         match self.bad_reads == Some(BadReads::Failing) && self.rng.chance(FAILING_PPM) {
-            true => Err(INPUT_OUTPUT_ERROR.to_owned()),
+            true => Err(LogError::Disk(INPUT_OUTPUT_ERROR.into())),
             false => Ok(self.segments.read(segment, offset, len as u64)),
         }
     }
 
-    fn write(&mut self, at: LogPosition, parts: &[Bytes]) -> Result<(), String> {
+    fn write(&mut self, at: LogPosition, parts: &[Bytes]) -> Result<(), LogError> {
         if self.full || self.stuck > 0 {
-            return Err(INPUT_OUTPUT_ERROR.to_owned());
+            return Err(LogError::Disk(INPUT_OUTPUT_ERROR.into()));
         }
         self.segments.patch(at, parts.concat());
         Ok(())
     }
 
-    fn rows(&mut self, from: EntryIndex, to: EntryIndex) -> Result<Vec<Row>, String> {
+    fn rows(&mut self, from: EntryIndex, to: EntryIndex) -> Result<Vec<Row>, LogError> {
         match self.index.has_corrupt_row(from, to) {
-            true => Err(CORRUPT_ITEM.to_owned()),
+            true => Err(LogError::Index(CORRUPT_ITEM.into())),
             false => Ok(self.index.rows(from, to, usize::MAX)),
         }
     }
 
-    fn checkpoint(&mut self, at: EntryIndex) -> Result<Option<Checkpoint>, String> {
+    fn checkpoint(&mut self, at: EntryIndex) -> Result<Option<Checkpoint>, LogError> {
         Ok(self.index.checkpoint(at).map(|checkpoint| *checkpoint))
     }
 
-    fn file(&mut self, at: EntryIndex) -> Result<Option<BinlogFile>, String> {
+    fn file(&mut self, at: EntryIndex) -> Result<Option<BinlogFile>, LogError> {
         Ok(self.index.file(at))
     }
 
-    fn clear_index(&mut self) -> Result<(), String> {
+    fn clear_index(&mut self) -> Result<(), LogError> {
         (self.index, self.index_failed) = (Index::default(), true);
         Ok(())
     }
 
-    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), String> {
+    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), LogError> {
         self.index.put(ops);
         Ok(())
     }

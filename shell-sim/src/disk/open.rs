@@ -4,6 +4,7 @@
 use kingbus_base::types::{Index as EntryIndex, SegmentId};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
+use kingbus_log::error::LogError;
 use kingbus_log::state::index::{IndexOp, Row};
 use kingbus_log::{Bookmarks, Corruption, Recovered, Recovery, find_log_start};
 
@@ -89,7 +90,7 @@ impl Disk {
         let failing = self.bad_reads == Some(BadReads::Failing);
         let segments = &self.segments;
         let mut read = |id, offset: u64, len: usize| match failing {
-            true => Err(INPUT_OUTPUT_ERROR.to_owned()),
+            true => Err(LogError::Disk(INPUT_OUTPUT_ERROR.into())),
             false => Ok(segments.read(id, offset, len as u64)),
         };
         let beginning = find_log_start(cluster, &self.ids(), &mut read);

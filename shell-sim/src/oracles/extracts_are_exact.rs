@@ -46,11 +46,15 @@ fn check_excerpt(name: &str, bytes: &[u8], stored: &[Stored], rng: &mut Rng) -> 
         ));
     }
     let mut excerpt = Excerpt::new(name, &all, Some(after), Some(until));
-    excerpt.take(bytes, &mut out)?;
-    excerpt.finish()?;
+    excerpt
+        .take(bytes, &mut out)
+        .map_err(|error| error.to_string())?;
+    excerpt.finish().map_err(|error| error.to_string())?;
     let mut scanner = FileScanner::verifying();
-    scanner.take(&out)?;
-    scanner.finish(&gtids(&stored[from..to]))?;
+    scanner.take(&out).map_err(|error| error.to_string())?;
+    scanner
+        .finish(&gtids(&stored[from..to]))
+        .map_err(|error| error.to_string())?;
     match scanner.commits_us == commits_us(&stored[from..to]) {
         true => Ok(()),
         false => Err(format!("wrong commit times: {:?}", scanner.commits_us)),
@@ -78,7 +82,9 @@ fn check_time_search(us: u64, history: &OneHistory) -> Result<(), String> {
         None => [due[0], None],
         Some(mut search) => {
             while let Some(at) = search.next_file() {
-                search.take(&history.file_bytes(files[at][0].file))?;
+                search
+                    .take(&history.file_bytes(files[at][0].file))
+                    .map_err(|error| error.to_string())?;
             }
             [search.first_later(), search.last_earlier()].map(|one| one.map(|one| one.gtid))
         }

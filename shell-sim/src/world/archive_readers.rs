@@ -141,9 +141,14 @@ fn replay_file(replay: &mut Replay, mut bytes: &[u8], rng: &mut Rng) -> Result<V
     let mut events = Vec::new();
     while !bytes.is_empty() {
         let (fragment, rest) = bytes.split_at(read_len(rng, bytes.len()));
-        replay.take(fragment, &mut events)?;
+        replay
+            .take(fragment, &mut events)
+            .map_err(|error| error.to_string())?;
         replay.heartbeat(&mut events);
         bytes = rest;
     }
-    replay.end(&mut events).map(|()| events)
+    replay
+        .end(&mut events)
+        .map(|()| events)
+        .map_err(|error| error.to_string())
 }

@@ -9,6 +9,7 @@ use kingbus_api::status::{SourceStatus, Status};
 use kingbus_failover::mysql::Observation;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
+use kingbus_source::Failure;
 
 pub use self::servers::has_standby;
 
@@ -22,7 +23,7 @@ pub struct Evidence<'a> {
     /// `None` if no source is configured.
     pub source: Option<SourceEvidence>,
     /// The candidates other than the source, or why they could not be observed.
-    pub candidates: Vec<(Server, Result<Observation, String>)>,
+    pub candidates: Vec<(Server, Result<Observation, Failure>)>,
     /// Set if the query server's account can read passwords. It includes the remedy.
     pub password_warning: Option<String>,
     /// Whether the cluster has other streams, although the operator has named none.
@@ -50,8 +51,8 @@ pub struct NodeSettings {
 pub struct SourceEvidence {
     pub definition: SourceDefinition,
     /// The result of the connection test. An error includes its remedy.
-    pub connection: Result<(), String>,
-    pub observed: Result<Observation, String>,
+    pub connection: Result<(), Failure>,
+    pub observed: Result<Observation, Failure>,
 }
 
 /// Runs all checks.

@@ -7,6 +7,7 @@ use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
 use kingbus_failover::mysql::{FOREVER_MS, Observation};
 use kingbus_protocol::encryption::SslMode;
+use kingbus_source::Failure;
 
 use super::{Report, SourceEvidence};
 
@@ -24,7 +25,7 @@ pub(super) fn check_source(
     kingbus_promotes: bool,
 ) {
     if let Err(error) = &source.connection {
-        report.fail("connection", error, "");
+        report.fail("connection", &error.text, "");
     }
     report.otherwise_ok("connection", "This node can log in and read the binlog.");
 
@@ -152,7 +153,7 @@ fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {
 /// Runs the checks that apply to every server that is or may become the source.
 fn check_binlog<'a>(
     report: &mut Report,
-    observed: &'a Result<Observation, String>,
+    observed: &'a Result<Observation, Failure>,
 ) -> Option<&'a Observation> {
     let unreadable = |error| report.skip("settings", format!("Cannot read the settings: {error}"));
     let seen = observed.as_ref().map_err(unreadable).ok()?;
@@ -240,7 +241,7 @@ pub(super) fn check_failover(
 pub(super) fn check_candidate(
     report: &mut Report,
     status: Option<&CandidateStatus>,
-    observed: &Result<Observation, String>,
+    observed: &Result<Observation, Failure>,
 ) {
     match status {
         None => report.skip("promotion", NO_LEADER),

@@ -7,6 +7,7 @@
 
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::injected::{Bug, injected};
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
@@ -50,11 +51,13 @@ impl IngestHandler<'_> {
         }
     }
 
-    fn check_flavor(&self, flavor: Flavor) -> Result<(), String> {
+    fn check_flavor(&self, flavor: Flavor) -> Result<(), InvalidValue> {
         let applied = &self.node.applied;
         flavor.check_stored(applied.file.is_some().then(|| applied.catalog.flavor()))?;
         if flavor.is_mariadb() && applied.cluster_version < Version::FOURTH {
-            return Err("MariaDB requires cluster version 4. Upgrade all nodes first".to_owned());
+            return Err(InvalidValue::new(
+                "MariaDB requires cluster version 4. Upgrade all nodes first",
+            ));
         }
         Ok(())
     }
@@ -100,7 +103,8 @@ impl IngestHandler<'_> {
     /// purged and the cluster is missing may never have been in its binlog; the binlog files show
     /// whether they were.
     pub(super) fn validate(&self, facts: &SourceFacts) -> Result<(), Failure> {
-        self.check_flavor(facts.flavor())?;
+        self.check_flavor(facts.flavor())
+            .map_err(|error| error.to_string())?;
         match (self.source_start(), &self.node.applied.file) {
             (_, Some(_)) if self.node.applied.cluster_version >= Version::SECOND => {
                 check_has_all(&self.node.applied.executed, facts)

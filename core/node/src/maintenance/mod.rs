@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kingbus_base::checksum::crc32c;
 use kingbus_base::types::{Index, NodeId, Span, Tick};
+use kingbus_log::error::LogError;
 use kingbus_log::{
     Checked, CorruptRange, Done, Job, LogPosition, Recovered, StableLog, record_start,
 };
@@ -221,7 +222,7 @@ impl MaintenanceHandler<'_> {
     }
 
     /// Handles the result of a job. Fails if the log is too corrupt for the index to be rebuilt.
-    pub(crate) fn job_done(&mut self, done: Done) -> Result<(), String> {
+    pub(crate) fn job_done(&mut self, done: Done) -> Result<(), LogError> {
         let (purpose, first) = self
             .maintenance
             .busy
@@ -240,7 +241,7 @@ impl MaintenanceHandler<'_> {
                 if first != self.node.applied.first()
                     || segment < self.replication.writer().first_segment() => {}
             (Done::Stuck(_, what), _) => {
-                return Err(format!("cannot rebuild the index: {what}"));
+                return Err(LogError::Rebuild { what });
             }
             (Done::Checked(checked), Purpose::Repair) => self.repair_checked(*checked),
             (Done::Checked(checked), Purpose::Scrub) => {

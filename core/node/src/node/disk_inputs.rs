@@ -40,8 +40,8 @@ impl Node {
             DiskInput::IndexFailed(why) => self.maintenance.index_failed(&self.state, why),
             DiskInput::Unindexed(bytes) => self.state.disk.unindexed = bytes,
             DiskInput::Done(done) => {
-                if let Err(text) = self.maintenance_handler().job_done(done) {
-                    self.state.disk.corrupt = Some(text);
+                if let Err(error) = self.maintenance_handler().job_done(done) {
+                    self.state.disk.corrupt = Some(error.to_string());
                 }
             }
         }

@@ -3,13 +3,14 @@
 use std::fmt;
 
 use bytes::Bytes;
+use kingbus_log::error::LogError;
 use serde::de::DeserializeOwned;
 
 use super::recorder::kind;
 use super::{FRAME_BYTES_MAX, HEADER_LEN, MAGIC, Part, VERSION};
 
 /// Reads a recording: `read(offset, len)` returns `len` bytes, fewer only at the end of the file.
-pub type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, String> + 'a;
+pub type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, LogError> + 'a;
 
 /// An error from reading a recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +116,7 @@ impl RecordingReader {
 }
 
 fn get(read: &mut Read<'_>, offset: u64, len: usize) -> Result<Bytes, Unreadable> {
-    read(offset, len).map_err(Unreadable::Failed)
+    read(offset, len).map_err(|error| Unreadable::Failed(error.to_string()))
 }
 
 fn word(bytes: &[u8], at: usize) -> u32 {

@@ -91,9 +91,12 @@ impl Both {
                 Next::File(file) => self
                     .bytes(&file.name)
                     .chunks(block)
-                    .try_for_each(|one| replay.take(one, &mut out)),
+                    .try_for_each(|one| replay.take(one, &mut out))
+                    .map_err(|error| error.to_string()),
             };
-            if let Err(text) = read.and_then(|()| replay.end(&mut out)) {
+            if let Err(text) =
+                read.and_then(|()| replay.end(&mut out).map_err(|error| error.to_string()))
+            {
                 break Err(text);
             }
         };

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use kingbus_platform::os::{self, DirBuilder, File, OpenOptions};
 
+use crate::disk::error::DiskError;
+
 /// How long to wait for another process to release the lock, and the polling interval.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
@@ -38,17 +40,15 @@ pub(super) fn make(path: &Path) -> io::Result<()> {
 
 impl Directory {
     /// Creates the directory if it is missing, and locks it.
-    pub fn open(path: &Path) -> Result<Directory, String> {
-        let failed = |what: &str, error: &io::Error| {
-            format!(
-                "data = {}: {what}: {error}. This user must be able to write to the directory and its \
-                 files. If a node has run there as root, correct their owner with `chown -R`",
-                path.display()
-            )
+    pub fn open(path: &Path) -> Result<Directory, DiskError> {
+        let failed = |what, error| DiskError::Open {
+            what,
+            path: path.to_path_buf(),
+            error,
         };
-        make(path).map_err(|error| failed("cannot create the directory", &error))?;
+        make(path).map_err(|error| failed("cannot create the directory", error))?;
         let lock = private(&path.join("lock"), false)
-            .map_err(|error| failed("cannot open its lock file", &error))?;
+            .map_err(|error| failed("cannot open its lock file", error))?;
         let began = Instant::now();
         loop {
             match os::lock(&lock) {
@@ -58,13 +58,11 @@ impl Directory {
                     std::thread::sleep(LOCK_PAUSE);
                 }
                 Err(error) if is_taken(&error) => {
-                    return Err(format!(
-                        "data = {}: in use by another kingbus process. Stop it, or give this node its own \
-                         data directory",
-                        path.display()
-                    ));
+                    return Err(DiskError::InUse {
+                        path: path.to_path_buf(),
+                    });
                 }
-                Err(error) => return Err(failed("cannot lock the directory", &error)),
+                Err(error) => return Err(failed("cannot lock the directory", error)),
             }
         }
         Ok(Directory {
@@ -93,17 +91,20 @@ impl StateFile {
     }
 
     /// Reads the file. Returns `None` if it is missing or empty.
-    pub fn read(&self) -> Result<Option<String>, String> {
+    pub fn read(&self) -> Result<Option<String>, DiskError> {
         match os::read_to_string(&self.0) {
             Ok(text) if text.is_empty() => Ok(None),
             Ok(text) => Ok(Some(text)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(format!("cannot read {}: {error}", self.0.display())),
+            Err(error) => Err(DiskError::Read {
+                path: self.0.to_path_buf(),
+                error,
+            }),
         }
     }
 
     /// Replaces the file atomically and durably.
-    pub fn keep(&self, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<(), String> {
+    pub fn keep(&self, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<(), DiskError> {
         let new = self.0.with_extension("new");
         let keep = || {
             let mut out = private(&new, true)?;
@@ -112,7 +113,10 @@ impl StateFile {
             os::rename(&new, &self.0)?;
             os::sync_directory(self.0.parent().expect("it has a parent directory"))
         };
-        keep().map_err(|error: io::Error| format!("cannot write {}: {error}", self.0.display()))
+        keep().map_err(|error: io::Error| DiskError::Write {
+            path: self.0.to_path_buf(),
+            error,
+        })
     }
 }
 
@@ -145,6 +149,7 @@ mod tests {
         assert!(
             Directory::open(&path)
                 .expect_err("locked")
+                .to_string()
                 .contains("another kingbus")
         );
         drop(first);
@@ -156,10 +161,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let directory = Directory::open(dir.path()).expect("opened");
         let note = directory.note("secret");
-        assert_eq!(note.read(), Ok(None));
+        assert_eq!(note.read().unwrap(), None);
         note.keep("a").expect("kept");
         note.keep("b").expect("kept");
-        assert_eq!(note.read(), Ok(Some("b".to_owned())));
+        assert_eq!(note.read().unwrap(), Some("b".to_owned()));
         let mode = std::fs::metadata(note.path()).expect("there").permissions();
         assert_eq!(mode.mode() & 0o777, 0o600);
     }

@@ -9,6 +9,7 @@ mod cache;
 pub mod copies;
 pub mod data_dir;
 mod direct;
+pub mod error;
 pub mod files;
 pub mod index;
 mod index_thread;

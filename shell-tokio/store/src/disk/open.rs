@@ -10,6 +10,7 @@ use bytes::Bytes;
 use kingbus_base::types::{Index as LogIndex, SegmentId};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
+use kingbus_log::error::LogError;
 use kingbus_log::state::index::{Checkpoint, IndexOp, Row};
 use kingbus_log::{Corruption, Recovered, Recovery, find_log_start};
 use kingbus_node::config::CHECKPOINT_BYTES_DEFAULT;
@@ -193,7 +194,7 @@ pub fn read_log(
     let mut read = |segment, offset, len| {
         let file = files.get(segment);
         file.and_then(|file| read_at(&file, offset, len))
-            .map_err(|error| error.to_string())
+            .map_err(|error| LogError::Disk(error.into()))
     };
     let beginning = find_log_start(cluster, &ids, &mut read);
     let mut recovery = Recovery::new(
@@ -241,7 +242,8 @@ pub fn read_log(
             later: false,
         };
         let file = files.get(segment).map_err(corruption)?;
-        let mut read = |offset, len| read_at(&file, offset, len).map_err(|e| e.to_string());
+        let mut read =
+            |offset, len| read_at(&file, offset, len).map_err(|error| LogError::Disk(error.into()));
         recovery.segment(segment, len, last == Some(segment), &mut read, each)?;
     }
     Ok(recovery)

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kingbus_base::types::{SegmentId, Span};
+use kingbus_log::error::LogError;
 use kingbus_log::{Kind, RECORD_HEADER_LEN, RecordHeader, check_body};
 use kingbus_platform::metrics::gauge::CountGuard;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -258,7 +259,7 @@ impl Windows {
 
     /// Verifies and caches a buffer read from the start of `span`'s record. Fails if that record is
     /// corrupt.
-    pub(super) fn put(&self, span: Span, buffer: Buffer) -> Result<Stored, String> {
+    pub(super) fn put(&self, span: Span, buffer: Buffer) -> Result<Stored, LogError> {
         let bytes = Bytes::from_owner(buffer);
         let (segment, start) = ((self.log, span.segment), start_of(span));
         let bodies = bodies(span.segment, start, &bytes)?;
@@ -268,7 +269,7 @@ impl Windows {
             bytes,
             bodies,
         };
-        let body = window.body(span).ok_or("wrong record length")?;
+        let body = window.body(span).ok_or(LogError::WrongLength)?;
         let mut held = self.held();
         held.windows.push_front(window);
         // There may have been nothing to evict when they started waiting.
@@ -353,19 +354,19 @@ pub(super) fn record_bytes(span: Span) -> usize {
 
 /// Returns the bodies of the leading complete, valid records in `bytes`. Fails unless the first one
 /// is valid. Data after the last one may not have been written yet.
-fn bodies(segment: SegmentId, start: u64, bytes: &[u8]) -> Result<Vec<(Span, u32)>, String> {
+fn bodies(segment: SegmentId, start: u64, bytes: &[u8]) -> Result<Vec<(Span, u32)>, LogError> {
     let mut bodies = Vec::new();
     let mut at = 0;
     let wrong = loop {
         let body_at = at + RECORD_HEADER_LEN as usize;
         let Some(head) = bytes.get(at..body_at) else {
-            break "truncated record";
+            break LogError::Truncated;
         };
         let Some(header) = RecordHeader::parse(head) else {
-            break "record header checksum mismatch";
+            break LogError::HeaderChecksum;
         };
         let Some(body) = bytes.get(body_at..body_at + header.len as usize) else {
-            break "truncated record";
+            break LogError::Truncated;
         };
         let span = Span {
             segment,
@@ -381,7 +382,7 @@ fn bodies(segment: SegmentId, start: u64, bytes: &[u8]) -> Result<Vec<(Span, u32
         at += header.record_len() as usize;
     };
     if bodies.is_empty() {
-        return Err(wrong.to_owned());
+        return Err(wrong);
     }
     Ok(bodies)
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use kingbus_base::types::Span;
+use kingbus_log::error::LogError;
 use kingbus_log::{RECORD_HEADER_LEN, check_body};
 use kingbus_node::io::DiskInput;
 use kingbus_platform::metrics::counters::READ_BYTES;
@@ -209,12 +210,12 @@ impl Shared {
     }
 
     /// Reads only this body, without a window.
-    fn read_single_record(&self, span: Span) -> Result<Bytes, String> {
+    fn read_single_record(&self, span: Span) -> Result<Bytes, LogError> {
         let mut bytes = Vec::new();
         let len = record_bytes(span);
         self.read_file(span, &mut bytes, len)?;
         if bytes.len() < len {
-            return Err("truncated record".to_owned());
+            return Err(LogError::Truncated);
         }
         let mut body = Bytes::from(bytes);
         let head = body.split_to(RECORD_HEADER_LEN as usize);
@@ -223,15 +224,15 @@ impl Shared {
     }
 
     /// Reads `len` bytes from the start of this body's record.
-    fn read_file(&self, span: Span, bytes: &mut Vec<u8>, len: usize) -> Result<(), String> {
+    fn read_file(&self, span: Span, bytes: &mut Vec<u8>, len: usize) -> Result<(), LogError> {
         READ_BYTES.fetch_add(len as u64, Ordering::Relaxed);
         let file = self.files.get(span.segment);
         let read = file.and_then(|file| files::read_into(bytes, &file, start_of(span), len));
-        read.map_err(|error| error.to_string())
+        read.map_err(|error| LogError::Disk(error.into()))
     }
 
     /// Reports a read error to the node, unless the segment is purged.
-    fn told<T>(&self, span: Span, read: Result<T, String>) -> Result<T, Unreadable> {
+    fn told<T>(&self, span: Span, read: Result<T, LogError>) -> Result<T, Unreadable> {
         read.map_err(|what| {
             if !self.files.is_purged(span.segment) {
                 let text = format!(

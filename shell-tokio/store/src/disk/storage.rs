@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kingbus_base::types::{Index as LogIndex, SegmentId};
+use kingbus_log::error::LogError;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_log::{LogPosition, Store};
 use kingbus_platform::os::{self, File};
@@ -46,58 +47,65 @@ impl Storage {
     }
 }
 
-fn text(error: impl ToString) -> String {
-    error.to_string()
+fn disk_error(error: io::Error) -> LogError {
+    LogError::Disk(error.into())
 }
 
 impl Store for Storage {
-    fn segments(&mut self) -> Result<Vec<SegmentId>, String> {
-        Ok(self.files.list().map_err(text)?.into_keys().collect())
+    fn segments(&mut self) -> Result<Vec<SegmentId>, LogError> {
+        Ok(self.files.list().map_err(disk_error)?.into_keys().collect())
     }
 
-    fn read(&mut self, (segment, offset): LogPosition, len: usize) -> Result<Bytes, String> {
+    fn read(&mut self, (segment, offset): LogPosition, len: usize) -> Result<Bytes, LogError> {
         // Bypass the page cache, which would mask what is on disk and whose contents readers need.
         match retry_on_emfile(|| os::read_direct(&self.files.path(segment), offset, len)) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
-            read => return read.map_err(text),
+            read => return read.map_err(disk_error),
         }
-        let file = self.files.reopen(segment, false).map_err(text)?;
+        let file = self.files.reopen(segment, false).map_err(disk_error)?;
         os::uncache(&file, offset, len);
-        files::read_at(&file, offset, len).map_err(text)
+        files::read_at(&file, offset, len).map_err(disk_error)
     }
 
-    fn write(&mut self, (segment, offset): LogPosition, parts: &[Bytes]) -> Result<(), String> {
+    fn write(&mut self, (segment, offset): LogPosition, parts: &[Bytes]) -> Result<(), LogError> {
         let write = || -> io::Result<()> {
             let file = self.files.reopen(segment, !self.files.is_purged(segment))?;
             files::write_at(&file, offset, parts)?;
             self.files.close(segment);
             self.files.sync_and_uncache(segment)
         };
-        write().map_err(text)
+        write().map_err(disk_error)
     }
 
-    fn rows(&mut self, from: LogIndex, to: LogIndex) -> Result<Vec<Row>, String> {
+    fn rows(&mut self, from: LogIndex, to: LogIndex) -> Result<Vec<Row>, LogError> {
         self.index
             .rows(from, to, (to.0 - from.0) as usize)
-            .map_err(text)
+            .map_err(|error| LogError::Index(error.into()))
     }
 
-    fn checkpoint(&mut self, at: LogIndex) -> Result<Option<Checkpoint>, String> {
-        self.index.checkpoint(at).map_err(text)
+    fn checkpoint(&mut self, at: LogIndex) -> Result<Option<Checkpoint>, LogError> {
+        self.index
+            .checkpoint(at)
+            .map_err(|error| LogError::Index(error.into()))
     }
 
-    fn file(&mut self, at: LogIndex) -> Result<Option<BinlogFile>, String> {
-        self.index.file(at).map_err(text)
+    fn file(&mut self, at: LogIndex) -> Result<Option<BinlogFile>, LogError> {
+        self.index
+            .file(at)
+            .map_err(|error| LogError::Index(error.into()))
     }
 
-    fn clear_index(&mut self) -> Result<(), String> {
+    fn clear_index(&mut self) -> Result<(), LogError> {
         self.is_gone = true;
-        self.index = Index::recreate(self.index.directory()).map_err(text)?;
+        self.index = Index::recreate(self.index.directory())
+            .map_err(|error| LogError::Index(error.into()))?;
         Ok(())
     }
 
-    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), String> {
-        self.index.put(&ops).map_err(text)
+    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), LogError> {
+        self.index
+            .put(&ops)
+            .map_err(|error| LogError::Index(error.into()))
     }
 
     fn resume_index(&mut self) {

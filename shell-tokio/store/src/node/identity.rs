@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kingbus_base::types::StreamId;
 use kingbus_binlog::gtid::Uuid;
@@ -15,9 +15,39 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use crate::disk::data_dir::{Directory, StateFile};
+use crate::disk::error::DiskError;
 
 /// The `server_id` of a standalone node whose data was initialized by version 0.1.
 const SERVER_ID_V0_1: u32 = 33_070;
+
+/// Why a node cannot tell who it is.
+#[derive(Debug, thiserror::Error)]
+pub enum IdentityError {
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    #[error("{path}: {reason}")]
+    Malformed { path: PathBuf, reason: String },
+    #[error(
+        "data = {data}: belongs to node {owner} with server_uuid {owner_uuid}, but the configuration \
+         has node {node} with server_uuid {uuid}. Give each node its own data directory, and do not \
+         change identity.server_uuid"
+    )]
+    OtherOwner {
+        data: PathBuf,
+        owner: u64,
+        owner_uuid: Uuid,
+        node: u64,
+        uuid: Uuid,
+    },
+    #[error(
+        "The secret of this data directory is missing: there is no {path} and no identity.secret. \
+         Restore it. If it is lost, set identity.secret to a new one, and give the source's password \
+         again with `kingbus source set`."
+    )]
+    SecretMissing { path: PathBuf },
+    #[error("{path} is empty. Delete it.")]
+    SecretEmpty { path: PathBuf },
+}
 
 /// A node's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +76,7 @@ struct Owner {
 }
 
 impl Owner {
-    fn store(&self, directory: &Directory) -> Result<(), String> {
+    fn store(&self, directory: &Directory) -> Result<(), DiskError> {
         let text = toml::to_string(self).expect("an owner can be written");
         directory.note("node.toml").keep(&text)
     }
@@ -73,7 +103,7 @@ impl Identity {
 
     /// Determines the identity and stores it in the directory on first start. Rejects a directory
     /// that belongs to another node or cluster.
-    pub fn find(config: &Config, directory: &Directory) -> Result<Identity, String> {
+    pub fn find(config: &Config, directory: &Directory) -> Result<Identity, IdentityError> {
         let mut owner = owner(config, directory)?;
         let (secret, secret_before) = match &config.cluster {
             None => standalone_secrets(config, directory, &mut owner)?,
@@ -96,7 +126,7 @@ impl Identity {
     }
 }
 
-fn owner(config: &Config, directory: &Directory) -> Result<Owner, String> {
+fn owner(config: &Config, directory: &Directory) -> Result<Owner, IdentityError> {
     let note = directory.note("node.toml");
     let (node, configured) = (config.node(), config.identity.server_uuid);
     let Some(text) = note.read()? else {
@@ -113,19 +143,19 @@ fn owner(config: &Config, directory: &Directory) -> Result<Owner, String> {
         owner.store(directory)?;
         return Ok(owner);
     };
-    let owner: Owner = toml::from_str(&text)
-        .map_err(|error| format!("{}: {}", note.path().display(), error.message()))?;
+    let owner: Owner = toml::from_str(&text).map_err(|error| IdentityError::Malformed {
+        path: note.path().to_path_buf(),
+        reason: error.message().to_string(),
+    })?;
     let wanted = (node, configured.unwrap_or(owner.server_uuid));
     if (owner.node, owner.server_uuid) != wanted {
-        return Err(format!(
-            "data = {}: belongs to node {} with server_uuid {}, but the configuration has node {} with \
-             server_uuid {}. Give each node its own data directory, and do not change identity.server_uuid",
-            directory.path().display(),
-            owner.node,
-            owner.server_uuid,
-            wanted.0,
-            wanted.1
-        ));
+        return Err(IdentityError::OtherOwner {
+            data: directory.path().to_path_buf(),
+            owner: owner.node,
+            owner_uuid: owner.server_uuid,
+            node: wanted.0,
+            uuid: wanted.1,
+        });
     }
     Ok(owner)
 }
@@ -136,7 +166,7 @@ fn standalone_secrets(
     config: &Config,
     directory: &Directory,
     owner: &mut Owner,
-) -> Result<(Secret, Option<Secret>), String> {
+) -> Result<(Secret, Option<Secret>), IdentityError> {
     let read = |file: &StateFile| {
         file.read()
             .map(|text| text.map(|text| Secret::new(text.trim_end())))
@@ -149,13 +179,8 @@ fn standalone_secrets(
         (None, Some(secret)) => return Ok((secret, None)),
         (Some(secret), before) => (secret.clone(), before.filter(|before| *before != secret)),
         (None, None) if owner.has_external_secret => {
-            let secret = read(&beside)?.ok_or_else(|| {
-                format!(
-                    "The secret of this data directory is missing: there is no {} and no identity.secret. \
-                     Restore it. If it is lost, set identity.secret to a new one, and give the source's \
-                     password again with `kingbus source set`.",
-                    beside.path().display()
-                )
+            let secret = read(&beside)?.ok_or_else(|| IdentityError::SecretMissing {
+                path: beside.path().to_path_buf(),
             })?;
             (secret, None)
         }
@@ -168,8 +193,9 @@ fn standalone_secrets(
             );
             let secret = read(&beside)?;
             (
-                secret
-                    .ok_or_else(|| format!("{} is empty. Delete it.", beside.path().display()))?,
+                secret.ok_or_else(|| IdentityError::SecretEmpty {
+                    path: beside.path().to_path_buf(),
+                })?,
                 None,
             )
         }
@@ -250,7 +276,7 @@ mod tests {
     }
 
     /// Returns the identity of a node started in `directory`.
-    fn find(directory: &Path, config: &Config) -> Result<Identity, String> {
+    fn find(directory: &Path, config: &Config) -> Result<Identity, IdentityError> {
         Identity::find(config, &Directory::open(directory).expect("opened"))
     }
 
@@ -263,7 +289,7 @@ mod tests {
     fn node_alone_makes_its_identity_once() {
         let directory = tempfile::tempdir().expect("a directory");
         let first = find(directory.path(), &config("")).expect("made");
-        assert_eq!(find(directory.path(), &config("")), Ok(first.clone()));
+        assert_eq!(find(directory.path(), &config("")).unwrap(), first);
         let other = new(&config(""));
         assert_ne!(other.server_uuid, first.server_uuid);
         assert_ne!(other.server_id, first.server_id);
@@ -278,11 +304,13 @@ mod tests {
         fs::write(&config.file, "").expect("written");
         let first = find(&data, &config).expect("generated");
         assert!(!data.join("secret").exists());
-        assert_eq!(find(&data, &config), Ok(first.clone()));
+        assert_eq!(find(&data, &config).unwrap(), first);
         fs::remove_file(root.path().join("kingbus.secret")).expect("it exists");
-        assert!(find(&data, &config).is_err_and(|text| text.contains("kingbus.secret")));
+        assert!(
+            find(&data, &config).is_err_and(|error| error.to_string().contains("kingbus.secret"))
+        );
         config.identity.secret = Some(first.secret.clone());
-        assert_eq!(find(&data, &config), Ok(first));
+        assert_eq!(find(&data, &config).unwrap(), first);
     }
 
     #[test]
@@ -342,6 +370,9 @@ mod tests {
         find(directory.path(), &config("")).expect("made");
         let other = "[identity]\nserver_uuid = \"3e11fa47-71ca-11e1-9e33-c80aa9429562\"";
         let error = find(directory.path(), &config(other)).expect_err("refused");
-        assert!(error.contains("3e11fa47") && error.contains("identity.server_uuid"));
+        assert!(
+            error.to_string().contains("3e11fa47")
+                && error.to_string().contains("identity.server_uuid")
+        );
     }
 }

@@ -19,6 +19,7 @@ use tracing::warn;
 
 use super::inbox::Inbox;
 use crate::disk::data_dir::StateFile;
+use crate::disk::error::DiskError;
 
 /// Interval of digests, which make up for lost messages, and of retries after a failed write.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -202,7 +203,7 @@ impl Journal {
     }
 }
 
-fn write(file: &StateFile, events: &[TimelineEvent], replaces: bool) -> Result<(), String> {
+fn write(file: &StateFile, events: &[TimelineEvent], replaces: bool) -> Result<(), DiskError> {
     let line = |event| serde_json::to_string(event).expect("an event can be encoded") + "\n";
     let text: String = events.iter().map(line).collect();
     if replaces {
@@ -210,7 +211,10 @@ fn write(file: &StateFile, events: &[TimelineEvent], replaces: bool) -> Result<(
     }
     let opened = OpenOptions::new().append(true).open(file.path());
     let appended = opened.and_then(|mut opened| opened.write_all(text.as_bytes()));
-    appended.map_err(|error| format!("Cannot append to {}: {error}", file.path().display()))
+    appended.map_err(|error| DiskError::Append {
+        path: file.path().to_path_buf(),
+        error,
+    })
 }
 
 #[cfg(test)]

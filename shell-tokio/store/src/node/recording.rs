@@ -14,6 +14,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_log::Recovered;
 use kingbus_node::io::{Effect, Input};
 use kingbus_node::recording::Recorder;
@@ -55,12 +56,13 @@ impl Recording {
         record: &Record,
         config: &Config,
         recovered: &Recovered,
-    ) -> Result<(Recording, WriterThread), String> {
+    ) -> Result<(Recording, WriterThread), InvalidValue> {
         let (path, file) = create(&record.file).map_err(|error| {
             let file = record.file.display();
-            format!(
-                "--record {file}: cannot create the file: {error}. Give a new file in an existing directory"
-            )
+            InvalidValue::new(format!(
+                "--record {file}: cannot create the file: {error}. Give a new file in an \
+                 existing directory"
+            ))
         })?;
         info!("recording to {}", path.display());
         let (recorder, head) = Recorder::begin(config, recovered);
@@ -205,7 +207,7 @@ mod tests {
     }
 
     /// Records `ticks` ticks to `file`.
-    fn record(file: &Path, bytes_max: u64, ticks: u64) -> Result<(), String> {
+    fn record(file: &Path, bytes_max: u64, ticks: u64) -> Result<(), InvalidValue> {
         let recovered = Recovered::default();
         let record = Record {
             file: file.to_owned(),
@@ -273,6 +275,6 @@ mod tests {
     #[test]
     fn a_file_that_cannot_be_made_is_named() {
         let text = record(Path::new("/nowhere/node1.rec"), 1, 1).expect_err("no such directory");
-        assert!(text.contains("/nowhere/node1.rec"), "{text}");
+        assert!(text.to_string().contains("/nowhere/node1.rec"), "{text}");
     }
 }

@@ -10,20 +10,19 @@ use kingbus_platform::os;
 use tracing::info;
 
 use crate::disk::data_dir::StateFile;
+use crate::disk::error::DiskError;
 use crate::disk::{index_directory, log_directory};
 
 /// Reassigns the directory of a stopped node that has applied nothing to this ID. After a crash
 /// midway, the leader sends the ID again.
-pub fn take_over(id: RejoinedId, data: &Path) -> Result<(), String> {
+pub fn take_over(id: RejoinedId, data: &Path) -> Result<(), DiskError> {
     let emptied = std::fs::remove_dir_all(index_directory(data))
         .and_then(|()| std::fs::remove_dir_all(log_directory(data)))
         .and_then(|()| os::remove_file(data.join("node.toml")))
         .and_then(|()| os::sync_directory(data));
-    emptied.map_err(|error| {
-        format!(
-            "data = {}: cannot empty the directory: {error}",
-            data.display()
-        )
+    emptied.map_err(|error| DiskError::Clear {
+        path: data.to_path_buf(),
+        error,
     })?;
     info!("restarting as node {} to rejoin the cluster", id.node);
     StateFile(RejoinedId::path(data)).keep(&toml::to_string(&id).expect("a number can be written"))

@@ -1,6 +1,7 @@
 //! Changes the source's settings on behalf of HTTP, SQL and the configuration file.
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_platform::config::new_source::{NewSource, describe};
@@ -12,7 +13,7 @@ use tracing::warn;
 use super::handle::NodeHandle;
 
 /// Validates a request to change the source. The error is a message for the user.
-pub fn plan(new: NewSource, catalog: &Catalog, keys: &Keys) -> Result<SourceChange, String> {
+pub fn plan(new: NewSource, catalog: &Catalog, keys: &Keys) -> Result<SourceChange, InvalidValue> {
     plan_named(new.named(catalog.source.as_ref(), keys)?, catalog, keys)
 }
 
@@ -21,7 +22,7 @@ pub fn plan_named(
     named: NamedSettings,
     catalog: &Catalog,
     keys: &Keys,
-) -> Result<SourceChange, String> {
+) -> Result<SourceChange, InvalidValue> {
     let change = SourceChange::plan(named, catalog, |a, b| keys.open(a) == keys.open(b));
     let change = change.map_err(describe)?;
     tls::check_source(&change.definition.encryption, keys).map_err(describe)?;

@@ -26,6 +26,7 @@ use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::handshake::HandshakeError;
+use crate::peers::error::PeerError;
 
 /// The TLS configuration for incoming and outgoing peer connections.
 pub struct Encryption {
@@ -135,20 +136,24 @@ impl Encryption {
         secret: usize,
         peer: NodeId,
         address: &str,
-    ) -> Result<Option<Stream>, String> {
+    ) -> Result<Option<Stream>, PeerError> {
         let name = self.name_of(secret, peer, address)?;
         match self.connectors[secret].connect(name, stream).await {
             Ok(stream) => Ok(Some(Stream::Encrypted(Box::new(stream.into())))),
             // That version mistakes the TLS handshake for an unknown greeting and hangs up.
             Err(error) if has_hung_up(&error) && self.allows_plaintext() => Ok(None),
-            Err(error) => Err(self.reason(&error)),
+            Err(error) => Err(PeerError::Tls {
+                reason: self.reason(&error),
+            }),
         }
     }
 
     /// Accepts TLS on a connection that starts with a handshake.
-    pub async fn answer(&self, stream: TcpStream) -> Result<Stream, String> {
+    pub async fn answer(&self, stream: TcpStream) -> Result<Stream, PeerError> {
         let accepted = self.acceptor.accept(stream).await;
-        let stream = accepted.map_err(|error| self.reason(&error))?;
+        let stream = accepted.map_err(|error| PeerError::Tls {
+            reason: self.reason(&error),
+        })?;
         Ok(Stream::Encrypted(Box::new(stream.into())))
     }
 
@@ -183,12 +188,12 @@ impl Encryption {
 
     /// Verifies that the caller's certificate matches the node ID it claims. The error says what
     /// the certificate is for.
-    pub fn check(&self, stream: &Stream, says: NodeId, address: &str) -> Result<(), String> {
+    pub fn check(&self, stream: &Stream, says: NodeId, address: &str) -> Result<(), PeerError> {
         let Stream::Encrypted(stream) = stream else {
             return Ok(());
         };
         let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let certificate = shown.first().ok_or("it presented no certificate")?;
+        let certificate = shown.first().ok_or(PeerError::NoCertificate)?;
         let hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         let address = hosts.get(&says).map_or(address, String::as_str);
         let mut wrong = None;
@@ -207,12 +212,14 @@ impl Encryption {
         secret: usize,
         node: NodeId,
         address: &str,
-    ) -> Result<ServerName<'static>, String> {
+    ) -> Result<ServerName<'static>, PeerError> {
         let name = match &self.names {
             Names::Numbers(marks) => name(node, &marks[secret]),
             Names::Hosts => host(address).to_owned(),
         };
-        let wrong = |_| format!("`{name}` is not a valid name for a certificate");
+        let wrong = |_| PeerError::HostName {
+            name: name.to_string(),
+        };
         ServerName::try_from(name.clone()).map_err(wrong)
     }
 }
@@ -234,18 +241,17 @@ fn host(address: &str) -> &str {
 }
 
 /// Verifies that a certificate is valid for `name`. The error lists the names that it is valid for.
-fn is_for(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), String> {
+fn is_for(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), PeerError> {
     let parsed = ParsedCertificate::try_from(certificate);
     let verified = parsed.and_then(|parsed| verify_server_name(&parsed, name));
     verified.map_err(|error| match error {
         rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
             presented,
             ..
-        }) => format!(
-            "its certificate is valid only for {}",
-            tls::names(&presented)
-        ),
-        other => other.to_string(),
+        }) => PeerError::WrongName {
+            names: tls::names(&presented),
+        },
+        other => PeerError::Certificate(other),
     })
 }
 

@@ -1,5 +1,6 @@
 //! Accepts connections from peers and receives their messages.
 
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use super::meters::Gauge;
 use super::outgoing::why;
 use super::streams::{BULK, CONTROL, REPORT, Switchboard};
 use super::{HANDSHAKE_TIMEOUT, frame};
+use crate::peers::error::PeerError;
 
 /// Maximum number of authenticated connections.
 const CONNECTIONS_MAX: usize = 128;
@@ -89,35 +91,36 @@ impl ListenerState {
         stream: TcpStream,
         address: SocketAddr,
         ticket: Ticket,
-    ) -> Result<(), String> {
+    ) -> Result<(), PeerError> {
         let known = tokio::select! {
             biased;
             () = ticket.evicted() => return Ok(()),
             known = timeout(HANDSHAKE_TIMEOUT, self.authenticate(stream)) => known,
         };
-        let (stream, peer) = known.map_err(|_| "the handshake timed out".to_owned())??;
+        let (stream, peer) = known.map_err(|_| PeerError::HandshakeTimeout)??;
         let place = self.places.try_acquire();
-        let _place = place.map_err(|_| "too many peer connections".to_owned())?;
+        let _place = place.map_err(|_| PeerError::TooMany)?;
         drop(ticket);
         let received = self.receive(stream, peer, address).await;
-        received.map_err(|error| format!("node {peer}: {}", why(&error)))
+        received.map_err(|error| PeerError::Lost {
+            peer,
+            reason: why(&error),
+        })
     }
 
     /// Authenticates the caller.
-    async fn authenticate(&self, mut stream: TcpStream) -> Result<(Stream, NodeId), String> {
-        let text = |error: io::Error| error.to_string();
-        super::prepare(&stream).map_err(text)?;
+    async fn authenticate(&self, mut stream: TcpStream) -> Result<(Stream, NodeId), PeerError> {
+        super::prepare(&stream)?;
         let encryption = &self.own.encryption;
-        let mut stream = match os::first_byte(&mut stream).await.map_err(text)? {
+        let mut stream = match os::first_byte(&mut stream).await? {
             HANDSHAKE => encryption.answer(stream).await?,
             _ if encryption.allows_plaintext() => Stream::Plain(stream),
             _ => {
-                let text = "it does not use TLS (kingbus 0.1), which this cluster now requires";
-                return Err(text.to_owned());
+                return Err(PeerError::Plaintext);
             }
         };
         let peer = handshake::answer(&mut stream, &self.own).await;
-        Ok((stream, peer.map_err(|error| error.to_string())?))
+        Ok((stream, peer.map_err(PeerError::Handshake)?))
     }
 
     async fn receive(&self, stream: Stream, peer: NodeId, from: SocketAddr) -> io::Result<()> {
@@ -214,6 +217,6 @@ impl Inbound {
     }
 }
 
-fn wrong(text: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, text.into())
+fn wrong(text: impl Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, text.to_string())
 }

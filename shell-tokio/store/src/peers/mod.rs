@@ -7,6 +7,7 @@
 
 mod advertised_addresses;
 mod encryption;
+pub mod error;
 mod frame;
 mod handshake;
 mod incoming;

@@ -23,6 +23,7 @@ use super::handshake::{self, Credentials};
 use super::meters::{Gauge, Meters};
 use super::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, State, WRITE_TIMEOUT};
 use crate::disk::{Reader, Stored};
+use crate::peers::error::PeerError;
 
 const RECONNECT: Backoff = Backoff::new(50, 1_000);
 
@@ -62,7 +63,7 @@ impl Link {
         let mut delay_ms = 0;
         let mut told = None;
         loop {
-            match self.connect().await {
+            match self.connect().await.map_err(|error| error.to_string()) {
                 Ok(stream) => {
                     let how = match stream {
                         Stream::Encrypted(_) => "over TLS",
@@ -101,11 +102,11 @@ impl Link {
     }
 
     /// Tries each secret in turn, since the peer may not have the current one yet.
-    async fn connect(&self) -> Result<Stream, String> {
+    async fn connect(&self) -> Result<Stream, PeerError> {
         let mut refused = None;
         for (secret, keys) in self.own.keys.each().enumerate() {
             let called = timeout(HANDSHAKE_TIMEOUT, self.call(secret, keys)).await;
-            match called.unwrap_or_else(|_| Err("timed out".to_owned())) {
+            match called.unwrap_or_else(|_| Err(PeerError::Timeout)) {
                 Ok(stream) => return Ok(stream),
                 Err(text) => refused = refused.or(Some(text)),
             }
@@ -113,7 +114,7 @@ impl Link {
         Err(refused.expect("there is a secret"))
     }
 
-    async fn call(&self, secret: usize, keys: &DerivedKeys) -> Result<Stream, String> {
+    async fn call(&self, secret: usize, keys: &DerivedKeys) -> Result<Stream, PeerError> {
         let (own, peer) = (&self.own, self.peer);
         let encrypted = own
             .encryption
@@ -123,15 +124,14 @@ impl Link {
             None => Stream::Plain(self.reach().await?),
         };
         let known = handshake::call(&mut stream, own, keys, peer).await;
-        known.map_err(|error| error.to_string())?;
+        known.map_err(PeerError::Handshake)?;
         Ok(stream)
     }
 
-    async fn reach(&self) -> Result<TcpStream, String> {
+    async fn reach(&self) -> Result<TcpStream, PeerError> {
         let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await;
-        let stream = stream.map_err(|_| "timed out")?;
-        let stream = stream.map_err(|error| error.to_string())?;
-        super::prepare(&stream).map_err(|error| error.to_string())?;
+        let stream = stream.map_err(|_| PeerError::Timeout)??;
+        super::prepare(&stream)?;
         Ok(stream)
     }
 

@@ -187,7 +187,7 @@ async fn both_nodes_name_the_secret_if_it_differs() {
     );
     for error in [called.err(), answered.err()] {
         let error = error.expect("the handshake fails");
-        assert!(error.contains("cluster.secret"), "{error}");
+        assert!(error.to_string().contains("cluster.secret"), "{error}");
     }
 }
 

@@ -31,7 +31,7 @@ const VOLUME_BYTES_SHARED: u32 = 2 << 20;
 const ROCKSDB_MARKER: &str = "CURRENT";
 
 /// An index failure.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IndexError {
     /// The disk is full. A retry may succeed later.
     Full,
