@@ -6,6 +6,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::number;
 
 use super::{Splitter, Transaction};
+use crate::error::FileError;
 
 /// A boundary that divides transactions into earlier and later ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +78,7 @@ impl Excerpt {
     }
 
     /// Consumes the next bytes and appends those that are kept to `out`.
-    pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Box<FileError>> {
         self.splitter.take(bytes, |piece| {
             if let Some(new) = piece.begins() {
                 self.is_wanted = !self
@@ -115,7 +116,7 @@ impl Excerpt {
     }
 
     /// Ends the input. Fails if the file is truncated.
-    pub fn finish(&self) -> Result<(), String> {
+    pub fn finish(&self) -> Result<(), Box<FileError>> {
         self.splitter.finish()
     }
 }

@@ -4,6 +4,7 @@ use kingbus_binlog::event::{FormatDescription, kind, parse_previous_gtids};
 use kingbus_binlog::gtid::GtidSet;
 
 use super::Splitter;
+use crate::error::FileError;
 
 /// A summary of the bytes read so far.
 #[derive(Debug, Default)]
@@ -31,7 +32,7 @@ impl FileScanner {
     }
 
     /// Consumes the next bytes. The error describes the problem and its position.
-    pub fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub fn take(&mut self, bytes: &[u8]) -> Result<(), Box<FileError>> {
         self.bytes += bytes.len() as u64;
         self.splitter.take(bytes, |piece| {
             match piece.head.kind {
@@ -51,28 +52,28 @@ impl FileScanner {
             self.commits_us = Some((first.min(us), last.max(us)));
             match self.gtids.add(done.gtid) {
                 true => Ok(()),
-                false => Err(format!(
-                    "at position {}: duplicate transaction {}",
-                    done.position, done.gtid
-                )),
+                false => Err(Box::new(FileError::Duplicate {
+                    position: done.position,
+                    gtid: done.gtid,
+                })),
             }
         })
     }
 
     /// Ends the input. Fails unless the file is complete and has exactly the transactions `expected`.
-    pub fn finish(&self, expected: &GtidSet) -> Result<(), String> {
+    pub fn finish(&self, expected: &GtidSet) -> Result<(), Box<FileError>> {
         self.splitter.finish()?;
         match self.gtids == *expected {
             true => Ok(()),
-            false => Err(format!(
-                "it contains the GTIDs '{}' instead of '{expected}'",
-                self.gtids
-            )),
+            false => Err(Box::new(FileError::WrongGtids {
+                found: self.gtids.clone(),
+                expected: expected.clone(),
+            })),
         }
     }
 
     /// Checks that the file continues the transactions `before` without gaps or duplicates.
-    pub fn follows(&self, before: &GtidSet) -> Result<(), String> {
+    pub fn follows(&self, before: &GtidSet) -> Result<(), Box<FileError>> {
         let missing = self
             .previous
             .as_ref()
@@ -80,8 +81,8 @@ impl FileScanner {
             .unwrap_or_default();
         match (missing.is_empty(), self.gtids.intersection(before)) {
             (true, again) if again.is_empty() => Ok(()),
-            (true, again) => Err(format!("it repeats the GTIDs {again}")),
-            (false, _) => Err(format!("the GTIDs {missing} are missing before it")),
+            (true, again) => Err(Box::new(FileError::Repeats { again })),
+            (false, _) => Err(Box::new(FileError::Gap { missing })),
         }
     }
 

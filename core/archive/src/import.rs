@@ -10,6 +10,7 @@ use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_source::{Assembler, History, StoredFile};
 
 use super::{Piece, Splitter};
+use crate::error::{EventFault, FileError};
 
 /// Answers a dump request as a source with these files would.
 #[derive(Debug)]
@@ -39,17 +40,17 @@ impl Import {
     }
 
     /// Starts the next file. Holes are allowed only if a manifest declares them.
-    pub fn begin(&mut self, name: &str, may_have_holes: bool) -> Result<(), String> {
+    pub fn begin(&mut self, name: &str, may_have_holes: bool) -> Result<(), Box<FileError>> {
         (self.splitter, self.may_have_holes, self.is_in_use) =
             (Splitter::verifying(), may_have_holes, false);
         let rotate = make_rotate(0, name, MAGIC.len() as u64, true);
         self.assembler
             .event(&rotate)
-            .map_err(|failure| failure.text)
+            .map_err(|failure| Box::new(FileError::Refused(failure)))
     }
 
     /// Consumes the next bytes of the file. The error describes the problem and its position.
-    pub fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub fn take(&mut self, bytes: &[u8]) -> Result<(), Box<FileError>> {
         let mut splitter = std::mem::take(&mut self.splitter);
         let taken = splitter.take(bytes, |piece| self.piece(piece));
         self.splitter = splitter;
@@ -57,7 +58,7 @@ impl Import {
     }
 
     /// Ends the file. The last one may end inside a transaction if its server was still writing it.
-    pub fn end(&self, is_last: bool) -> Result<(), String> {
+    pub fn end(&self, is_last: bool) -> Result<(), Box<FileError>> {
         match is_last && self.is_in_use {
             true => Ok(()),
             false => self.splitter.finish(),
@@ -79,7 +80,7 @@ impl Import {
         self.assembler.committed(seq);
     }
 
-    fn piece(&mut self, piece: &Piece<'_>) -> Result<(), String> {
+    fn piece(&mut self, piece: &Piece<'_>) -> Result<(), Box<FileError>> {
         self.check(piece)?;
         let taken = match piece.head.kind {
             _ if piece
@@ -103,33 +104,27 @@ impl Import {
             }
             _ => self.assembler.event(piece.bytes),
         };
-        taken.map_err(|failure| failure.text)
+        taken.map_err(|failure| Box::new(FileError::Refused(failure)))
     }
 
     /// Checks that the event continues the preceding history.
-    fn check(&mut self, piece: &Piece<'_>) -> Result<(), String> {
+    fn check(&mut self, piece: &Piece<'_>) -> Result<(), Box<FileError>> {
         let position = piece.position;
         if piece.follows_hole && !self.may_have_holes {
-            return Err(format!(
-                "events are missing before position {position}; import the complete file"
-            ));
+            return Err(Box::new(FileError::Hole { position }));
         }
         if let Some(new) = piece.begins().filter(|new| !self.came.add(new.gtid)) {
             let gtid = new.gtid;
-            return Err(format!(
-                "at position {position}: duplicate transaction {gtid}; import the files of one server only"
-            ));
+            return Err(Box::new(FileError::MixedServers { position, gtid }));
         }
         if kind::is_previous_gtids(piece.head.kind) {
             let previous = parse_previous_gtids(piece.bytes, piece.checksum);
-            let previous = previous.map_err(|error| format!("at position {position}: {error}"))?;
+            let previous = previous.map_err(|error| EventFault::Malformed(error).at(position))?;
             let mut known = self.had.clone();
             known.union(&self.came);
             let missing = known.through(&previous).minus(&known);
             if !missing.is_empty() {
-                return Err(format!(
-                    "an earlier file with the GTIDs {missing} is missing"
-                ));
+                return Err(Box::new(FileError::MissingFile { missing }));
             }
         }
         Ok(())

@@ -17,6 +17,7 @@
 mod archiver;
 mod backlog;
 mod contents;
+pub mod error;
 mod excerpt;
 mod file_scanner;
 #[cfg(test)]

@@ -7,6 +7,7 @@ use kingbus_source::number;
 use serde::{Deserialize, Serialize};
 
 use super::{ObjectKind, ObjectName};
+use crate::error::ManifestError;
 
 /// The current manifest format.
 pub const FORMAT: u32 = 1;
@@ -78,19 +79,22 @@ pub struct Part {
 
 impl Manifest {
     /// Checks a manifest of the current format that was read from this object.
-    pub fn check(&self, object: &ObjectName) -> Result<(), String> {
+    pub fn check(&self, object: &ObjectName) -> Result<(), ManifestError> {
         let (bytes, transactions) = (self.bytes, self.gtids.count());
         if self.object() != *object {
-            return Err(format!("it is a copy of {}", self.object()));
+            return Err(ManifestError::Misnamed {
+                original: self.object().to_string(),
+            });
         }
         if bytes >= FILE_BYTES_MAX || transactions >= FILE_BYTES_MAX {
-            return Err(format!(
-                "no binlog file has {bytes} bytes and {transactions} transactions"
-            ));
+            return Err(ManifestError::TooLarge {
+                bytes,
+                transactions,
+            });
         }
         let sum = (self.parts.iter()).try_fold(0_u64, |sum, part| sum.checked_add(part.bytes));
         if self.is_partial() && sum != Some(bytes) {
-            return Err(format!("its parts do not add up to {bytes} bytes"));
+            return Err(ManifestError::PartSizes { bytes });
         }
         Ok(())
     }
@@ -177,7 +181,7 @@ mod tests {
         (long.bytes, full.gtids) = (u64::MAX, gtids.parse().expect("a set"));
         for file in [long, full] {
             let error = file.check(&object).expect_err("impossible");
-            assert!(error.contains("no binlog file has"), "{error}");
+            assert!(error.to_string().contains("no binlog file has"), "{error}");
         }
     }
 }

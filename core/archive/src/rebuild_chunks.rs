@@ -11,6 +11,7 @@ use kingbus_log::chunk::{self, ChunkBuilder, Part};
 use kingbus_log::state::index::{BinlogFile, ChunkRow, Row};
 
 use super::{Splitter, Transaction};
+use crate::error::FileError;
 
 /// Reads one file and rebuilds its chunks in ascending order.
 #[derive(Debug)]
@@ -52,7 +53,7 @@ impl ChunkRebuilder {
     }
 
     /// Consumes the next bytes of the file. Fails if it is malformed.
-    pub fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub fn take(&mut self, bytes: &[u8]) -> Result<(), Box<FileError>> {
         self.splitter.take(bytes, |piece| {
             let at = piece.position + piece.offset as u64;
             if at + piece.bytes.len() as u64 > self.from {

@@ -4,9 +4,7 @@
 use std::sync::Arc;
 
 use kingbus_api::dump::DumpRequest;
-use kingbus_api::dump_errors::{
-    DumpError, NO_SUCH_FILE, POSITION_PAST_END, hole_text, inside_of_event_text, purged_text,
-};
+use kingbus_api::dump_errors::{DumpError, NO_SUCH_FILE, purged_text};
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::event::{
     Checksum, MAGIC, for_mid_file_start, kind, make_rotate, make_scn_event, mariadb,
@@ -15,6 +13,7 @@ use kingbus_binlog::event::{
 use kingbus_source::number;
 
 use super::{Gap, Inventory, Manifest, Piece, RetainedStart, Splitter};
+use crate::error::FileError;
 
 const FIRST_POSITION: u64 = MAGIC.len() as u64;
 
@@ -163,7 +162,7 @@ impl Replay {
 
     /// Consumes the next bytes of the file and appends the client's events to `out`. The error is
     /// the message for error 1236.
-    pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Box<FileError>> {
         let file = self.file.as_mut().expect("a file was chosen");
         self.splitter.take(bytes, |piece| {
             file.take(piece, &self.request, self.server_id, out)
@@ -171,13 +170,13 @@ impl Replay {
     }
 
     /// Ends the file. The error is the message for error 1236.
-    pub fn end(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+    pub fn end(&mut self, out: &mut Vec<u8>) -> Result<(), Box<FileError>> {
         let file = self.file.as_mut().expect("a file was chosen");
         if self.splitter.finish().is_err() || file.transactions != file.manifest.gtids.count() {
             return Err(file.is_other());
         }
         if file.named > Some(self.splitter.position()) {
-            return Err(POSITION_PAST_END.to_owned());
+            return Err(Box::new(FileError::PastEnd));
         }
         file.announce(&self.request, self.server_id, out);
         if self.request.place.is_none() {
@@ -203,7 +202,7 @@ impl File {
         request: &DumpRequest,
         server_id: u32,
         out: &mut Vec<u8>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Box<FileError>> {
         let begins = piece.begins();
         let is_foreign = begins.is_some_and(|new| !self.manifest.gtids.contains(&new.gtid));
         if is_foreign || piece.follows_hole && self.manifest.whole {
@@ -252,14 +251,25 @@ impl File {
 
     /// Whether the event is at or after the client's start position. Fails if that position is
     /// invalid.
-    fn has_reached(&self, piece: &Piece<'_>, request: &DumpRequest) -> Result<bool, String> {
+    fn has_reached(
+        &self,
+        piece: &Piece<'_>,
+        request: &DumpRequest,
+    ) -> Result<bool, Box<FileError>> {
         let name = &self.manifest.name;
         match self.named {
             Some(from) if from < piece.position && piece.follows_hole && !request.over_holes => {
-                Err(hole_text(name, piece.position))
+                Err(Box::new(FileError::StartInHole {
+                    name: name.clone(),
+                    next: piece.position,
+                }))
             }
             Some(from) if piece.position < from && from < piece.end() => {
-                Err(inside_of_event_text(name, from, piece.end()))
+                Err(Box::new(FileError::StartInEvent {
+                    name: name.clone(),
+                    from,
+                    next: piece.end(),
+                }))
             }
             named => Ok(named <= Some(piece.position)),
         }
@@ -300,10 +310,9 @@ impl File {
         }
     }
 
-    fn is_other(&self) -> String {
-        format!(
-            "{} in the archive does not match its manifest. Run `kingbus verify`.",
-            self.manifest.name
-        )
+    fn is_other(&self) -> Box<FileError> {
+        Box::new(FileError::ManifestMismatch {
+            name: self.manifest.name.clone(),
+        })
     }
 }

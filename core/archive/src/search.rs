@@ -9,6 +9,7 @@ use kingbus_binlog::event::{Query, kind};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 use super::{Manifest, Piece, Splitter, Transaction};
+use crate::error::FileError;
 
 /// Scans an archived file for a transaction, with the same result as a search of the node's log.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ impl Lookup {
 
     /// Consumes the next bytes. In the result, `is_first` means that the file has no transaction
     /// before the requested time.
-    pub fn take(&mut self, bytes: &[u8]) -> Result<Option<FoundTransaction>, String> {
+    pub fn take(&mut self, bytes: &[u8]) -> Result<Option<FoundTransaction>, Box<FileError>> {
         let mut found = None;
         self.splitter.take(bytes, |piece| {
             let Some(done) = piece
@@ -113,7 +114,11 @@ impl TextSearch {
     }
 
     /// Consumes the next bytes and calls `found` for each match.
-    pub fn take(&mut self, bytes: &[u8], mut found: impl FnMut(Match)) -> Result<(), String> {
+    pub fn take(
+        &mut self,
+        bytes: &[u8],
+        mut found: impl FnMut(Match),
+    ) -> Result<(), Box<FileError>> {
         self.splitter.take(bytes, |piece| {
             if piece.head.kind == kind::FORMAT_DESCRIPTION {
                 self.listing.describe(piece.bytes);

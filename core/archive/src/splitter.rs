@@ -7,6 +7,8 @@ use kingbus_binlog::event::{
 };
 use kingbus_binlog::gtid::Gtid;
 
+use crate::error::{EventFault, FileError};
+
 /// Events up to this length are delivered whole. The first piece of a longer one is at least this
 /// long.
 const WHOLE_BYTES_MAX: usize = 1 << 20;
@@ -102,8 +104,8 @@ impl Splitter {
     pub fn take(
         &mut self,
         mut bytes: &[u8],
-        mut each: impl FnMut(&Piece<'_>) -> Result<(), String>,
-    ) -> Result<(), String> {
+        mut each: impl FnMut(&Piece<'_>) -> Result<(), Box<FileError>>,
+    ) -> Result<(), Box<FileError>> {
         while !bytes.is_empty() {
             let taken = if let Some(long) = self.long.take() {
                 self.feed_more(long, bytes, &mut each)?
@@ -124,15 +126,15 @@ impl Splitter {
     }
 
     /// Ends the input. Fails if the file is truncated.
-    pub fn finish(&self) -> Result<(), String> {
+    pub fn finish(&self) -> Result<(), Box<FileError>> {
         let position = self.position;
         match self.transaction {
-            Some(open) => Err(format!(
-                "it is truncated in transaction {}, which starts at position {}",
-                open.gtid, open.position
-            )),
+            Some(open) => Err(Box::new(FileError::TruncatedTransaction {
+                gtid: open.gtid,
+                position: open.position,
+            })),
             None if self.checksum.is_none() || self.long.is_some() || !self.begun.is_empty() => {
-                Err(format!("it is truncated near position {position}"))
+                Err(Box::new(FileError::Truncated { position }))
             }
             None => Ok(()),
         }
@@ -155,21 +157,21 @@ impl Splitter {
     fn begin(
         &mut self,
         bytes: &[u8],
-        each: &mut impl FnMut(&Piece<'_>) -> Result<(), String>,
-    ) -> Result<usize, String> {
+        each: &mut impl FnMut(&Piece<'_>) -> Result<(), Box<FileError>>,
+    ) -> Result<usize, Box<FileError>> {
         if self.position == 0 {
             self.position = MAGIC.len() as u64;
             return check_magic(bytes).map(|()| MAGIC.len());
         }
         let counted = self.position;
-        let wrong = |what: &str| format!("at position {counted}: {what}");
-        let head = Header::parse(bytes).ok_or_else(|| wrong("invalid event header"))?;
+        let wrong = |fault: EventFault| fault.at(counted);
+        let head = Header::parse(bytes).ok_or_else(|| wrong(EventFault::Header))?;
         let bytes = &bytes[..bytes.len().min(head.len as usize)];
         let is_whole = bytes.len() == head.len as usize;
-        let checksum = self.checksum(&head, bytes).map_err(|what| wrong(&what))?;
+        let checksum = self.checksum(&head, bytes).map_err(wrong)?;
         let verifies = self.verifies && checksum == Checksum::Crc32;
         if verifies && is_whole && !checksum_ok(bytes) {
-            return Err(corrupt(counted));
+            return Err(EventFault::Checksum.at(counted));
         }
         // The header has the end position, modulo 2^32. MariaDB omits it inside a transaction since 11.4.
         let hole = match head.next_position {
@@ -177,12 +179,12 @@ impl Splitter {
             end => end.wrapping_sub((counted + u64::from(head.len)) as u32),
         };
         if hole > 0 && self.transaction.is_some() {
-            return Err(wrong("bytes are missing inside a transaction"));
+            return Err(wrong(EventFault::Hole));
         }
         let position = counted + u64::from(hole);
         self.position = position + u64::from(head.len);
         let step = self.boundary.event(&head, bytes, checksum);
-        let step = step.map_err(|error| wrong(&misplaced(&error)))?;
+        let step = step.map_err(|error| wrong(misplaced(error)))?;
         if let Step::Begin {
             gtid,
             commit_timestamp,
@@ -217,8 +219,8 @@ impl Splitter {
         &mut self,
         mut long: Long,
         bytes: &[u8],
-        each: &mut impl FnMut(&Piece<'_>) -> Result<(), String>,
-    ) -> Result<usize, String> {
+        each: &mut impl FnMut(&Piece<'_>) -> Result<(), Box<FileError>>,
+    ) -> Result<usize, Box<FileError>> {
         let (head, offset) = (long.head, long.offset);
         let bytes = &bytes[..bytes.len().min(head.len as usize - offset)];
         long.offset += bytes.len();
@@ -228,7 +230,7 @@ impl Splitter {
         if !is_last {
             self.long = Some(long);
         } else if long.crc.is_some_and(|crc| !crc.finish()) {
-            return Err(corrupt(self.position - u64::from(head.len)));
+            return Err(EventFault::Checksum.at(self.position - u64::from(head.len)));
         }
         self.give(head, (offset, bytes), false, commits, each)
     }
@@ -239,8 +241,8 @@ impl Splitter {
         (offset, bytes): (usize, &[u8]),
         follows_hole: bool,
         commits: bool,
-        each: &mut impl FnMut(&Piece<'_>) -> Result<(), String>,
-    ) -> Result<usize, String> {
+        each: &mut impl FnMut(&Piece<'_>) -> Result<(), Box<FileError>>,
+    ) -> Result<usize, Box<FileError>> {
         each(&Piece {
             head,
             position: self.position - u64::from(head.len),
@@ -258,15 +260,12 @@ impl Splitter {
     }
 
     /// Returns the file's checksum algorithm, which its first event declares.
-    fn checksum(&mut self, head: &Header, event: &[u8]) -> Result<Checksum, String> {
+    fn checksum(&mut self, head: &Header, event: &[u8]) -> Result<Checksum, EventFault> {
         match self.checksum {
-            Some(_) if head.kind == kind::FORMAT_DESCRIPTION => Err(
-                "a second format description: this is a relay log, or several files in one"
-                    .to_owned(),
-            ),
+            Some(_) if head.kind == kind::FORMAT_DESCRIPTION => Err(EventFault::SecondFormat),
             Some(checksum) => Ok(checksum),
             None => {
-                let format = FormatDescription::parse(event).map_err(|error| error.to_string())?;
+                let format = FormatDescription::parse(event).map_err(EventFault::Malformed)?;
 
                 Ok(*self.checksum.insert(format.checksum))
             }
@@ -274,27 +273,18 @@ impl Splitter {
     }
 }
 
-fn check_magic(bytes: &[u8]) -> Result<(), String> {
+fn check_magic(bytes: &[u8]) -> Result<(), Box<FileError>> {
     match bytes.first_chunk() {
         Some(&MAGIC) => Ok(()),
-        Some(&MAGIC_ENCRYPTED) => Err(
-            "it is encrypted by MySQL; fetch it with `mysqlbinlog --read-from-remote-server --raw`"
-                .to_owned(),
-        ),
-        Some(_) | None => Err("it is not a binlog file".to_owned()),
+        Some(&MAGIC_ENCRYPTED) => Err(Box::new(FileError::Encrypted)),
+        Some(_) | None => Err(Box::new(FileError::NotBinlog)),
     }
 }
 
-fn corrupt(position: u64) -> String {
-    format!("at position {position}: event checksum mismatch")
-}
-
-fn misplaced(error: &BoundaryError) -> String {
+fn misplaced(error: BoundaryError) -> EventFault {
     match error {
-        BoundaryError::Anonymous | BoundaryError::Outside(_) => {
-            "transaction without a GTID; start with a file written under gtid_mode=ON".to_owned()
-        }
-        BoundaryError::Open(gtid, _) => format!("transaction {gtid} is incomplete"),
-        BoundaryError::Malformed(..) | BoundaryError::Encrypted => error.to_string(),
+        BoundaryError::Anonymous | BoundaryError::Outside(_) => EventFault::NoGtid,
+        BoundaryError::Open(gtid, _) => EventFault::Incomplete { gtid },
+        BoundaryError::Malformed(..) | BoundaryError::Encrypted => EventFault::Boundary(error),
     }
 }

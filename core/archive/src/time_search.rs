@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use kingbus_log::state::commit_times::CommitTimes;
 
 use super::{Splitter, Transaction};
+use crate::error::FileError;
 
 /// A search in progress.
 #[derive(Debug)]
@@ -62,7 +63,7 @@ impl TimeSearch {
     }
 
     /// Consumes the next bytes of the current file.
-    pub fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub fn take(&mut self, bytes: &[u8]) -> Result<(), Box<FileError>> {
         self.splitter.take(bytes, |piece| {
             match piece.transaction.filter(|_| piece.commits) {
                 Some(done) if done.committed_us >= self.us => {

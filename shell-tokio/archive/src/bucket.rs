@@ -15,6 +15,7 @@ use super::ArchiveError;
 use super::credentials::Variables;
 use super::location::{self, RequestKind};
 use super::read_failures::ReadFailures;
+use crate::ObjectFault;
 
 /// Storage errors are truncated, because they can be whole web pages.
 const ERROR_CHARS_MAX: usize = 300;
@@ -34,14 +35,14 @@ pub struct Bucket {
 
 impl Bucket {
     /// Opens the archive without sending a request. Fails if the location is invalid.
-    pub fn open(settings: &config::Archive) -> Result<Bucket, String> {
+    pub fn open(settings: &config::Archive) -> Result<Bucket, ArchiveError> {
         Bucket::with_failures(settings, Arc::default())
     }
 
     pub(crate) fn with_failures(
         settings: &config::Archive,
         failures: Arc<ReadFailures>,
-    ) -> Result<Bucket, String> {
+    ) -> Result<Bucket, ArchiveError> {
         let variables = Variables::load(settings)?;
         let (store, prefix) = location::open(settings, &variables, RequestKind::Others)?;
         Ok(Bucket {
@@ -56,7 +57,7 @@ impl Bucket {
     }
 
     /// Opens the same archive with connections of its own and the current credentials.
-    pub fn reopen(&self) -> Result<Bucket, String> {
+    pub fn reopen(&self) -> Result<Bucket, ArchiveError> {
         Bucket::with_failures(&self.settings, self.failures.clone())
     }
 
@@ -76,39 +77,43 @@ impl Bucket {
         self.prefix.clone().join(object.to_string())
     }
 
-    /// Builds the message for a failed `action`, such as `read binlog.000001.zst`.
-    pub fn failed(&self, action: impl Display, error: impl Display) -> String {
-        format!("Cannot {action} in {}: {error}", self.settings.url)
+    /// Builds the error for a failed `action`, such as `read binlog.000001.zst`.
+    pub fn failed(&self, action: impl Display, fault: ObjectFault) -> ArchiveError {
+        ArchiveError::Request {
+            action: action.to_string(),
+            url: self.settings.url.clone(),
+            fault,
+        }
     }
 
     pub(crate) fn read_error(&self, object: &ObjectName, error: &Error) -> ArchiveError {
-        let failed = |why: &str| self.failed(format_args!("read {object}"), why);
+        let failed = |why| self.failed(format_args!("read {object}"), why);
         match error {
             Error::NotFound { .. } => match location::check_mounted(&self.settings) {
-                Ok(_) => ArchiveError::Lost(failed("the object is missing")),
-                Err(text) => ArchiveError::Unavailable(text),
+                Ok(_) => failed(ObjectFault::Missing),
+                Err(unmounted) => unmounted,
             },
-            _ if is_cold(error) => ArchiveError::Unavailable(failed(
-                "the object is in a cold storage class. Restore it with the provider's tools first",
-            )),
-            _ => ArchiveError::Unavailable(failed(&reason(error))),
+            _ if is_cold(error) => failed(ObjectFault::Cold),
+            _ => failed(error.into()),
         }
     }
 
     /// Fails if the file is encrypted with a key that is not configured.
-    pub fn check_key(&self, file: &Manifest) -> Result<(), String> {
+    pub fn check_key(&self, file: &Manifest) -> Result<(), ArchiveError> {
         let mut known = self.settings.keys.iter().map(|key| key.fingerprint());
         match &file.key {
             Some(needed) if known.all(|key| key != *needed) => Err(self.failed(
                 format_args!("decrypt {}", file.name),
-                format_args!("add the key with the fingerprint {needed} to archive.key_file"),
+                ObjectFault::UnknownKey {
+                    needed: needed.to_string(),
+                },
             )),
             Some(_) | None => Ok(()),
         }
     }
 
     /// Lists the objects that are named like those of kingbus.
-    pub(crate) async fn objects(&self) -> Result<Objects, String> {
+    pub(crate) async fn objects(&self) -> Result<Objects, ArchiveError> {
         let directory = location::check_mounted(&self.settings)?;
         let listed = match (
             self.store.list_with_delimiter(Some(&self.prefix)).await,
@@ -117,7 +122,7 @@ impl Bucket {
             (Err(Error::InvalidPath { .. }), Some(directory)) => self.valid_files(directory).await,
             (listed, _) => listed
                 .map(|listed| listed.objects)
-                .map_err(|error| reason(&error)),
+                .map_err(|error| ObjectFault::from(&error)),
         };
         let listed = listed.map_err(|why| self.failed("list the objects", why))?;
         let own = |meta: ObjectMeta| {
@@ -138,34 +143,36 @@ impl Bucket {
     }
 
     /// Lists a directory in which some file has a name that is not a valid path.
-    async fn valid_files(&self, directory: std::path::PathBuf) -> Result<Vec<ObjectMeta>, String> {
+    async fn valid_files(
+        &self,
+        directory: std::path::PathBuf,
+    ) -> Result<Vec<ObjectMeta>, ObjectFault> {
         let paths =
             kingbus_platform::os::blocking(move || crate::foreign_names::valid_files(&directory))
                 .await;
         let mut all = Vec::new();
-        for path in paths
-            .ok_or("the listing was interrupted")?
-            .map_err(|error| error.to_string())?
-        {
+        for path in paths.ok_or(ObjectFault::Interrupted)?? {
             match self.store.head(&path).await {
                 Ok(meta) => all.push(meta),
                 Err(Error::NotFound { .. }) => {}
                 // An upload in progress has a name that cannot be looked up.
                 Err(_) if path.as_ref().contains('#') => {}
-                Err(error) => return Err(reason(&error)),
+                Err(error) => return Err(ObjectFault::from(&error)),
             }
         }
         Ok(all)
     }
 
     /// Whether an object exists.
-    pub async fn has(&self, object: &ObjectName) -> Result<bool, String> {
+    pub async fn has(&self, object: &ObjectName) -> Result<bool, ArchiveError> {
         match self.store.head(&self.path(object)).await {
             Ok(_) => Ok(true),
             Err(Error::NotFound { .. }) => Ok(false),
             // This is how S3 reports a missing key to an account that may list only a prefix.
             Err(Error::PermissionDenied { .. }) => Ok(self.objects().await?.contains_key(object)),
-            Err(error) => Err(self.failed(format_args!("look up {object}"), reason(&error))),
+            Err(error) => {
+                Err(self.failed(format_args!("look up {object}"), ObjectFault::from(&error)))
+            }
         }
     }
 
@@ -203,10 +210,12 @@ impl Bucket {
     }
 
     /// Deletes an object, if it exists.
-    pub async fn delete(&self, object: &ObjectName) -> Result<(), String> {
+    pub async fn delete(&self, object: &ObjectName) -> Result<(), ArchiveError> {
         match self.store.delete(&self.path(object)).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.failed(format_args!("delete {object}"), reason(&error))),
+            Err(error) => {
+                Err(self.failed(format_args!("delete {object}"), ObjectFault::from(&error)))
+            }
         }
     }
 }
@@ -246,7 +255,7 @@ fn root_cause(error: &Error) -> String {
 
 /// Returns an error's root cause, in the storage's own words if possible. The outer errors would
 /// include the request URL, which may contain a token.
-pub fn reason(error: &Error) -> String {
+pub(crate) fn reason(error: &Error) -> String {
     let text = root_cause(error);
     let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
     let advice = match element("Code") {
@@ -350,7 +359,7 @@ mod tests {
         let mut download = Download::new(&bucket, &Manifest::default()).expect("created");
         assert!(matches!(
             download.next().await,
-            Err(ArchiveError::Unavailable(_))
+            Err(error) if !error.is_lost()
         ));
         assert!(download.is_cold());
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::{Archive, user_input};
 use object_store::aws::AmazonS3ConfigKey;
 use object_store::azure::AzureConfigKey;
@@ -16,7 +17,7 @@ pub(crate) struct Variables(BTreeMap<String, String>);
 
 impl Variables {
     /// Reads the environment, and then `archive.credentials_file`, which takes precedence.
-    pub(crate) fn load(settings: &Archive) -> Result<Variables, String> {
+    pub(crate) fn load(settings: &Archive) -> Result<Variables, InvalidValue> {
         let mut variables = Variables::default();
         // Unrelated variables may be in any encoding.
         for (name, value) in std::env::vars_os() {
@@ -25,21 +26,26 @@ impl Variables {
             }
         }
         if let Some(file) = &settings.credentials_file {
-            let text = user_input::read(file).map_err(|error| error.to_string());
+            let text = user_input::read(file).map_err(InvalidValue::new);
             text.and_then(|text| variables.extend(&text))
-                .map_err(|text| format!("archive.credentials_file {}: {text}", file.display()))?;
+                .map_err(|text| {
+                    InvalidValue::new(format!(
+                        "archive.credentials_file {}: {text}",
+                        file.display()
+                    ))
+                })?;
         }
         Ok(variables)
     }
 
     /// Adds lines of the form `NAME=value`. The error never contains a value.
-    fn extend(&mut self, text: &str) -> Result<(), String> {
+    fn extend(&mut self, text: &str) -> Result<(), InvalidValue> {
         for (line, nth) in text.lines().map(str::trim).zip(1..) {
             if !line.is_empty() && !line.starts_with('#') {
                 let line = line.strip_prefix("export ").unwrap_or(line);
                 let (name, value) = line
                     .split_once('=')
-                    .ok_or(format!("line {nth} is not NAME=value"))?;
+                    .ok_or_else(|| InvalidValue::new(format!("line {nth} is not NAME=value")))?;
                 self.set(name.trim(), value.trim().trim_matches(['"', '\'']));
             }
         }
@@ -167,7 +173,7 @@ impl Options {
     }
 
     /// Fails if the client would query the instance metadata service.
-    pub(crate) fn check_credentials(&self) -> Result<(), String> {
+    pub(crate) fn check_credentials(&self) -> Result<(), InvalidValue> {
         let (all, has) = (self.provider.credentials(), |name| self.get(name).is_some());
         let is_complete = match self.get("azure_credential_type") {
             Some("managed_identity") => false,
@@ -182,14 +188,15 @@ impl Options {
         let names = |set: &[&str]| set.join(" and ").to_ascii_uppercase();
         match all.iter().find(|set| has(set[0])) {
             _ if is_complete => Ok(()),
-            Some(set) if set.len() > 1 => {
-                Err(format!("incomplete credentials: set {}", names(set)))
-            }
-            Some(_) | None => Err(format!(
+            Some(set) if set.len() > 1 => Err(InvalidValue::new(format!(
+                "incomplete credentials: set {}",
+                names(set)
+            ))),
+            Some(_) | None => Err(InvalidValue::new(format!(
                 "no credentials: set {} in the environment, or set archive.instance_role = true to use \
                  the machine's role",
                 names(all[0])
-            )),
+            ))),
         }
     }
 }
@@ -252,7 +259,7 @@ mod tests {
         let text = "# rotated\nexport AWS_SESSION_TOKEN=\"a=b\"\nsecret";
         assert_eq!(
             variables.extend(text),
-            Err("line 3 is not NAME=value".to_owned())
+            Err(InvalidValue::new("line 3 is not NAME=value"))
         );
         assert_eq!(
             Options::new(Provider::Aws, &variables).get("token"),

@@ -21,6 +21,7 @@ use tokio::time::sleep;
 use super::blocks::{self, BLOCK_BYTES_MAX, Table};
 use super::bucket::is_cold;
 use super::{ArchiveError, Bucket};
+use crate::ObjectFault;
 
 /// Maximum number of concurrent downloads. Each uses about 8 MiB of memory on its way to a client.
 const READERS_MAX: usize = 32;
@@ -44,9 +45,9 @@ impl Download {
     /// Creates a download for a client, without sending a request yet.
     pub fn new(bucket: &Bucket, file: &Manifest) -> Result<Download, ArchiveError> {
         if ARCHIVE_READERS.load(Ordering::Relaxed) >= READERS_MAX {
-            return Err(ArchiveError::Unavailable(format!(
-                "{READERS_MAX} clients are already reading the archive through this node. Try again later."
-            )));
+            return Err(ArchiveError::Busy {
+                readers: READERS_MAX,
+            });
         }
         let mut download = Download::with_digest(bucket, file)?;
         download.current.digest = None;
@@ -55,7 +56,7 @@ impl Download {
 
     /// Creates a download that also verifies the SHA-256 at the end of each object.
     pub fn with_digest(bucket: &Bucket, file: &Manifest) -> Result<Download, ArchiveError> {
-        bucket.check_key(file).map_err(ArchiveError::Unavailable)?;
+        bucket.check_key(file)?;
         let parts = file.parts.iter().rev();
         let mut later: Vec<_> = parts
             .map(|part| ObjectReader::of_part(bucket, file, ObjectKind::Part(part.id), part))
@@ -76,7 +77,7 @@ impl Download {
         kind: ObjectKind,
         part: &Part,
     ) -> Result<Download, ArchiveError> {
-        bucket.check_key(file).map_err(ArchiveError::Unavailable)?;
+        bucket.check_key(file)?;
         Ok(Download {
             current: ObjectReader::of_part(bucket, file, kind, part),
             later: Vec::new(),
@@ -101,7 +102,7 @@ impl Download {
         }
         let undecodable = || {
             let action = format_args!("read {}", download.current.name);
-            ArchiveError::Lost(bucket.failed(action, "this version cannot decode it"))
+            bucket.failed(action, ObjectFault::Undecodable)
         };
         History::decode(&bytes).map(Some).ok_or_else(undecodable)
     }
@@ -264,7 +265,7 @@ impl ObjectReader {
         }
         Err(match last_error {
             Some(error) => self.bucket.read_error(&self.name, &error),
-            None => ArchiveError::Unavailable(self.failed("the responses are truncated")),
+            None => self.failed(ObjectFault::Truncated),
         })
     }
 
@@ -290,13 +291,14 @@ impl ObjectReader {
         Ok(())
     }
 
-    fn failed(&self, why: &str) -> String {
-        self.bucket.failed(format_args!("read {}", self.name), why)
+    fn failed(&self, fault: ObjectFault) -> ArchiveError {
+        self.bucket
+            .failed(format_args!("read {}", self.name), fault)
     }
 
     fn corrupt(&self) -> ArchiveError {
         self.bucket.failures.corrupt(&self.name);
         let (read, all) = (self.bytes, self.expected.0);
-        ArchiveError::Lost(self.failed(&format!("it is corrupt after {read} of {all} bytes")))
+        self.failed(ObjectFault::Corrupt { read, all })
     }
 }

@@ -10,6 +10,7 @@ pub mod blocks;
 pub mod bucket;
 mod credentials;
 mod download;
+mod error;
 mod foreign_names;
 mod locate;
 mod location;
@@ -26,7 +27,6 @@ use kingbus_archive::{Backlog, Contents, Inventory, LogState, Lookup, RetainedSt
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::resume::{self, ResumeError};
-use kingbus_log::state::consumers::ARCHIVE;
 use kingbus_node::io::ListedFile;
 use kingbus_platform::config::{self, Config};
 use kingbus_platform::metrics::counters::ArchiveGauges;
@@ -36,6 +36,7 @@ use tokio::sync::watch::Receiver;
 
 pub use self::bucket::Bucket;
 pub use self::download::Download;
+pub use self::error::{ArchiveError, ObjectFault};
 pub use self::location::check_mounted;
 pub use self::manifests::Manifests;
 use self::read_failures::ReadFailures;
@@ -44,23 +45,6 @@ pub use self::repair_copies::serve_repair_copies;
 /// A node tracks and serves at most this many archived files, the newest ones. Each uses about 2 kB
 /// of memory.
 const FILES_MAX: usize = 100_000;
-
-/// An error reading from the archive.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ArchiveError {
-    /// A transient failure: a retry or another node may succeed.
-    Unavailable(String),
-    /// The data is missing or corrupt.
-    Lost(String),
-}
-
-impl From<ArchiveError> for String {
-    fn from(error: ArchiveError) -> String {
-        match error {
-            ArchiveError::Unavailable(text) | ArchiveError::Lost(text) => text,
-        }
-    }
-}
 
 /// This node's view of the archive. The default value has no archive configured.
 #[derive(Default)]
@@ -120,7 +104,7 @@ impl Archive {
     }
 
     /// Returns a listing made after the latest purge, or `None` if there is no archive.
-    pub async fn current(&self, status: &Status) -> Result<Option<Listing>, String> {
+    pub async fn current(&self, status: &Status) -> Result<Option<Listing>, ArchiveError> {
         match self.seen().filter(|seen| seen.is_current(status)) {
             Some(seen) => Ok(Some(seen)),
             None => self.list(status).await,
@@ -128,7 +112,7 @@ impl Archive {
     }
 
     /// Lists the storage again. Returns `None` if there is no archive.
-    pub async fn list(&self, status: &Status) -> Result<Option<Listing>, String> {
+    pub async fn list(&self, status: &Status) -> Result<Option<Listing>, ArchiveError> {
         let mut opened = self.opened.lock().await;
         let Some(settings) = self.settings() else {
             return Ok(None);
@@ -145,11 +129,9 @@ impl Archive {
         }
         let contents = manifests.update(bucket, FILES_MAX).await?;
         if contents.is_empty() && LogState::from(status).archived > Some(0) {
-            return Err(format!(
-                "The archive {} is empty although this cluster has archived before: mount it. To start a \
-                 new archive, run `kingbus consumers remove {ARCHIVE}`",
-                settings.url
-            ));
+            return Err(ArchiveError::Empty {
+                url: settings.url.to_string(),
+            });
         }
         let seen = Listing {
             bucket: bucket.clone(),

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::{Archive, archive_url};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
@@ -17,6 +18,7 @@ use url::Url;
 
 use super::bucket::reason;
 use super::credentials::{Options, Provider, Variables};
+use crate::ArchiveError;
 
 /// Retry limits of a failed request, after which the failure is reported.
 const RETRIES_MAX: usize = 4;
@@ -41,16 +43,19 @@ pub(crate) fn open(
     settings: &Archive,
     variables: &Variables,
     requests: RequestKind,
-) -> Result<(Arc<dyn ObjectStore>, Path), String> {
+) -> Result<(Arc<dyn ObjectStore>, Path), ArchiveError> {
     #[cfg(feature = "simulated")]
     if let Some(store) = kingbus_platform::os::OBJECT_STORE.with_borrow(Clone::clone) {
         return Ok((store, Path::default()));
     }
     let url = archive_url::parse(&settings.url)?;
-    let failed = |why: String| format!("Cannot open the archive {}: {why}", settings.url);
+    let failed = |why| ArchiveError::Open {
+        url: settings.url.to_string(),
+        why,
+    };
     let Some(provider) = provider(&url) else {
         let store = LocalFileSystem::new_with_prefix(directory(&url, settings)?);
-        let store = store.map_err(|error| failed(reason(&error)))?;
+        let store = store.map_err(|error| failed(InvalidValue::new(reason(&error))))?;
         return Ok((Arc::new(store.with_fsync(true)), Path::default()));
     };
     let options = options(&url, Options::new(provider, variables), settings).map_err(failed)?;
@@ -68,10 +73,10 @@ pub(crate) fn open(
         false => Err(error),
     });
     built.map_err(|error| match reason(&error) {
-        why if why.contains("CA certificates") => failed(format!(
+        why if why.contains("CA certificates") => failed(InvalidValue::new(format!(
             "{why}. Install the ca-certificates package, or set archive.ca_file"
-        )),
-        why => failed(why),
+        ))),
+        why => failed(InvalidValue::new(why)),
     })
 }
 
@@ -85,7 +90,7 @@ fn provider(url: &Url) -> Option<Provider> {
 }
 
 /// Applies the configuration over the options from the environment, and validates the result.
-fn options(url: &Url, mut options: Options, settings: &Archive) -> Result<Options, String> {
+fn options(url: &Url, mut options: Options, settings: &Archive) -> Result<Options, InvalidValue> {
     if let Some(endpoint) = &settings.endpoint {
         // These would take precedence over the endpoint.
         options.remove("aws_endpoint_url_s3");
@@ -105,7 +110,9 @@ fn options(url: &Url, mut options: Options, settings: &Archive) -> Result<Option
     // The other URL forms include the account name.
     let needs_account = url.scheme() == "az" && url.username().is_empty();
     if needs_account && options.get("account_name").is_none() && !options.is_on("use_emulator") {
-        return Err("no storage account: set AZURE_STORAGE_ACCOUNT_NAME in the environment".into());
+        return Err(InvalidValue::new(
+            "no storage account: set AZURE_STORAGE_ACCOUNT_NAME in the environment",
+        ));
     }
     if !settings.instance_role {
         options.check_credentials()?;
@@ -117,7 +124,7 @@ fn client_options(
     options: &Options,
     settings: &Archive,
     requests: RequestKind,
-) -> Result<ClientOptions, String> {
+) -> Result<ClientOptions, InvalidValue> {
     let mut headers = HeaderMap::new();
     let checksum = options
         .get(CHECKSUM)
@@ -129,7 +136,8 @@ fn client_options(
         .with_timeout(REQUEST_TIMEOUT)
         .with_default_headers(headers);
     let pem = settings.ca_pem.as_deref().unwrap_or_default();
-    let roots = Certificate::from_pem_bundle(pem.as_bytes()).map_err(|error| reason(&error))?;
+    let roots = Certificate::from_pem_bundle(pem.as_bytes())
+        .map_err(|error| InvalidValue::new(reason(&error)))?;
     Ok((roots.into_iter()).fold(client, ClientOptions::with_root_certificate))
 }
 
@@ -166,25 +174,24 @@ fn build(
 }
 
 /// Fails if the archive is a directory that no longer exists.
-pub fn check_mounted(settings: &Archive) -> Result<Option<PathBuf>, String> {
+pub fn check_mounted(settings: &Archive) -> Result<Option<PathBuf>, ArchiveError> {
     let url = archive_url::parse(&settings.url)?;
     provider(&url).map_or_else(|| directory(&url, settings).map(Some), |_| Ok(None))
 }
 
 /// Returns the archive directory. The configured one is never created: if its disk is not mounted,
 /// the archive would fill the underlying file system.
-fn directory(url: &Url, settings: &Archive) -> Result<PathBuf, String> {
-    let directory = url
-        .to_file_path()
-        .map_err(|()| format!("{url} is not a valid path"))?;
+fn directory(url: &Url, settings: &Archive) -> Result<PathBuf, ArchiveError> {
+    let directory = url.to_file_path().map_err(|()| ArchiveError::InvalidPath {
+        url: url.to_string(),
+    })?;
     let configured = directory
         .ancestors()
         .nth(if settings.is_of_stream { 2 } else { 0 });
     if let Some(missing) = configured.filter(|configured| !configured.is_dir()) {
-        let directory = missing.display();
-        return Err(format!(
-            "The archive directory {directory} does not exist: mount it or create it"
-        ));
+        return Err(ArchiveError::NotMounted {
+            directory: missing.to_owned(),
+        });
     }
     if settings.is_of_stream {
         kingbus_store::disk::copies::create(&directory)?;
@@ -209,7 +216,7 @@ mod tests {
         }
         for bad in ["", "srv/archive", "ftp://h/f", "http://h/f", "memory:///"] {
             assert!(
-                archive_url::parse(bad).is_err_and(|text| text.contains("s3://")),
+                archive_url::parse(bad).is_err_and(|error| error.to_string().contains("s3://")),
                 "{bad}"
             );
         }
@@ -225,7 +232,10 @@ mod tests {
         ] {
             let settings = Archive::at(url).expect("a URL");
             let opened = open(&settings, &Variables::default(), RequestKind::Others);
-            assert!(opened.is_err_and(|text| text.contains(expected)), "{url}");
+            assert!(
+                opened.is_err_and(|error| error.to_string().contains(expected)),
+                "{url}"
+            );
         }
     }
 

@@ -13,7 +13,8 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Bucket;
-use super::bucket::{is_cold, reason};
+use super::bucket::is_cold;
+use crate::{ArchiveError, ObjectFault};
 
 /// Maximum number of concurrent manifest fetches.
 const FETCHES_MAX: usize = 32;
@@ -43,7 +44,11 @@ struct Cached {
 impl Manifests {
     /// Lists the storage and fetches the changed manifests of the newest `files_max` files.
     /// Manifests fetched before an error stay cached.
-    pub async fn update(&mut self, bucket: &Bucket, files_max: usize) -> Result<Contents, String> {
+    pub async fn update(
+        &mut self,
+        bucket: &Bucket,
+        files_max: usize,
+    ) -> Result<Contents, ArchiveError> {
         let mut objects = bucket.objects().await?;
         for attempt in 1..=LISTINGS_MAX {
             let has_all = self.fetch(bucket, &objects, files_max).await?;
@@ -58,7 +63,12 @@ impl Manifests {
     }
 
     /// Returns false if a listed manifest no longer exists.
-    async fn fetch(&mut self, bucket: &Bucket, all: &Objects, max: usize) -> Result<bool, String> {
+    async fn fetch(
+        &mut self,
+        bucket: &Bucket,
+        all: &Objects,
+        max: usize,
+    ) -> Result<bool, ArchiveError> {
         let mut listed: Vec<_> = Contents::manifests_among(all).collect();
         listed.sort_by_cached_key(|(name, _)| number(&name.file));
         let listed: BTreeMap<_, _> = listed.into_iter().rev().take(max).collect();
@@ -84,13 +94,14 @@ impl Manifests {
                     continue;
                 }
                 Err(error) => {
-                    let text = String::from(bucket.read_error(&name, &error));
+                    let failed = bucket.read_error(&name, &error);
+                    let text = failed.to_string();
                     match error {
                         _ if is_cold(&error) => (ManifestRead::Cold(text), Some(now + COLD_RETRY)),
                         Error::PermissionDenied { .. } => {
                             (ManifestRead::Inaccessible(text), Some(now))
                         }
-                        _ => return Err(text),
+                        _ => return Err(failed),
                     }
                 }
             };
@@ -111,8 +122,13 @@ async fn read(bucket: &Bucket, name: &ObjectName, archived_s: u64) -> Result<Man
         return Ok(ManifestRead::Foreign);
     }
     Ok(match parse(&got.bytes().await?, name, archived_s) {
-        ManifestRead::Inaccessible(why) => {
-            ManifestRead::Inaccessible(bucket.failed(format_args!("read {name}"), why))
+        ManifestRead::Inaccessible(reason) => {
+            let fault = ObjectFault::Manifest { reason };
+            ManifestRead::Inaccessible(
+                bucket
+                    .failed(format_args!("read {name}"), fault)
+                    .to_string(),
+            )
         }
         read => read,
     })
@@ -133,7 +149,11 @@ fn parse(text: &[u8], name: &ObjectName, archived_s: u64) -> ManifestRead {
     }
     let file = serde_json::from_slice::<Manifest>(text).map_err(|error| error.to_string());
     let unix_us = |text: &Option<String>| timestamp::parse(text.as_deref()?).ok();
-    match file.and_then(|file| file.check(name).map(|()| file)) {
+    match file.and_then(|file| {
+        file.check(name)
+            .map(|()| file)
+            .map_err(|error| error.to_string())
+    }) {
         Ok(file) => ManifestRead::Valid(Arc::new(Manifest {
             first_commit_us: unix_us(&file.first_commit),
             last_commit_us: unix_us(&file.last_commit),
@@ -147,23 +167,21 @@ fn parse(text: &[u8], name: &ObjectName, archived_s: u64) -> ManifestRead {
 impl Bucket {
     /// Writes the manifest, which marks the file as archived, and reads it back. Another node may
     /// already have written one for the same content.
-    pub async fn put_manifest(&self, file: &Manifest, mode: PutMode) -> Result<(), String> {
+    pub async fn put_manifest(&self, file: &Manifest, mode: PutMode) -> Result<(), ArchiveError> {
         let text = serde_json::to_string_pretty(file).expect("a manifest is serializable") + "\n";
         let name = file.object();
-        let failed = |why: &str| self.failed(format_args!("write {name}"), why);
+        let failed = |why| self.failed(format_args!("write {name}"), why);
         let written = self.put(&name, text.into(), mode).await;
-        written.map_err(|error| failed(&reason(&error)))?;
+        written.map_err(|error| failed(ObjectFault::from(&error)))?;
         let read = read(self, &name, 0).await;
         match read.map_err(|error| self.read_error(&name, &error))? {
             ManifestRead::Valid(stored) if stored.sha256 == file.sha256 => Ok(()),
-            ManifestRead::Valid(_) => Err(failed(
-                "it describes different binlog. Give each cluster its own archive.url",
-            )),
-            ManifestRead::Foreign => Err(failed(
-                "another program's object has this name. Move it elsewhere",
-            )),
-            ManifestRead::Corrupt(why) => Err(failed(&format!("it was stored corrupt: {why}"))),
-            ManifestRead::Inaccessible(text) | ManifestRead::Cold(text) => Err(text),
+            ManifestRead::Valid(_) => Err(failed(ObjectFault::OtherBinlog)),
+            ManifestRead::Foreign => Err(failed(ObjectFault::Foreign)),
+            ManifestRead::Corrupt(why) => Err(failed(ObjectFault::StoredCorrupt { why })),
+            ManifestRead::Inaccessible(reason) | ManifestRead::Cold(reason) => {
+                Err(ArchiveError::InaccessibleManifest { reason })
+            }
         }
     }
 }

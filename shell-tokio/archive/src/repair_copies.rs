@@ -6,7 +6,7 @@ use std::time::Duration;
 use kingbus_archive::ChunkRebuilder;
 use kingbus_log::RepairCopy;
 use kingbus_log::state::index::{BinlogFile, Row};
-use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use kingbus_store::node::handle::NodeHandle;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -37,9 +37,8 @@ pub async fn serve_repair_copies(archive: Arc<Archive>, requests: Arc<NodeHandle
         let found = repair_copies(&archive, &requests, (&file, &rows), &mut open).await;
         let repair_copies = found.map(Some).unwrap_or_else(|error| {
             open = None;
-            let is_lost = matches!(error, ArchiveError::Lost(_));
-            warn!("Cannot repair from the archive: {}", String::from(error));
-            is_lost.then(Vec::new)
+            warn!("Cannot repair from the archive: {error}");
+            error.is_lost().then(Vec::new)
         });
         requests.repair_copies(first, repair_copies).await;
     }
@@ -72,7 +71,7 @@ async fn repair_copies(
         while !rebuilder.has(chunk)
             && let Some(block) = download.next().await?
         {
-            rebuilder.take(&block).map_err(ArchiveError::Lost)?;
+            rebuilder.take(&block)?;
         }
         repair_copies.extend(rebuilder.repair_copy(file, row));
     }
@@ -85,15 +84,8 @@ async fn begin(
     requests: &NodeHandle,
     file: &BinlogFile,
 ) -> Result<Option<Open>, ArchiveError> {
-    let status = requests
-        .status()
-        .await
-        .ok_or_else(|| ArchiveError::Unavailable(NODE_UNRESPONSIVE.to_owned()))?;
-    let Some(seen) = archive
-        .current(&status)
-        .await
-        .map_err(ArchiveError::Unavailable)?
-    else {
+    let status = requests.current_status().await?;
+    let Some(seen) = archive.current(&status).await? else {
         return Ok(None);
     };
     let Some(manifest) = seen.inventory.get(&file.name) else {

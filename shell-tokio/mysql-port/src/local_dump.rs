@@ -80,30 +80,17 @@ impl Body {
 }
 
 /// Why a dump ended prematurely.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Ended {
     /// The node refused it with this message.
+    #[error("{1}")]
     Refused(DumpError, String),
     /// The node is no longer current, or has stopped.
+    #[error("this node has stopped serving. Resume on another node")]
     Closed,
     /// The stored events cannot be read.
+    #[error("this node cannot read its binlog. Use another node")]
     Unreadable,
-}
-
-impl std::fmt::Display for Ended {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Ended::Refused(_, text) => text,
-            Ended::Closed => "this node has stopped serving. Resume on another node",
-            Ended::Unreadable => "this node cannot read its binlog. Use another node",
-        })
-    }
-}
-
-impl From<Ended> for String {
-    fn from(ended: Ended) -> String {
-        ended.to_string()
-    }
 }
 
 impl From<Ended> for Refusal {
@@ -209,10 +196,10 @@ pub struct LocalFile {
 
 impl LocalFile {
     /// Opens the file. The status lists the reader as `client`.
-    pub fn open(dumps: &LocalDumps, client: &str, name: &str) -> Result<LocalFile, String> {
+    pub fn open(dumps: &LocalDumps, client: &str, name: &str) -> Result<LocalFile, Refusal> {
         let dump = dumps
             .begin(DumpRequest::from_file(client, name))
-            .ok_or(NODE_UNRESPONSIVE)?;
+            .ok_or_else(|| Refusal::unavailable(NODE_UNRESPONSIVE))?;
         Ok(LocalFile {
             dump: Some(dump),
             cut: FileExtractor::new(name),
@@ -225,14 +212,18 @@ impl LocalFile {
         client: &str,
         name: &str,
         position: u64,
-    ) -> Result<LocalFile, String> {
+    ) -> Result<LocalFile, Refusal> {
         let mut request = DumpRequest::from_file(client, name);
         request
             .place
             .iter_mut()
             .for_each(|place| place.position = position);
         Ok(LocalFile {
-            dump: Some(dumps.begin(request).ok_or(NODE_UNRESPONSIVE)?),
+            dump: Some(
+                dumps
+                    .begin(request)
+                    .ok_or_else(|| Refusal::unavailable(NODE_UNRESPONSIVE))?,
+            ),
             cut: FileExtractor::resuming(name),
         })
     }

@@ -56,7 +56,7 @@ pub async fn serve_archived(
             true => archive.list(&status).await,
             false => archive.current(&status).await,
         };
-        let Some(seen) = seen.map_err(unavailable)? else {
+        let Some(seen) = seen.map_err(|error| unavailable(error.to_string()))? else {
             return Ok(None);
         };
         match replay.choose(&seen.inventory, &RetainedStart::from(&*status)) {
@@ -79,8 +79,12 @@ pub async fn serve_archived(
                 info!("{client} is reading {} from the archive", file.name);
                 let sent = send(&mut replay, (&seen.bucket, &file), heartbeat, to).await;
                 sent.map_err(|error| match error {
-                    ArchiveError::Unavailable(text) => unavailable(text),
-                    ArchiveError::Lost(text) => (DumpError::DataLost, text),
+                    _ if !error.is_lost() => unavailable(error.to_string()),
+                    ArchiveError::Content(error) => (DumpError::DataLost, error.to_string()),
+                    _ => (
+                        DumpError::DataLost,
+                        format!("{error}. Its transactions are '{}'", file.gtids),
+                    ),
                 })?;
                 (status, doubts) = (ask().await?, false);
             }
@@ -110,12 +114,7 @@ async fn send(
             to.send(beat, memory).await;
             due = Instant::now() + heartbeat;
         };
-        let block = block.map_err(|error| match error {
-            ArchiveError::Lost(text) => {
-                ArchiveError::Lost(format!("{text}. Its transactions are '{}'", file.gtids))
-            }
-            ArchiveError::Unavailable(_) => error,
-        })?;
+        let block = block?;
         let mut out = Vec::with_capacity(block.as_ref().map_or(0, Vec::len));
         let taken = match &block {
             Some(block) => replay.take(block, &mut out),
@@ -126,7 +125,7 @@ async fn send(
             due = Instant::now() + heartbeat;
         }
         if taken.is_err() || block.is_none() {
-            return taken.map_err(ArchiveError::Lost);
+            return taken.map_err(ArchiveError::Content);
         }
     }
 }

@@ -240,8 +240,8 @@ impl Port {
             get_public_key: new.get_public_key,
             ..new_source::NewSource::default()
         };
-        let change =
-            source_settings::plan(named, &catalog, &self.keys).map_err(|text| (1210, text))?;
+        let change = source_settings::plan(named, &catalog, &self.keys)
+            .map_err(|error| (1210, error.to_string()))?;
         requests.change_source(change).await.map_err(refused)
     }
 
@@ -281,7 +281,7 @@ impl Port {
                 Err(Ended::Unreadable) => break Err("cannot read an event".to_owned()),
             }
         };
-        told.and_then(|()| rows.rows())
+        told.and_then(|()| rows.rows().map_err(|error| error.to_string()))
             .map(NodeReply::Events)
             .map_err(|text| (NOT_EXECUTED, text))
     }

@@ -14,6 +14,7 @@ use tracing::info;
 
 use super::throttle::Throttle;
 use super::upload::Upload;
+use crate::archiver::error::ArchiverError;
 
 /// The name under which the status lists the archiver's dumps.
 pub(super) const CLIENT: &str = "the archive";
@@ -33,9 +34,9 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub(super) fn take(&mut self, bytes: &[u8]) -> Result<(), ArchiverError> {
         self.digest.update(bytes);
-        self.scanner.take(bytes)
+        Ok(self.scanner.take(bytes)?)
     }
 
     pub(super) fn sha256(&self) -> String {
@@ -59,14 +60,16 @@ impl Summary {
 
 impl FileArchiver<'_> {
     /// Stores the data of a file that has no manifest, and returns the completed `draft`.
-    pub(super) async fn store(&self, draft: &Manifest) -> Result<Manifest, String> {
+    pub(super) async fn store(&self, draft: &Manifest) -> Result<Manifest, ArchiverError> {
         // An earlier leader may have uploaded the data, and an object lock may forbid overwriting
         // it.
         let exists = self.bucket.has(&draft.data_object()).await?;
         let file = self.copy(draft, (!exists).then_some(PutMode::Create));
         match self.verified(file.await?).await {
-            Err(ArchiveError::Lost(text)) if self.bucket.has(&draft.object()).await? => Err(text),
-            Err(ArchiveError::Lost(_)) => self.overwrite(draft).await,
+            Err(error) if error.is_lost() && self.bucket.has(&draft.object()).await? => {
+                Err(error.into())
+            }
+            Err(error) if error.is_lost() => self.overwrite(draft).await,
             verified => Ok(verified?),
         }
     }
@@ -76,12 +79,12 @@ impl FileArchiver<'_> {
         &self,
         draft: &Manifest,
         stored: Option<&Manifest>,
-    ) -> Result<Manifest, String> {
+    ) -> Result<Manifest, ArchiverError> {
         let Some(stored) = stored.filter(|stored| stored.key == draft.key) else {
             return self.overwrite(draft).await;
         };
         match self.verified(stored.clone()).await {
-            Err(ArchiveError::Lost(_)) => self.overwrite(draft).await,
+            Err(error) if error.is_lost() => self.overwrite(draft).await,
             verified => Ok(verified?),
         }
     }
@@ -92,7 +95,7 @@ impl FileArchiver<'_> {
         mut file: Manifest,
         schemas: Option<Vec<u8>>,
         mode: PutMode,
-    ) -> Result<(), String> {
+    ) -> Result<(), ArchiverError> {
         file.schemas = None;
         if let Some(history) = schemas {
             let mut part = PartUpload::new(self.bucket, &file, ObjectKind::Schemas);
@@ -107,11 +110,15 @@ impl FileArchiver<'_> {
         Ok(())
     }
 
-    pub(super) fn failed(&self, file: &Manifest, why: String) -> String {
-        self.bucket.failed(format_args!("store {}", file.name), why)
+    pub(super) fn failed(&self, file: &Manifest, cause: ArchiverError) -> ArchiverError {
+        ArchiverError::Store {
+            file: file.name.clone(),
+            url: self.bucket.settings().url.clone(),
+            cause: Box::new(cause),
+        }
     }
 
-    async fn overwrite(&self, draft: &Manifest) -> Result<Manifest, String> {
+    async fn overwrite(&self, draft: &Manifest) -> Result<Manifest, ArchiverError> {
         let file = self.copy(draft, Some(PutMode::Overwrite)).await?;
         Ok(self.verified(file).await?)
     }
@@ -133,20 +140,24 @@ impl FileArchiver<'_> {
     }
 
     /// Reads the file to complete its manifest, and uploads it if `mode` is given.
-    async fn copy(&self, draft: &Manifest, mode: Option<PutMode>) -> Result<Manifest, String> {
+    async fn copy(
+        &self,
+        draft: &Manifest,
+        mode: Option<PutMode>,
+    ) -> Result<Manifest, ArchiverError> {
         let mut upload = mode.map(|mode| Upload::new(self.bucket, draft.data_object(), mode));
         let read = self.read(draft, &mut upload).await;
         if let (Err(_), Some(upload)) = (&read, upload) {
             upload.abort().await;
         }
-        read.map_err(|text| self.failed(draft, text))
+        read.map_err(|error| self.failed(draft, error))
     }
 
     async fn read(
         &self,
         draft: &Manifest,
         upload: &mut Option<Upload>,
-    ) -> Result<Manifest, String> {
+    ) -> Result<Manifest, ArchiverError> {
         let mut own = LocalFile::open(self.dumps, CLIENT, &draft.name)?;
         let mut summary = Summary::default();
         while let Some(bytes) = own.next().await? {
@@ -190,7 +201,7 @@ impl PartUpload {
         }
     }
 
-    pub(super) async fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub(super) async fn take(&mut self, bytes: &[u8]) -> Result<(), ArchiverError> {
         self.part.bytes += bytes.len() as u64;
         self.digest.update(bytes);
         self.upload.take(bytes).await
@@ -199,17 +210,17 @@ impl PartUpload {
     /// Completes the upload and reads it back, or aborts it if `written` is an error.
     pub(super) async fn finish(
         mut self,
-        written: Result<(), String>,
+        written: Result<(), ArchiverError>,
         files: &FileArchiver<'_>,
         file: &Manifest,
-    ) -> Result<Part, String> {
+    ) -> Result<Part, ArchiverError> {
         let finished = match written {
             Ok(()) => self.upload.finish().await,
-            Err(text) => Err(text),
+            Err(error) => Err(error),
         };
-        if let Err(text) = finished {
+        if let Err(error) = finished {
             self.upload.abort().await;
-            return Err(files.failed(file, text));
+            return Err(files.failed(file, error));
         }
         self.part.sha256 = hex::encode(self.digest.finalize());
         let download = Download::of_part(files.bucket, file, self.kind, &self.part)?;

@@ -2,6 +2,7 @@
 //! the tasks here perform the I/O, and wake on the node's events.
 
 mod archive_file;
+mod error;
 mod monitor;
 mod open_file;
 mod rounds;
@@ -31,6 +32,7 @@ use tracing::Instrument as _;
 use self::archive_file::FileArchiver;
 use self::rounds::Rounds;
 use self::throttle::Throttle;
+use crate::archiver::error::ArchiverError;
 
 /// Maximum number of streams that upload at once, and of those that verify.
 const TURNS_MAX: usize = 4;
@@ -187,7 +189,7 @@ impl Shared {
     }
 
     /// Records in the Raft log that everything before `entry` is archived.
-    async fn set_position(&self, scn: Scn, entry: Index) -> Result<(), String> {
+    async fn set_position(&self, scn: Scn, entry: Index) -> Result<(), ArchiverError> {
         let consumer = Consumer {
             name: ARCHIVE.to_owned(),
             scn,
@@ -195,7 +197,7 @@ impl Shared {
             reported_unix_s: os::unix_time(),
         };
         let recorded = self.node.consume(ConsumerChange::Is(consumer)).await;
-        recorded.map_err(|text| format!("Cannot record the archive's position: {text}"))
+        recorded.map_err(ArchiverError::Position)
     }
 
     fn error(&self) -> Option<String> {

@@ -4,6 +4,7 @@ use kingbus_archive::{Manifest, ObjectKind, OpenStep, Part};
 use kingbus_mysql_port::local_dump::LocalFile;
 
 use super::archive_file::{CLIENT, FileArchiver, PartUpload, Summary};
+use crate::archiver::error::ArchiverError;
 
 /// The summary of the bytes that were uploaded last. It saves reading the file from its start.
 #[derive(Default)]
@@ -16,12 +17,12 @@ impl OpenFile {
         files: &FileArchiver<'_>,
         step: &OpenStep<'_>,
         draft: &Manifest,
-    ) -> Result<Manifest, String> {
+    ) -> Result<Manifest, ArchiverError> {
         let resumed = match step.base.filter(|base| base.key == draft.key) {
             Some(base) => self.resume(files, base).await,
             None => Ok(None),
         };
-        let (mut summary, kept) = match resumed.map_err(|text| files.failed(draft, text))? {
+        let (mut summary, kept) = match resumed.map_err(|error| files.failed(draft, error))? {
             Some(summary) => (summary, step.kept_parts()),
             None => (Summary::default(), &[][..]),
         };
@@ -44,7 +45,7 @@ impl OpenFile {
         &mut self,
         files: &FileArchiver<'_>,
         base: &Manifest,
-    ) -> Result<Option<Summary>, String> {
+    ) -> Result<Option<Summary>, ArchiverError> {
         if let Some(cached) = self.0.take().filter(|one| one.sha256() == base.sha256) {
             return Ok(Some(cached));
         }
@@ -67,7 +68,7 @@ async fn copy(
     kept: &[Part],
     summary: &mut Summary,
     upload: &mut PartUpload,
-) -> Result<(), String> {
+) -> Result<(), ArchiverError> {
     let mut own = match kept.last() {
         Some(last) => LocalFile::open_at(files.dumps, CLIENT, &draft.name, last.end)?,
         None => LocalFile::open(files.dumps, CLIENT, &draft.name)?,
@@ -83,5 +84,5 @@ async fn copy(
     // More transactions may have arrived since the file was listed.
     let mut expected = summary.scanner.gtids.clone();
     expected.union(&draft.gtids);
-    summary.scanner.finish(&expected)
+    Ok(summary.scanner.finish(&expected)?)
 }

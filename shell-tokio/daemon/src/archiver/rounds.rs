@@ -9,14 +9,13 @@ use kingbus_archive::{
     Archiver, Cleanup, Conflict, FORMAT, LastScn, LogState, Manifest, OpenStep, OtherWriter, Round,
     Step, Transfer, check_chain, check_owner,
 };
-use kingbus_archive_storage::{Bucket, Listing};
+use kingbus_archive_storage::{Bucket, Listing, ObjectFault};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_binlog::scn::Scn;
 use kingbus_node::io::ListedFile;
 use kingbus_platform::os;
 use kingbus_platform::secret::archive_key::Key;
-use kingbus_store::node::handle::NODE_UNRESPONSIVE;
 use object_store::PutMode;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -24,6 +23,7 @@ use tracing::{info, warn};
 use super::Shared;
 use super::archive_file::FileArchiver;
 use super::open_file::OpenFile;
+use crate::archiver::error::ArchiverError;
 
 /// Minimum interval between rounds.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
@@ -56,7 +56,11 @@ impl Rounds {
     pub(super) async fn run(mut self) {
         let shared = self.shared.clone();
         while let Some(status) = shared.node.next_status().await {
-            let error = self.round(&status).await.err();
+            let error = self
+                .round(&status)
+                .await
+                .err()
+                .map(|error| error.to_string());
             let has_failed = error.is_some();
             shared.set_error(error.or_else(|| self.other_writer.warning(shared.now_ms())));
             if has_failed {
@@ -70,7 +74,7 @@ impl Rounds {
         }
     }
 
-    async fn round(&mut self, status: &Status) -> Result<(), String> {
+    async fn round(&mut self, status: &Status) -> Result<(), ArchiverError> {
         let shared = self.shared.clone();
         let Some(settings) = shared.archive().settings() else {
             return Ok(());
@@ -103,7 +107,7 @@ impl Rounds {
         Ok(())
     }
 
-    async fn list(&mut self, status: &Status) -> Result<Option<Listing>, String> {
+    async fn list(&mut self, status: &Status) -> Result<Option<Listing>, ArchiverError> {
         let Some(mut listing) = self.shared.archive().list(status).await? else {
             return Ok(None);
         };
@@ -123,7 +127,7 @@ impl Rounds {
         round: &Round,
         listing: &Listing,
         status: &Status,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, ArchiverError> {
         let (contents, conflict) = (&*listing.contents, |one| conflict(listing, one));
         let files = self.shared.node.files().await?;
         if let Some((scn, entry)) = LogState::from(status).rewind(contents, &files)
@@ -154,8 +158,8 @@ impl Rounds {
         &self,
         round: &Round,
         listing: &Listing,
-    ) -> Result<Option<LogState>, String> {
-        let status = self.shared.node.status().await.ok_or(NODE_UNRESPONSIVE)?;
+    ) -> Result<Option<LogState>, ArchiverError> {
+        let status = self.shared.node.current_status().await?;
         let settings = self.shared.archive().settings();
         let is_configured = settings.as_ref() == Some(listing.bucket.settings());
         Ok(Some(LogState::from(&*status)).filter(|now| is_configured && round.is_current(now)))
@@ -166,7 +170,7 @@ impl Rounds {
         step: Step<'_>,
         listing: &Listing,
         log: &LogState,
-    ) -> Result<(), String> {
+    ) -> Result<(), ArchiverError> {
         let shared = self.shared.clone();
         let scn = match step.last {
             LastScn::Known(scn) => scn,
@@ -203,7 +207,7 @@ impl Rounds {
         step: OpenStep<'_>,
         listing: &Listing,
         log: &LogState,
-    ) -> Result<(), String> {
+    ) -> Result<(), ArchiverError> {
         let shared = self.shared.clone();
         let draft = self.draft(step.file, step.before.clone(), listing, log);
         let (draft, files) = (draft.await?, shared.file_archiver(&listing.bucket));
@@ -221,7 +225,7 @@ impl Rounds {
         before: GtidSet,
         listing: &Listing,
         log: &LogState,
-    ) -> Result<Manifest, String> {
+    ) -> Result<Manifest, ArchiverError> {
         let (bucket, contents) = (&listing.bucket, &*listing.contents);
         let draft = Manifest {
             format: FORMAT,
@@ -241,7 +245,7 @@ impl Rounds {
             // An unmounted disk leaves its mount point behind.
             if !bucket.has(&last.object()).await? {
                 let action = format_args!("find {}", last.object());
-                return Err(bucket.failed(action, "it has disappeared since the listing"));
+                return Err(bucket.failed(action, ObjectFault::Disappeared).into());
             }
         }
         Ok(draft)
@@ -253,12 +257,14 @@ impl Rounds {
         files: &FileArchiver<'_>,
         file: Manifest,
         mode: PutMode,
-    ) -> Result<(), String> {
-        let status = self.shared.node.status().await.ok_or(NODE_UNRESPONSIVE)?;
+    ) -> Result<(), ArchiverError> {
+        let status = self.shared.node.current_status().await?;
         let version = Version(status.cluster_version);
         let history = match self.shared.schemas.current(&self.shared.node).await {
             Ok(history) => history.and_then(|history| history.encode(version)),
-            Err(text) if self.archiver.requires_schemas() => return Err(files.failed(&file, text)),
+            Err(text) if self.archiver.requires_schemas() => {
+                return Err(files.failed(&file, text.into()));
+            }
             Err(text) => {
                 warn!("Archiving {} without the schema history: {text}", file.name);
                 None
@@ -276,7 +282,7 @@ impl Rounds {
         round: &Round,
         listing: &Listing,
         status: &Status,
-    ) -> Result<(), String> {
+    ) -> Result<(), ArchiverError> {
         let (bucket, contents, mut has_deleted) = (&listing.bucket, &*listing.contents, false);
         let log = self.state_during(round, listing).await?;
         let Some(log) = log.filter(|log| check_owner(contents, self.cluster, log).is_ok()) else {
@@ -309,6 +315,7 @@ impl Rounds {
     }
 }
 
-fn conflict(listing: &Listing, conflict: Conflict) -> String {
-    listing.bucket.failed("store binlog", conflict)
+fn conflict(listing: &Listing, conflict: Conflict) -> ArchiverError {
+    let url = listing.bucket.settings().url.clone();
+    ArchiverError::Conflict { url, conflict }
 }

@@ -5,12 +5,13 @@ use std::collections::VecDeque;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use kingbus_archive::ObjectName;
-use kingbus_archive_storage::Bucket;
 use kingbus_archive_storage::blocks::{self, BLOCK_BYTES, Table};
-use kingbus_archive_storage::bucket::reason;
+use kingbus_archive_storage::{Bucket, ObjectFault};
 use kingbus_platform::os;
 use object_store::{MultipartUpload, ObjectStoreExt, PutMode, PutPayloadMut};
 use tokio::task::JoinSet;
+
+use crate::archiver::error::ArchiverError;
 
 /// Size of one upload part. S3 allows 10,000 parts, or 80 GB of compressed binlog.
 const PART_BYTES: usize = 8 * BLOCK_BYTES;
@@ -53,7 +54,7 @@ impl Upload {
     }
 
     /// Appends the next bytes of the file.
-    pub(super) async fn take(&mut self, mut bytes: &[u8]) -> Result<(), String> {
+    pub(super) async fn take(&mut self, mut bytes: &[u8]) -> Result<(), ArchiverError> {
         while !bytes.is_empty() {
             let room = BLOCK_BYTES - self.block.len();
             let (now, later) = bytes.split_at(bytes.len().min(room));
@@ -69,7 +70,7 @@ impl Upload {
     }
 
     /// Completes the upload, after which the object exists. The caller has to read it back.
-    pub(super) async fn finish(&mut self) -> Result<(), String> {
+    pub(super) async fn finish(&mut self) -> Result<(), ArchiverError> {
         if !self.block.is_empty() {
             self.pack();
         }
@@ -77,9 +78,11 @@ impl Upload {
         if self.bucket.settings().keys.is_empty() {
             self.put(self.table.encode())
                 .await
-                .map_err(|error| reason(&error))?;
+                .map_err(|error| ObjectFault::from(&error))?;
         }
-        self.complete().await.map_err(|error| reason(&error))
+        self.complete()
+            .await
+            .map_err(|error| ObjectFault::from(&error).into())
     }
 
     /// Aborts the upload and deletes its parts, if the storage is still reachable.
@@ -111,12 +114,14 @@ impl Upload {
     }
 
     /// Waits until at most `left` blocks are being compressed.
-    async fn packed(&mut self, left: usize) -> Result<(), String> {
+    async fn packed(&mut self, left: usize) -> Result<(), ArchiverError> {
         while self.packing.len() > left {
             let (len, packed) = self.packing.pop_front().expect("there is one");
-            let packed = packed.await.ok_or("compression failed")?;
+            let packed = packed.await.ok_or(ArchiverError::Compression)?;
             self.table.add(packed.len(), len);
-            self.put(packed).await.map_err(|error| reason(&error))?;
+            self.put(packed)
+                .await
+                .map_err(|error| ObjectFault::from(&error))?;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::Shared;
+use crate::archiver::error::ArchiverError;
 
 /// Delay after a failure, unless a purge is waiting.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -37,7 +38,10 @@ pub(super) async fn run(shared: &Shared) {
         let error = verify(shared, &mut verifier, &status, before).await.err();
         has_failed = error.is_some();
         if let Some(before) = before {
-            shared.node.report_archive_verified(before, error).await;
+            shared
+                .node
+                .report_archive_verified(before, error.map(|error| error.to_string()))
+                .await;
         }
     }
 }
@@ -47,7 +51,7 @@ async fn verify(
     verifier: &mut Verifier,
     status: &Status,
     before: Option<Index>,
-) -> Result<(), String> {
+) -> Result<(), ArchiverError> {
     let (archive, log) = (shared.archive(), LogState::from(status));
     let listing = match before {
         Some(_) => archive.list(status).await?,
@@ -64,9 +68,9 @@ async fn verify(
         let _turn = shared.uploads.verifying.acquire().await;
         match read(&bucket, &file).await {
             Ok(()) => verifier.passed(&contents, &file, shared.now_ms()),
-            Err(ArchiveError::Unavailable(text)) => return Err(text),
-            Err(ArchiveError::Lost(text)) => {
-                warn!("{text}");
+            Err(error) if !error.is_lost() => return Err(error.into()),
+            Err(error) => {
+                warn!("{error}");
                 has_failed = true;
             }
         }
@@ -84,7 +88,9 @@ async fn verify(
     if let Some((scn, entry)) = log.rewind(&contents, &files) {
         shared.set_position(scn, entry).await?;
     }
-    Err(format!("the archived copy of {file} is missing or corrupt"))
+    Err(ArchiverError::Unverified {
+        file: file.to_string(),
+    })
 }
 
 async fn read(bucket: &Bucket, file: &Manifest) -> Result<(), ArchiveError> {

@@ -42,10 +42,9 @@ impl Connection<'_> {
             Err(reply) => reply,
             Ok(mut upstream) => {
                 let result = match request {
-                    UpstreamRequest::Forward(command) => self
-                        .forward(line, &mut upstream.session, &command)
-                        .await?
-                        .map_err(query::unavailable),
+                    UpstreamRequest::Forward(command) => {
+                        self.forward(line, &mut upstream.session, &command).await?
+                    }
                     UpstreamRequest::BeginSnapshot(statement) => {
                         upstream.begin_snapshot(node, &statement).await
                     }
@@ -105,7 +104,7 @@ impl Connection<'_> {
                     if let Reply::Error { code, message } = session
                         .command(command)
                         .await
-                        .map_err(UpstreamReply::Failed)?
+                        .map_err(|error| UpstreamReply::Failed(error.to_string()))?
                     {
                         return Err(UpstreamReply::Lost(format!(
                             "The query server refuses this session's database or an earlier SET with error \
@@ -128,14 +127,14 @@ impl Connection<'_> {
         line: &mut ClientWriter,
         server: &mut QuerySession,
         command: &[u8],
-    ) -> Result<Result<UpstreamReply, String>, CloseReason> {
+    ) -> Result<Result<UpstreamReply, Refusal>, CloseReason> {
         let (interrupt, mut input) = (self.place.interrupt.clone(), [0; 256]);
         let mut interrupted = pin!(interrupt.notified());
         server.is_busy = true;
         let mut result = server.send(command).await;
         while result.is_ok() {
             let Some(is_complete) = line.session.relay(&mut server.input) else {
-                return Ok(Err("its response is malformed".to_owned()));
+                return Ok(Err(query::unavailable("its response is malformed")));
             };
             while let Some(output) = line.session.poll() {
                 match output {
@@ -162,7 +161,9 @@ impl Connection<'_> {
                 },
             }
         }
-        Ok(result.map(|()| UpstreamReply::Relayed))
+        Ok(result
+            .map(|()| UpstreamReply::Relayed)
+            .map_err(query::unavailable))
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod monitor;
 pub mod position;
 
+use std::fmt::Display;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
@@ -13,9 +14,10 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tasks::Tasks;
 use kingbus_server::{UpstreamLogin, password_probes};
-use kingbus_source::Reply;
+use kingbus_source::{Failure, Reply};
+use kingbus_sql_client::error::{SqlError, SqlFault};
 use kingbus_sql_client::logins::Logins;
-use kingbus_sql_client::{Options, SqlClient, late};
+use kingbus_sql_client::{Options, SqlClient};
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::mariadb;
 use tokio::runtime::Handle;
@@ -62,7 +64,7 @@ impl QuerySession {
             like,
             ..Options::default()
         };
-        let connect = async { Ok(SqlClient::connect(&server, keys, logins, options).await?) };
+        let connect = SqlClient::connect(&server, keys, logins, options);
         let mut client = in_time(connect).await?;
         let identity = <[String; 4]>::try_from(in_time(identify(&mut client)).await?);
         let [id, uuid, comment, gtid_mode] = identity.unwrap_or_default();
@@ -143,7 +145,7 @@ impl QuerySession {
                 other.query(&format!("KILL QUERY {id}")).await?;
             }
             other.close().await;
-            Ok(())
+            Ok::<_, Failure>(())
         })
     }
 }
@@ -193,7 +195,7 @@ fn take_slot(node: &NodeHandle, server: Server) -> Result<OwnedSemaphorePermit, 
     })
 }
 
-async fn identify(client: &mut SqlClient) -> Result<Vec<String>, String> {
+async fn identify(client: &mut SqlClient) -> Result<Vec<String>, SqlError> {
     let identity = client.flavor().identity_variable();
     let gtid_mode = if client.flavor().is_mariadb() {
         "'ON'"
@@ -208,7 +210,7 @@ async fn identify(client: &mut SqlClient) -> Result<Vec<String>, String> {
         .concat())
 }
 
-pub fn unavailable(cause: String) -> Refusal {
+pub fn unavailable(cause: impl Display) -> Refusal {
     Refusal::unavailable(format!("Cannot use the query server: {cause}"))
 }
 
@@ -218,10 +220,10 @@ pub fn not_configured() -> Refusal {
     )
 }
 
-async fn in_time<T>(call: impl Future<Output = Result<T, String>>) -> Result<T, Refusal> {
+async fn in_time<T, E: Display>(call: impl Future<Output = Result<T, E>>) -> Result<T, Refusal> {
     timeout(RESPONSE_TIMEOUT, call)
         .await
-        .unwrap_or_else(|_| Err(late(RESPONSE_TIMEOUT)))
+        .map_err(|_| unavailable(SqlFault::Timeout(RESPONSE_TIMEOUT)))?
         .map_err(unavailable)
 }
 
