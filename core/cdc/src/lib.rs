@@ -16,6 +16,7 @@
 
 mod catch_up;
 mod debezium_schema;
+mod error;
 pub mod line;
 pub mod resume;
 pub mod scanner;

@@ -13,6 +13,7 @@ use kingbus_schema::{Name, SchemaFollower, Selection};
 
 use super::debezium_schema;
 use super::stream::StreamOptions;
+use crate::error::{DecodeError, TableError};
 
 /// Maximum number of table maps cached between statements.
 const TABLES_MAX: usize = 1_024;
@@ -173,14 +174,14 @@ impl Tables {
         flavor: Flavor,
         number: u64,
         schema: &mut SchemaFollower,
-    ) -> Result<Option<Name>, String> {
+    ) -> Result<Option<Name>, DecodeError> {
         if std::mem::replace(&mut self.revision, schema.revision()) != schema.revision() {
             // The statement's earlier table maps are still needed.
             self.described
                 .values_mut()
                 .for_each(|known| known.valid = 0..0);
         }
-        let (id, database, name) = table_map::names(body).ok_or("malformed table map")?;
+        let (id, database, name) = table_map::names(body).ok_or(DecodeError::MalformedTableMap)?;
         let known = self.described.get(&id);
         if known.is_some_and(|known| known.body == body && known.valid.contains(&number)) {
             return Ok(None);
@@ -196,11 +197,13 @@ impl Tables {
             self.parsed += 1;
             let (definition, expires) = schema.at(name, number);
             let mut is_unnamed = false;
-            let table = Table::parse(body, flavor).and_then(|mut table| {
-                definition.inspect(|definition| table.complete(definition));
-                is_unnamed = table.known < MetadataLevel::History;
-                self.select(name, table)
-            });
+            let table = Table::parse(body, flavor)
+                .map_err(TableError::Map)
+                .and_then(|mut table| {
+                    definition.inspect(|definition| table.complete(definition));
+                    is_unnamed = table.known < MetadataLevel::History;
+                    self.select(name, table)
+                });
             if is_unnamed {
                 schema.request(number, name);
             }
@@ -208,7 +211,7 @@ impl Tables {
             described.valid = number..expires;
             described.mapping = match table {
                 Ok(table) => Mapping::Selected(Box::new(table)),
-                Err(text) => Mapping::Unreadable(name.clone(), text),
+                Err(error) => Mapping::Unreadable(name.clone(), error.to_string()),
             };
         }
         self.described_bytes += size_of::<Described>() + body.len();
@@ -225,7 +228,7 @@ impl Tables {
         }
     }
 
-    fn select(&self, name: &Name, logged: Table) -> Result<SelectedTable, String> {
+    fn select(&self, name: &Name, logged: Table) -> Result<SelectedTable, TableError> {
         let is_reduced =
             self.scope.may_exclude_columns(name) || logged.width() < logged.columns.len();
         let reduced = is_reduced.then(|| self.reduce(name, &logged)).transpose()?;
@@ -257,20 +260,21 @@ impl Tables {
         }
     }
 
-    fn reduce(&self, name: &Name, logged: &Table) -> Result<(Table, Vec<usize>), String> {
+    fn reduce(&self, name: &Name, logged: &Table) -> Result<(Table, Vec<usize>), TableError> {
         let (database, table) = name;
         if logged.known < MetadataLevel::History {
-            return Err(format!(
-                "columns of {database}.{table} cannot be excluded, because their names are unknown; see \
-                 `kingbus status`"
-            ));
+            return Err(TableError::NamesUnknown {
+                database: database.to_string(),
+                table: table.to_string(),
+            });
         }
         let mut kept: Vec<usize> = (0..logged.width()).collect();
         kept.retain(|at| self.scope.wants_column(name, &logged.columns[*at].name));
         if kept.is_empty() {
-            return Err(format!(
-                "all columns of {database}.{table} are excluded; exclude the table instead"
-            ));
+            return Err(TableError::AllExcluded {
+                database: database.to_string(),
+                table: table.to_string(),
+            });
         }
         // A part of a key identifies no row.
         let key: Option<_> = logged

@@ -1,5 +1,7 @@
 //! Lists the JSON formats of a row change.
 
+use kingbus_base::invalid::InvalidValue;
+
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
@@ -13,16 +15,16 @@ pub enum Format {
 }
 
 impl std::str::FromStr for Format {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Format, String> {
+    fn from_str(text: &str) -> Result<Format, InvalidValue> {
         match text.trim().to_ascii_lowercase().as_str() {
             "kingbus" => Ok(Format::Kingbus),
             "debezium" => Ok(Format::Debezium),
             "maxwell" => Ok(Format::Maxwell),
-            _ => Err(format!(
+            _ => Err(InvalidValue::new(format!(
                 "unknown format `{text}`; expected kingbus, debezium or maxwell"
-            )),
+            ))),
         }
     }
 }

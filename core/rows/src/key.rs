@@ -6,9 +6,11 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kingbus_base::fingerprint::Fingerprint;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_schema::fold_case;
 use serde_json::Value;
 
+use crate::error::KeyError;
 use crate::image::Cell;
 use crate::table_map::{Column, Kind, MetadataLevel, Table};
 use crate::value::put_value;
@@ -36,9 +38,9 @@ pub struct Part {
 }
 
 impl FromStr for RowKey {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<RowKey, String> {
+    fn from_str(text: &str) -> Result<RowKey, InvalidValue> {
         let text = text.trim_start_matches('\u{feff}').trim();
         let of_json = |column, value: &Value| {
             Part::new(
@@ -60,9 +62,9 @@ impl FromStr for RowKey {
         };
         match (1..=PARTS_MAX).contains(&parts.len()) {
             true => Ok(RowKey(parts)),
-            false => Err(format!(
+            false => Err(InvalidValue::new(format!(
                 "invalid key {text:?}; write it as 7, as 7,abc, as id=7,code=abc, or as JSON"
-            )),
+            ))),
         }
     }
 }
@@ -81,15 +83,13 @@ impl Part {
         }
     }
 
-    fn for_column(&self, column: &Column) -> Result<Part, String> {
+    fn for_column(&self, column: &Column) -> Result<Part, KeyError> {
         if !matches!(column.kind, Kind::Int(_) | Kind::Decimal(_)) {
             return Ok(self.clone());
         }
-        let text = shortest_number(&self.text).ok_or_else(|| {
-            format!(
-                "the key column {} takes a number, not {:?}",
-                column.name, self.text
-            )
+        let text = shortest_number(&self.text).ok_or_else(|| KeyError::NotNumber {
+            column: column.name.to_string(),
+            value: self.text.to_string(),
         })?;
         Ok(Part {
             text,
@@ -115,7 +115,7 @@ impl Part {
 
 impl RowKey {
     /// Returns the value for each of the first columns of a table's key. Fails if a value has no such column.
-    pub fn prefix_of<'a>(&self, table: &'a Table) -> Result<Vec<(&'a Column, &Part)>, String> {
+    pub fn prefix_of<'a>(&self, table: &'a Table) -> Result<Vec<(&'a Column, &Part)>, KeyError> {
         let pairs = self.0.iter().enumerate().map(|(nth, by_position)| {
             let column = &table.columns[*table.key.get(nth)?];
             match by_position.column {
@@ -131,7 +131,7 @@ impl RowKey {
     }
 
     /// Returns the key with its values in the order of the table's key, for [`Self::matches`].
-    pub fn ordered_for(&self, table: &Table) -> Result<RowKey, String> {
+    pub fn ordered_for(&self, table: &Table) -> Result<RowKey, KeyError> {
         match self.0.len() == table.key.len() {
             true => Ok(RowKey(
                 self.prefix_of(table)?
@@ -242,7 +242,7 @@ fn shortest_number(text: &str) -> Option<String> {
     })
 }
 
-fn mismatch(table: &Table) -> String {
+fn mismatch(table: &Table) -> KeyError {
     let names: Vec<&str> = table
         .key
         .iter()
@@ -250,14 +250,19 @@ fn mismatch(table: &Table) -> String {
         .collect();
     let Table { database, name, .. } = table;
     match names.is_empty() {
-        true if table.known < MetadataLevel::History => {
-            format!("{database}.{name}: {NAMES_UNKNOWN}")
-        }
-        true => format!("{database}.{name} has no primary key"),
-        false => format!(
-            "the key does not match the primary key ({}) of {database}.{name}",
-            names.join(", ")
-        ),
+        true if table.known < MetadataLevel::History => KeyError::NamesUnknown {
+            database: database.to_string(),
+            name: name.to_string(),
+        },
+        true => KeyError::NoPrimaryKey {
+            database: database.to_string(),
+            name: name.to_string(),
+        },
+        false => KeyError::Mismatch {
+            columns: names.join(", "),
+            database: database.to_string(),
+            name: name.to_string(),
+        },
     }
 }
 

@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod error;
 mod format;
 pub mod image;
 pub mod key;

@@ -7,6 +7,7 @@ use super::image::Cell;
 use super::text::{close, put_base64, put_name, put_string, put_text};
 use super::value::{Written, put_value};
 use crate::Format;
+use crate::error::RowError;
 use crate::table_map::{MetadataLevel, Table};
 use crate::value::compat;
 
@@ -49,7 +50,7 @@ impl Row<'_> {
     }
 
     /// Appends the fields after the line's prefix. The error names the malformed value.
-    pub fn put(&self, out: &mut Vec<u8>, op: &str) -> Result<(), String> {
+    pub fn put(&self, out: &mut Vec<u8>, op: &str) -> Result<(), Box<RowError>> {
         put_string(
             out,
             if self.format == Format::Maxwell {
@@ -69,7 +70,12 @@ impl Row<'_> {
         self.put_notes(out, notes)
     }
 
-    fn put_images(&self, out: &mut Vec<u8>, op: &str, notes: &mut Notes) -> Result<(), String> {
+    fn put_images(
+        &self,
+        out: &mut Vec<u8>,
+        op: &str,
+        notes: &mut Notes,
+    ) -> Result<(), Box<RowError>> {
         let (before, after, key) = (self.before, self.after, &self.table.key);
         let all = 0..self.table.columns.len();
         let newest = all.clone().map(|at| (at, self.newest(at)));
@@ -123,7 +129,7 @@ impl Row<'_> {
         out: &mut Vec<u8>,
         op: &str,
         notes: &mut Notes,
-    ) -> Result<(), String> {
+    ) -> Result<(), Box<RowError>> {
         let Table { key, columns, .. } = self.table;
         let cell = |at: usize| {
             if op == "d" {
@@ -158,7 +164,7 @@ impl Row<'_> {
     }
 
     /// Appends the primary key of `data` as two arrays: its values and its column names.
-    fn put_maxwell_key(&self, out: &mut Vec<u8>, notes: &mut Notes) -> Result<(), String> {
+    fn put_maxwell_key(&self, out: &mut Vec<u8>, notes: &mut Notes) -> Result<(), Box<RowError>> {
         out.extend_from_slice(b",\"primary_key\":[");
         for &at in &self.table.key {
             self.put_cell(out, at, self.newest(at), notes)?;
@@ -207,7 +213,7 @@ impl Row<'_> {
         name: &str,
         cells: impl Iterator<Item = (usize, Cell<'c>)>,
         notes: &mut Notes,
-    ) -> Result<(), String> {
+    ) -> Result<(), Box<RowError>> {
         put_name(out, name);
         out.push(b'{');
         for (at, cell) in cells {
@@ -233,7 +239,7 @@ impl Row<'_> {
         at: usize,
         cell: Cell<'_>,
         notes: &mut Notes,
-    ) -> Result<(), String> {
+    ) -> Result<(), Box<RowError>> {
         let (column, start) = (&self.table.columns[at], out.len());
         let (written, bytes, problem) = match cell {
             Cell::Absent | Cell::Null => {
@@ -276,7 +282,7 @@ impl Row<'_> {
         Ok(())
     }
 
-    fn put_notes(&self, out: &mut Vec<u8>, notes: &mut Notes) -> Result<(), String> {
+    fn put_notes(&self, out: &mut Vec<u8>, notes: &mut Notes) -> Result<(), Box<RowError>> {
         let columns = &self.table.columns;
         let patched = self
             .after
@@ -343,12 +349,14 @@ impl Row<'_> {
         );
     }
 
-    fn malformed(&self, at: usize, what: &str) -> String {
+    fn malformed(&self, at: usize, what: &'static str) -> Box<RowError> {
         let Table { database, name, .. } = self.table;
-        format!(
-            "{what} in column {} of {database}.{name}",
-            self.table.columns[at].name
-        )
+        Box::new(RowError::Value {
+            what,
+            column: self.table.columns[at].name.to_string(),
+            database: database.to_string(),
+            name: name.to_string(),
+        })
     }
 }
 

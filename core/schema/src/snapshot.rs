@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use kingbus_api::refusal::Refusal;
 use kingbus_base::sql::identifier;
 
 use super::{Access, History, Name};
@@ -103,6 +104,12 @@ impl fmt::Display for SnapshotError {
             }
             SnapshotError::Unavailable(text) => text,
         })
+    }
+}
+
+impl From<Refusal> for SnapshotError {
+    fn from(refusal: Refusal) -> SnapshotError {
+        SnapshotError::Unavailable(refusal.text)
     }
 }
 

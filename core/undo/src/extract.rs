@@ -6,6 +6,7 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc::line::{Op, Transaction};
 use kingbus_cdc::scanner::Scanner;
 use kingbus_cdc::table_cache::SelectedTable;
+use kingbus_rows::error::KeyError;
 use kingbus_rows::image::Cell;
 use kingbus_rows::key::{NAMES_UNKNOWN, RowKey};
 use kingbus_rows::sql;
@@ -17,6 +18,23 @@ use crate::scan::{drops_database, put_tagged, shortened};
 
 /// Bounds the tables of one undo, and the cache of them.
 const TABLES_MAX: usize = 10_000;
+
+/// Why a row change cannot be undone.
+#[derive(Debug, thiserror::Error)]
+enum ExtractError {
+    #[error("{NAMES_UNKNOWN}")]
+    NamesUnknown,
+    #[error("{0}")]
+    Key(KeyError),
+    #[error("it is system-versioned. Select its old rows with FOR SYSTEM_TIME AS OF")]
+    Versioned,
+    #[error("the row image lacks columns, because binlog_row_image was MINIMAL or NOBLOB")]
+    PartialImage,
+    #[error("one undo can change at most {TABLES_MAX} tables")]
+    TooManyTables,
+    #[error("SQL cannot express a value of the column {column}")]
+    Inexpressible { column: String },
+}
 
 #[derive(Debug)]
 pub(crate) struct Extractor {
@@ -63,26 +81,24 @@ impl Extractor {
         tag: u8,
         before: &[Cell<'_>],
         after: &[Cell<'_>],
-    ) -> Result<(), String> {
+    ) -> Result<(), Box<ExtractError>> {
         let table = selected.visible();
         if table.known < MetadataLevel::History {
-            return Err(NAMES_UNKNOWN.to_owned());
+            return Err(Box::new(ExtractError::NamesUnknown));
         }
         // As with AUTO_INCREMENT, numbers are not given back.
         if table.is_sequence() {
             return Ok(());
         }
         if table.is_versioned() {
-            return Err(
-                "it is system-versioned. Select its old rows with FOR SYSTEM_TIME AS OF".to_owned(),
-            );
+            return Err(Box::new(ExtractError::Versioned));
         }
         if !self.cache.contains_key(&selected.serial) {
             let keys = self
                 .scope
                 .keys
                 .iter()
-                .map(|key| key.ordered_for(table))
+                .map(|key| key.ordered_for(table).map_err(ExtractError::Key))
                 .collect::<Result<_, _>>()?;
             if self.cache.len() >= TABLES_MAX {
                 self.cache.clear();
@@ -111,13 +127,10 @@ impl Extractor {
             .chain(after)
             .any(|cell| matches!(cell, Cell::Absent))
         {
-            return Err(
-                "the row image lacks columns, because binlog_row_image was MINIMAL or NOBLOB"
-                    .to_owned(),
-            );
+            return Err(Box::new(ExtractError::PartialImage));
         }
         if index.is_none() && self.tables.len() >= TABLES_MAX {
-            return Err(format!("one undo can change at most {TABLES_MAX} tables"));
+            return Err(Box::new(ExtractError::TooManyTables));
         }
         let next = self.tables.len() as u64;
         let index = *index.get_or_insert_with(|| {
@@ -136,10 +149,9 @@ impl Extractor {
             let identifies = table.key.is_empty() || table.key.contains(&at);
             if put_column(out, column, identifies, before.get(at), after.get(at)).is_none() {
                 out.truncate(start);
-                return Err(format!(
-                    "SQL cannot express a value of the column {}",
-                    column.name
-                ));
+                return Err(Box::new(ExtractError::Inexpressible {
+                    column: column.name.to_string(),
+                }));
             }
         }
         out.push(b'\n');

@@ -27,6 +27,7 @@ mod script;
 use std::str::FromStr;
 
 use kingbus_api::input::named;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_rows::key::RowKey;
 use kingbus_schema::Name;
@@ -111,9 +112,9 @@ enum Class {
 }
 
 impl FromStr for Operation {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Operation, String> {
+    fn from_str(text: &str) -> Result<Operation, InvalidValue> {
         named(
             text,
             &[
@@ -126,9 +127,9 @@ impl FromStr for Operation {
 }
 
 impl FromStr for OnConflict {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<OnConflict, String> {
+    fn from_str(text: &str) -> Result<OnConflict, InvalidValue> {
         named(
             text,
             &[
@@ -141,9 +142,9 @@ impl FromStr for OnConflict {
 }
 
 impl FromStr for Obstacle {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Obstacle, String> {
+    fn from_str(text: &str) -> Result<Obstacle, InvalidValue> {
         named(text, &Obstacle::NAMES)
     }
 }

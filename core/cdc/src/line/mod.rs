@@ -248,7 +248,11 @@ impl Lines {
             self.open(out, (&table.database, Some(&table.name)), &selected.schema);
             if let Err(text) = row.put(out, op) {
                 self.undo(out, mark);
-                return self.unreadable(out, Some((&table.database, &table.name)), &text);
+                return self.unreadable(
+                    out,
+                    Some((&table.database, &table.name)),
+                    &text.to_string(),
+                );
             }
             self.drop_if_skipped(out, mark);
         }

@@ -1,11 +1,13 @@
 //! Lists the tables of a snapshot, and rules out the ways in which it could be silently incomplete.
 
 use kingbus_api::stream_position::Job;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_rows::key::RowKey;
 use kingbus_rows::sql;
 use kingbus_schema::{Name, Selection, is_system_database};
 
 use super::Rows;
+use crate::snapshot::error::ReadError;
 use crate::stream::StreamOptions;
 use crate::table_cache::Scope;
 
@@ -34,15 +36,12 @@ pub struct Target {
 
 impl Target {
     /// Returns the target of a job that has no stream yet.
-    pub fn of(job: &Job, options: &StreamOptions) -> Result<Target, String> {
+    pub fn of(job: &Job, options: &StreamOptions) -> Result<Target, ReadError> {
         Target::new(job, &Scope::new(options))
     }
 
-    pub(super) fn new(job: &Job, scope: &Scope) -> Result<Target, String> {
-        let tables = job
-            .tables
-            .parse::<Selection>()
-            .map_err(|error| error.to_string())?;
+    pub(super) fn new(job: &Job, scope: &Scope) -> Result<Target, ReadError> {
+        let tables = job.tables.parse::<Selection>().map_err(InvalidValue::new)?;
         let key = |text: &Option<String>| text.as_deref().map(str::parse).transpose();
         Ok(Target {
             scope: scope.clone(),
@@ -53,16 +52,16 @@ impl Target {
     }
 
     /// Fails if the job is for one table, which its stream leaves out.
-    pub(super) fn unless_excluded(self) -> Result<Target, String> {
+    pub(super) fn unless_excluded(self) -> Result<Target, ReadError> {
         match self
             .tables
             .single_table()
             .filter(|name| !self.scope.wants(name))
         {
-            Some((database, table)) => Err(format!(
-                "this stream excludes {database}.{table}. Include it, or cancel the request with \
-                 `kingbus consumers snapshot NAME --cancel`"
-            )),
+            Some((database, table)) => Err(ReadError::Excluded {
+                database: database.to_string(),
+                table: table.to_string(),
+            }),
             None => Ok(self),
         }
     }
@@ -91,7 +90,7 @@ impl Target {
     }
 
     /// Fails if the result of `SHOW GRANTS` has a partial revoke for a wanted database.
-    pub fn check_revokes(&self, grants: &Rows) -> Result<(), String> {
+    pub fn check_revokes(&self, grants: &Rows) -> Result<(), ReadError> {
         let revokes = grants
             .iter()
             .flatten()
@@ -100,15 +99,15 @@ impl Target {
             .filter_map(|line| line.split('`').nth(1))
             .find(|database| self.wants_some_of(database))
         {
-            Some(database) => Err(format!(
-                "the query server's account may not read {database}.*. Grant SELECT, or exclude it"
-            )),
+            Some(database) => Err(ReadError::Revoked {
+                database: database.to_string(),
+            }),
             None => Ok(()),
         }
     }
 
     /// Fails if a field of `SHOW REPLICA STATUS` is a filter that may affect a wanted table.
-    pub fn check_filter(&self, field: &str, rules: &str) -> Result<(), String> {
+    pub fn check_filter(&self, field: &str, rules: &str) -> Result<(), ReadError> {
         let field = field.to_ascii_lowercase();
         let is_harmless = |rule: &str| match (field.as_str(), rule.split_once('.')) {
             ("replicate_ignore_db", _) => !self.wants_some_of(rule),
@@ -122,10 +121,10 @@ impl Target {
         };
         match rules.is_empty() || rules.split(',').all(is_harmless) {
             true => Ok(()),
-            false => Err(format!(
-                "the query server has the replication filter {field}={rules}, so rows may be missing. \
-                 Choose a server without filters"
-            )),
+            false => Err(ReadError::Filtered {
+                field,
+                rules: rules.to_string(),
+            }),
         }
     }
 
@@ -151,7 +150,7 @@ impl Target {
     }
 
     /// Fails if a pattern that a user has just given matches none of these tables.
-    pub fn check_spelling(&self, tables: &[Name]) -> Result<(), String> {
+    pub fn check_spelling(&self, tables: &[Name]) -> Result<(), ReadError> {
         let patterns = if self.tables.is_all() {
             &self.scope.filter
         } else {
@@ -160,10 +159,9 @@ impl Target {
         patterns
             .unmatched_inclusion(tables)
             .map_or(Ok(()), |pattern| {
-                Err(format!(
-                    "{pattern} matches no table on the query server that the consumer \
-                     may read. Check its spelling and case"
-                ))
+                Err(ReadError::NoMatch {
+                    pattern: pattern.to_string(),
+                })
             })
     }
 

@@ -16,6 +16,7 @@ use kingbus_schema::charset::Charset;
 use kingbus_schema::{Encoding, Name, string_literals};
 
 use super::{Rows, Target};
+use crate::snapshot::error::ReadError;
 
 /// The selected columns of a table.
 #[derive(Debug)]
@@ -65,21 +66,18 @@ impl Layout {
         name: &Name,
         target: &Target,
         [_, described, indexes, estimate]: &[Rows; 4],
-    ) -> Result<Layout, String> {
+    ) -> Result<Layout, ReadError> {
         let shown = format!("{}.{}", name.0, name.1);
         let estimate = estimate.concat();
         if estimate.iter().any(|value| value == "SYSTEM VERSIONED") {
-            return Err(format!(
-                "{shown} is system-versioned, which snapshots do not support. Exclude it with !{shown}"
-            ));
+            return Err(ReadError::Versioned { table: shown });
         }
         let all: Option<Vec<Column>> = described.iter().map(|row| column(row)).collect();
-        let all = all.ok_or_else(|| format!("{shown} has a column of an unsupported type"))?;
-        let (index, key) = first_index(indexes, &all).ok_or_else(|| {
-            format!(
-                "{shown} has no primary key or NOT NULL unique key. \
-                 Add one, or exclude it with !{shown}"
-            )
+        let all = all.ok_or_else(|| ReadError::UnsupportedType {
+            table: shown.clone(),
+        })?;
+        let (index, key) = first_index(indexes, &all).ok_or_else(|| ReadError::NoKey {
+            table: shown.clone(),
         })?;
         let kept: Vec<usize> = (0..all.len())
             .filter(|at| target.scope.wants_column(name, &all[*at].name))
@@ -96,12 +94,11 @@ impl Layout {
             database: name.0.clone(),
             name: name.1.clone(),
             columns: kept.iter().map(as_selected).collect(),
-            key: in_kept.ok_or_else(|| {
-                format!(
-                    "a column of the primary key of {shown} is excluded. Include it, or exclude the table"
-                )
+            key: in_kept.ok_or_else(|| ReadError::KeyExcluded {
+                table: shown.clone(),
             })?,
-            known: MetadataLevel::Names, flavor: Default::default(),
+            known: MetadataLevel::Names,
+            flavor: Default::default(),
         };
         let list: Vec<_> = table
             .columns
@@ -228,7 +225,7 @@ fn literal(column: &Column, value: &[u8]) -> Option<String> {
 }
 
 /// Returns the condition for the keys from or up to a bound, which is included.
-fn range(table: &Table, bound: &RowKey, operator: char) -> Result<String, String> {
+fn range(table: &Table, bound: &RowKey, operator: char) -> Result<String, ReadError> {
     bound.prefix_of(table)?.iter().rev().try_fold(
         "TRUE".to_owned(),
         |rest, (column, Part { text, bytes, .. })| {
@@ -243,8 +240,10 @@ fn range(table: &Table, bound: &RowKey, operator: char) -> Result<String, String
                 }
                 _ => Some(sql::text(text)),
             };
-            let value = value
-                .ok_or_else(|| format!("{text:?} is not a value of the column {}", column.name))?;
+            let value = value.ok_or_else(|| ReadError::Bound {
+                text: text.to_string(),
+                column: column.name.to_string(),
+            })?;
             let name = sql::identifier(&column.name);
             Ok(format!(
                 "{name} {operator} {value} OR {name} = {value} AND ({rest})"

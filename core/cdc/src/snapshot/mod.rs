@@ -10,10 +10,12 @@
 
 mod checks;
 mod chunk;
+pub mod error;
 mod layout;
 mod window;
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use kingbus_api::refusal::Refusal;
@@ -31,6 +33,7 @@ use self::chunk::{ROWS_FIRST, read_row};
 pub use self::layout::Layout;
 use self::window::Window;
 use crate::line::Lines;
+use crate::snapshot::error::ReadError;
 use crate::stream::OUT_BYTES;
 use crate::table_cache::{SelectedTable, Tables};
 
@@ -481,7 +484,7 @@ impl Snapshot {
         unix_us: u64,
         lines: &mut Lines,
         out: &mut Vec<u8>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReadError> {
         let (reading, cursor) = self
             .reading
             .as_ref()
@@ -493,14 +496,14 @@ impl Snapshot {
         let (mut r, mut cells) = (Reader::new(&chunk.bytes[self.written_bytes..]), Vec::new());
         while !r.is_empty() {
             read_row(&mut r, reading.layout.table.columns.len(), &mut cells)
-                .ok_or("the query server sent a malformed row")?;
+                .ok_or(ReadError::MalformedRow)?;
             if !self
                 .window
                 .has_overtaken(|| reading.layout.key_of_selected(&cells))
             {
                 lines
                     .row(out, &reading.selected, &[], &cells)
-                    .map_err(|error| error.text)?;
+                    .map_err(ReadError::Row)?;
             }
             if out.len() >= OUT_BYTES {
                 self.written_bytes = chunk.bytes.len() - r.len();
@@ -513,9 +516,12 @@ impl Snapshot {
             return Ok(());
         }
         let (database, table) = &cursor.table;
-        cursor.after = reading.last_key(chunk).ok_or_else(|| {
-            format!("a key of {database}.{table} is longer than {KEY_BYTES_MAX} bytes")
-        })?;
+        cursor.after = reading
+            .last_key(chunk)
+            .ok_or_else(|| ReadError::KeyTooLong {
+                database: database.to_string(),
+                table: table.to_string(),
+            })?;
         cursor.rows = cursor.rows.saturating_add(chunk.rows());
         lines.set_progress(&self.progress);
         lines.end(out);
@@ -541,9 +547,9 @@ impl Reading {
 }
 
 /// Returns the error for a snapshot that would fail again.
-pub fn failure(cause: &str) -> Refusal {
+pub fn failure(cause: impl Display) -> Refusal {
     Refusal::rejected(format!(
         "Cannot take the snapshot: {}.",
-        cause.trim_end_matches('.')
+        cause.to_string().trim_end_matches('.')
     ))
 }

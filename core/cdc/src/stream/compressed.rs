@@ -6,6 +6,8 @@ use kingbus_base::reader::Reader;
 use kingbus_binlog::event::{Checksum, PayloadCompression, PayloadHeader};
 use zstd::stream::raw::{DParameter, Decoder, InBuffer, Operation, OutBuffer};
 
+use crate::error::DecodeError;
+
 /// Log2 of the largest zstd window: 128 MiB.
 const WINDOW_LOG_MAX: u32 = 27;
 
@@ -14,8 +16,6 @@ const DECODER_BYTES: usize = 96 << 10;
 
 /// Size of a block of output.
 const OUTPUT_BYTES: usize = 16 << 10;
-
-pub(super) const CORRUPT: &str = "the compressed transaction is truncated or corrupt";
 
 /// The unread part of a TRANSACTION_PAYLOAD event.
 pub(super) struct Decompressor {
@@ -92,7 +92,7 @@ impl Decompressor {
     }
 
     /// Replaces the output with the next block, consuming as much of `bytes` as that takes.
-    pub(super) fn decompress(&mut self, bytes: &mut &[u8]) -> Result<(), String> {
+    pub(super) fn decompress(&mut self, bytes: &mut &[u8]) -> Result<(), DecodeError> {
         let input = match self.start.is_empty() {
             true => &bytes[..self.unread_bytes.min(bytes.len())],
             false => &self.start[..],
@@ -103,7 +103,7 @@ impl Decompressor {
             Some(zstd) => {
                 let mut input = InBuffer::around(input);
                 zstd.run(&mut input, &mut OutBuffer::around(&mut self.output))
-                    .map_err(|_| CORRUPT)?;
+                    .map_err(|_| DecodeError::CorruptPayload)?;
                 input.pos()
             }
             None => {

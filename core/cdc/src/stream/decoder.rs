@@ -14,6 +14,7 @@ use super::rows::{PendingRows, is_rows};
 use super::warnings::Warnings;
 use super::xa::Xa;
 use super::{StreamOptions, Unreadable, ddl};
+use crate::error::DecodeError;
 use crate::line::{Lines, Op, Transaction};
 use crate::scanner::STATEMENT_BYTES_SHOWN;
 use crate::snapshot::Snapshot;
@@ -135,7 +136,7 @@ impl Decoder {
             Some(Pending::Rows(rows)) => self.resume_rows(rows, out)?,
             Some(Pending::TableMap(body)) => self
                 .table_map(&body)
-                .or_else(|text| self.report(&text, out))?,
+                .or_else(|error| self.report(&error.to_string(), out))?,
             Some(Pending::Compressed(event)) => self.compressed(&event, out)?,
             Some(Pending::Ddl(mut ddl)) => {
                 match ddl.put_next(&mut self.lines, &self.tables.scope, &self.schema, out) {
@@ -179,11 +180,10 @@ impl Decoder {
             return Ok(Some(0));
         }
         let reserved = match len > EVENT_BYTES_MAX {
-            true => Err(format!(
-                "the event has {} MiB, which exceeds the limit of {} MiB",
-                len >> 20,
-                EVENT_BYTES_MAX >> 20
-            )),
+            true => Err(DecodeError::EventTooLarge {
+                mib: len >> 20,
+                mib_max: EVENT_BYTES_MAX >> 20,
+            }),
             false => self.memory.reserve(EVENT_EXPANSION * len + out.len()),
         };
         match reserved {
@@ -192,8 +192,10 @@ impl Decoder {
                 Ok(Some(len))
             }
             Ok(false) => Ok(None),
-            Err(text) if is_rows(head.kind) => self.report_rows(body, &text, out).map(|()| Some(0)),
-            Err(text) => self.report(&text, out).map(|()| Some(0)),
+            Err(error) if is_rows(head.kind) => self
+                .report_rows(body, &error.to_string(), out)
+                .map(|()| Some(0)),
+            Err(error) => self.report(&error.to_string(), out).map(|()| Some(0)),
         }
     }
 
@@ -239,7 +241,7 @@ impl Decoder {
             }
             kind::TABLE_MAP => self
                 .table_map(body)
-                .or_else(|text| self.report(&text, out))?,
+                .or_else(|error| self.report(&error.to_string(), out))?,
             kind::MARIADB_GTID => self.begin_mariadb(head, event, checksum, out),
             kind::QUERY_COMPRESSED..=kind::DELETE_ROWS_COMPRESSED => self.compressed(event, out)?,
             _ if is_rows(head.kind) => self.rows(head.kind, body, out)?,
@@ -312,7 +314,7 @@ impl Decoder {
         )
     }
 
-    fn table_map(&mut self, body: &[u8]) -> Result<(), String> {
+    fn table_map(&mut self, body: &[u8]) -> Result<(), DecodeError> {
         let number = self.xa.replayed().unwrap_or(self.scn()).number();
         if self.purpose == Purpose::History
             && let Some((id, database, table)) = table_map::names(body)

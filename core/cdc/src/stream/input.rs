@@ -3,9 +3,10 @@
 use kingbus_binlog::event::{Checksum, FormatDescription, HEADER_LEN, Header, kind};
 
 use super::Unreadable;
-use super::compressed::{CORRUPT, Decompressor};
+use super::compressed::Decompressor;
 use super::decoder::Decoder;
 use super::memory::SMALL_EVENT_BYTES;
+use crate::error::DecodeError;
 
 /// This much of an event tells what to do with the rest. It covers a table ID, and the headers of a
 /// compressed transaction and of its zstd frame.
@@ -57,11 +58,11 @@ impl Input {
                 payload.keep_output(output.len());
                 match step {
                     Step::Done => Ok(()),
-                    Step::Compressed(..) | Step::Malformed => Err(CORRUPT.to_owned()),
+                    Step::Compressed(..) | Step::Malformed => Err(DecodeError::CorruptPayload),
                 }
             }
             Some((payload, _)) if payload.is_finished() => match decoder.expects_events() {
-                true => Err(CORRUPT.to_owned()),
+                true => Err(DecodeError::CorruptPayload),
                 false => {
                     self.skip_compressed(decoder);
                     Ok(())
@@ -78,10 +79,10 @@ impl Input {
                 result
             }
         };
-        result.or_else(|text| {
+        result.or_else(|error| {
             self.skip_compressed(decoder);
             decoder.memory.event_bytes = 0;
-            decoder.abandon_transaction(text, out)
+            decoder.abandon_transaction(error.to_string(), out)
         })
     }
 
@@ -91,9 +92,9 @@ impl Input {
         decoder.memory.decompression_bytes = 0;
     }
 
-    fn open(&mut self, prefix: &[u8]) -> Result<(), String> {
+    fn open(&mut self, prefix: &[u8]) -> Result<(), DecodeError> {
         let payload = Decompressor::new(prefix, self.events.checksum);
-        let payload = payload.ok_or("the transaction uses an unknown compression algorithm")?;
+        let payload = payload.ok_or(DecodeError::UnknownCompression)?;
         self.compressed = Some(Box::new((payload, Assembler::new(Checksum::None))));
         Ok(())
     }

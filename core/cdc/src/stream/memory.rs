@@ -6,6 +6,8 @@
 
 use kingbus_base::budget::{Exhausted, Reservation, Share};
 
+use crate::error::DecodeError;
+
 /// Target size of one batch of output.
 pub(crate) const OUT_BYTES: usize = 64 << 10;
 
@@ -41,10 +43,12 @@ impl Memory {
 
     /// Reserves `bytes` beyond what is held. Returns false if the stream must wait, and an error if
     /// that would be in vain.
-    pub(super) fn reserve(&mut self, bytes: usize) -> Result<bool, String> {
+    pub(super) fn reserve(&mut self, bytes: usize) -> Result<bool, DecodeError> {
         match self.reservation.resize(self.held_bytes() + bytes) {
             Ok(()) => Ok(true),
-            Err(exhausted) if exhausted.is_permanent() => Err(exhausted.to_string()),
+            Err(exhausted) if exhausted.is_permanent() => {
+                Err(DecodeError::Memory(Box::new(exhausted)))
+            }
             Err(exhausted) => {
                 self.shortage = Some(exhausted);
                 Ok(false)

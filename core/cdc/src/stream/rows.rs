@@ -69,7 +69,7 @@ impl Decoder {
         let next = match reserved {
             Ok(true) => self.put_rows(rows.kind, &rows.body, rows.next.unread_bytes, out)?,
             Ok(false) => Some(rows.next),
-            Err(text) => return self.report_rows(&rows.body, &text, out),
+            Err(error) => return self.report_rows(&rows.body, &error.to_string(), out),
         };
         if let Some(next) = next {
             self.postpone(PendingRows { next, ..rows });

@@ -17,6 +17,7 @@ use kingbus_schema::{Definition, Encoding};
 use self::consistency::{geometry_type, is_consistent};
 use super::text::put_text;
 use crate::Decimals;
+use crate::error::RowError;
 use crate::value::decimal::Shape;
 use crate::value::time::fraction_len;
 
@@ -200,8 +201,8 @@ fn short_text<'a>(r: &mut Reader<'a>) -> Option<&'a [u8]> {
 
 impl Table {
     /// Parses the body of a TABLE_MAP. The error describes what is malformed or unsupported.
-    pub fn parse(body: &[u8], flavor: Flavor) -> Result<Table, String> {
-        let short = || "truncated table map".to_owned();
+    pub fn parse(body: &[u8], flavor: Flavor) -> Result<Table, Box<RowError>> {
+        let short = || Box::new(RowError::TruncatedTableMap);
         let (_, database, name) = names(body).ok_or_else(short)?;
         let mut r = Reader::new(body);
         let before = 8 + 2 + database.len() + 2 + name.len();
@@ -210,7 +211,7 @@ impl Table {
         let count = usize::try_from(count)
             .ok()
             .filter(|count| *count <= COLUMNS_MAX);
-        let count = count.ok_or("the table map has too many columns")?;
+        let count = count.ok_or(RowError::TooManyColumns)?;
         let types = r.bytes(count).ok_or_else(short)?;
         let mut shapes = Reader::new(r.lenenc_bytes().ok_or_else(short)?);
         let nullable = r.bytes(count.div_ceil(8)).ok_or_else(short)?;
@@ -230,10 +231,11 @@ impl Table {
                     code::VARCHAR | code::VAR_STRING | code::VARCHAR_COMPRESSED
                 )
             });
-            let kind = kind(*code, &mut shapes).ok_or_else(|| {
-                let (database, name) = (&table.database, &table.name);
-                let number = number + 1;
-                format!("column {number} of {database}.{name} has unsupported type {code}")
+            let kind = kind(*code, &mut shapes).ok_or_else(|| RowError::UnsupportedType {
+                number: number + 1,
+                database: table.database.clone(),
+                name: table.name.clone(),
+                code: *code,
             })?;
             table.columns.push(Column {
                 nullable: nullable[number / 8] >> (number % 8) & 1 != 0,
@@ -544,7 +546,7 @@ mod tests {
     use super::*;
 
     /// Parses a table map with these column types, type metadata and optional metadata.
-    fn parse(types: &[u8], shapes: &[u8], more: &[u8]) -> Result<Table, String> {
+    fn parse(types: &[u8], shapes: &[u8], more: &[u8]) -> Result<Table, Box<RowError>> {
         let head = b"\x01\0\0\0\0\0\0\0\x01d\0\x01t\0";
         let (count, len) = ([types.len() as u8], [shapes.len() as u8]);
         Table::parse(

@@ -78,7 +78,7 @@ impl Scanner for Finder {
             let ordered = self
                 .key
                 .ordered_for(table)
-                .inspect_err(|text| put_tagged(out, b'K', text));
+                .inspect_err(|error| put_tagged(out, b'K', &error.to_string()));
             self.ordered = (selected.serial, ordered.ok());
         }
         if selected.logged.key.is_empty() {
@@ -111,7 +111,7 @@ impl Scanner for Finder {
         self.open(out, of, had_key, has_key);
         if let Err(text) = row.put(out, row.operations()[0]) {
             out.truncate(start);
-            return self.gap(out, of, Op::Unreadable, Some(&text));
+            return self.gap(out, of, Op::Unreadable, Some(&text.to_string()));
         }
         if before.contains(&Cell::Absent) || after.contains(&Cell::Absent) {
             put_string(out, "text", "the row image lacks some columns");

@@ -88,7 +88,7 @@ impl SnapshotReader {
         };
         target
             .check_spelling(&tables)
-            .map_err(|text| failure(&(text + lag)))?;
+            .map_err(|error| failure(format!("{error}{lag}")))?;
         for name in tables.iter().take(CHECKED_TABLES_MAX) {
             describe(&mut session, target, name).await?;
         }
@@ -193,7 +193,7 @@ impl SnapshotReader {
             .get("binlog_row_image")
             .filter(|image| *image != "FULL")
         {
-            return Err(failure(&format!(
+            return Err(failure(format!(
                 "the source has binlog_row_image = {image}. Set it to FULL"
             )));
         }
@@ -211,11 +211,8 @@ impl SnapshotReader {
 }
 
 async fn check_filters(session: &mut QuerySession, target: &Target) -> Result<(), Refusal> {
-    let check = |(field, rules): (&String, &String)| {
-        target
-            .check_filter(field, rules)
-            .map_err(|text| failure(&text))
-    };
+    let check =
+        |(field, rules): (&String, &String)| target.check_filter(field, rules).map_err(failure);
     let first = if session.flavor().is_mariadb() {
         "SHOW ALL SLAVES STATUS"
     } else {
@@ -264,7 +261,7 @@ async fn list(
 async fn check_privileges(session: &mut QuerySession, target: &Target) -> Result<(), Refusal> {
     target
         .check_revokes(&rows(session, "SHOW GRANTS").await?)
-        .map_err(|text| failure(&text))?;
+        .map_err(failure)?;
     let mut denied = Vec::new();
     'sets: for set in target.probes() {
         for (statement, tables) in set {
@@ -277,7 +274,7 @@ async fn check_privileges(session: &mut QuerySession, target: &Target) -> Result
         return Ok(());
     }
     let (user, tables) = (&session.server.user, &denied[0]);
-    Err(failure(&format!(
+    Err(failure(format!(
         "the account '{user}' on the query server lacks the SELECT privilege on {tables}. Name the \
          databases or tables with --tables, and grant it on those"
     )))
@@ -301,7 +298,7 @@ async fn describe(
     }
     rows(session, "ROLLBACK").await?;
     Ok(Found::Layout(Box::new(
-        Layout::parse(name, target, &results).map_err(|text| failure(&text))?,
+        Layout::parse(name, target, &results).map_err(failure)?,
     )))
 }
 
@@ -324,9 +321,8 @@ async fn select(
         session.is_busy = received.is_ok();
         received.map_err(unavailable)?;
         let end = reader.take(&mut session.input, &mut |row| chunk.push(row));
-        let end = end.map_err(|error| {
-            failure(&format!("a row is too large: {error}. Exclude its column"))
-        })?;
+        let end = end
+            .map_err(|error| failure(format!("a row is too large: {error}. Exclude its column")))?;
         chunk
             .reserve(session.input.len() + reader.buffered_bytes())
             .map_err(|denied| Refusal::unavailable(denied.to_string()))?;
@@ -360,7 +356,7 @@ fn rows_in(reply: Reply) -> Result<Rows, Refusal> {
         Reply::Done => Ok(Rows::new()),
         Reply::Rows { rows, .. } => Ok(rows),
         Reply::Error { code, message } if INTERRUPTED.contains(&code) => Err(unavailable(message)),
-        Reply::Error { code, message } => Err(failure(&format!(
+        Reply::Error { code, message } => Err(failure(format!(
             "the query server reports error {code}: {message}"
         ))),
     }

@@ -45,9 +45,9 @@ enum Failure {
     Binlog(Refusal),
 }
 
-impl From<String> for Failure {
-    fn from(text: String) -> Failure {
-        Failure::Store(text)
+impl From<rocksdb::Error> for Failure {
+    fn from(error: rocksdb::Error) -> Failure {
+        Failure::Store(error.to_string())
     }
 }
 
@@ -198,8 +198,11 @@ impl Indexer {
             if written.elapsed() < WRITE_INTERVAL && batch.entries() < WRITE_ENTRIES {
                 continue;
             }
-            self.index.0.borrow().error.clone().map_or(Ok(()), Err)?;
-            std::fs::metadata(self.directory.join("CURRENT")).map_err(|error| error.to_string())?;
+            if let Some(text) = &self.index.0.borrow().error {
+                return Err(Failure::Store(text.clone()));
+            }
+            std::fs::metadata(self.directory.join("CURRENT"))
+                .map_err(|error| Failure::Store(error.to_string()))?;
             self.write(&store, &mut batch, &mut coverage).await?;
             written = Instant::now();
             if flushed.is_none_or(|at| written >= at + FLUSH_INTERVAL) {

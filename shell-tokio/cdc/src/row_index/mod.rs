@@ -84,7 +84,10 @@ impl RowIndex {
         let store = state.store.clone()?;
         let found = kingbus_platform::os::blocking(move || store.candidates(&hashes)).await?;
         found
-            .map_err(|text| self.0.send_modify(|state| state.error = Some(text)))
+            .map_err(|text| {
+                self.0
+                    .send_modify(|state| state.error = Some(text.to_string()))
+            })
             .ok()?
     }
 

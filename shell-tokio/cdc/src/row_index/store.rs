@@ -20,7 +20,7 @@ const OPEN_FILES_MAX: i32 = 64;
 pub(super) struct Store(DB);
 
 impl Store {
-    pub(super) fn open(directory: &Path) -> Result<Store, String> {
+    pub(super) fn open(directory: &Path) -> Result<Store, rocksdb::Error> {
         let mut options = Options::default();
         options.create_if_missing(true);
         options.set_merge_operator_associative("append", append);
@@ -33,7 +33,7 @@ impl Store {
         Ok(Store(DB::open(&options, directory)?))
     }
 
-    pub(super) fn coverage(&self) -> Result<Option<Coverage>, String> {
+    pub(super) fn coverage(&self) -> Result<Option<Coverage>, rocksdb::Error> {
         Ok(self
             .0
             .get(COVERAGE_KEY)?
@@ -44,17 +44,17 @@ impl Store {
         &self,
         buckets: BTreeMap<BucketKey, Vec<u8>>,
         coverage: &Coverage,
-    ) -> Result<(), String> {
+    ) -> Result<(), rocksdb::Error> {
         let mut batch = WriteBatch::default();
         buckets
             .into_iter()
             .for_each(|(key, entries)| batch.merge(key, entries));
         batch.put(COVERAGE_KEY, serde_json::json!(coverage).to_string());
-        Ok(self.0.write_without_wal(batch)?)
+        self.0.write_without_wal(batch)
     }
 
     /// Deletes the runs that end before transaction `first`, writes everything to disk, and returns its size.
-    pub(super) fn trim_and_flush(&self, first: u64) -> Result<u64, String> {
+    pub(super) fn trim_and_flush(&self, first: u64) -> Result<u64, rocksdb::Error> {
         // A run can end with the transaction with which the next one starts.
         let runs = self.runs()?;
         if let [_, .., kept] = runs[..runs.partition_point(|run| *run < first)] {
@@ -74,7 +74,10 @@ impl Store {
     }
 
     /// Returns the transactions that are filed under these hashes, unless there are too many.
-    pub(super) fn candidates(&self, hashes: &[u64]) -> Result<Option<BTreeSet<u64>>, String> {
+    pub(super) fn candidates(
+        &self,
+        hashes: &[u64],
+    ) -> Result<Option<BTreeSet<u64>>, rocksdb::Error> {
         let mut found = BTreeSet::new();
         for run in self.runs()? {
             for &hash in hashes {
@@ -91,7 +94,7 @@ impl Store {
         Ok(Some(found))
     }
 
-    fn runs(&self) -> Result<Vec<u64>, String> {
+    fn runs(&self) -> Result<Vec<u64>, rocksdb::Error> {
         let (mut runs, mut keys) = (Vec::new(), self.0.raw_iterator());
         keys.seek_to_first();
         while let Some(run) = keys
@@ -102,7 +105,7 @@ impl Store {
             runs.push(run);
             keys.seek(bucket_key(run + 1, 0));
         }
-        Ok(keys.status().map(|()| runs)?)
+        keys.status().map(|()| runs)
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_api::refusal::Refusal;
 use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
@@ -40,7 +41,7 @@ pub(crate) enum Requester {
 
 impl SchemaTracker {
     /// Reads all of the source's table definitions for an operator, and starts tracking.
-    pub async fn read_source(&self, node: &NodeHandle) -> Result<(), String> {
+    pub async fn read_source(&self, node: &NodeHandle) -> Result<(), Refusal> {
         let read = Read {
             scope: Scope::All,
             unless: None,
@@ -49,9 +50,11 @@ impl SchemaTracker {
             Outcome::Stored(_) | Outcome::Unchanged => Ok(()),
             Outcome::Failed(Some(access), error @ SnapshotError::Denied) => {
                 let grant = access.missing_grant().unwrap_or_default();
-                Err(format!("{error}. On the source: {grant}"))
+                Err(Refusal::rejected(format!(
+                    "{error}. On the source: {grant}"
+                )))
             }
-            Outcome::Failed(_, error) => Err(error.to_string()),
+            Outcome::Failed(_, error) => Err(Refusal::rejected(error)),
         }
     }
 
@@ -62,13 +65,13 @@ impl SchemaTracker {
         requester: Requester,
     ) -> Outcome {
         let attempt = async {
-            let source = node.schemas().await.map_err(String::from)?.source;
+            let source = node.schemas().await?.source;
             let source =
                 source.ok_or("no source is configured. Run `kingbus source set`".to_owned())?;
             let client =
                 SqlClient::connect(&source, &self.keys, &node.host.logins, Options::default())
                     .await
-                    .map_err(String::from)?;
+                    .map_err(|failure| failure.text)?;
             let mut session = Session {
                 tracker: self,
                 node,
@@ -156,7 +159,7 @@ impl Session<'_> {
     /// Returns the end of the store, once its newest binlog file is from this server.
     async fn await_generation(&self, access: &Access) -> Result<Scn, SnapshotError> {
         for _ in 0..SETTLE_CHECKS_MAX {
-            let (scn, server) = self.node.schemas().await.map_err(String::from)?.end;
+            let (scn, server) = self.node.schemas().await?.end;
             if server == Some(access.server_uuid) {
                 return Ok(scn);
             }
@@ -188,7 +191,7 @@ impl Session<'_> {
     ) -> Result<(Arc<History>, BTreeSet<Name>), SnapshotError> {
         let (tracker, node) = (self.tracker, self.node);
         let _writing = tracker.writing.lock().await;
-        let kept = node.schemas().await.map_err(String::from)?.kept;
+        let kept = node.schemas().await?.kept;
         let before = status(node).await?;
         let mut history = match tracker.current(node).await? {
             Some(history) => history,
@@ -215,7 +218,9 @@ impl Session<'_> {
 
     async fn executed(&mut self) -> Result<GtidSet, SnapshotError> {
         if self.client.flavor().is_mariadb() {
-            return Ok(mariadb::logged(&mut self.client, self.node).await?);
+            return Ok(mariadb::logged(&mut self.client, self.node)
+                .await
+                .map_err(|error| error.to_string())?);
         }
         let rows = self.query("SELECT @@GLOBAL.gtid_executed").await??;
         rows.concat()
@@ -225,7 +230,7 @@ impl Session<'_> {
     }
 
     /// The outer error means that the connection is lost.
-    async fn query(&mut self, statement: &str) -> Result<Reply, String> {
+    async fn query(&mut self, statement: &str) -> Result<Reply, SnapshotError> {
         let reply = timeout(STATEMENT_TIMEOUT, self.client.query(statement)).await;
         let late = |_| {
             format!(
@@ -233,12 +238,14 @@ impl Session<'_> {
                 STATEMENT_TIMEOUT.as_secs()
             )
         };
-        Ok(match reply.map_err(late)?? {
-            kingbus_source::Reply::Done => Ok(Vec::new()),
-            kingbus_source::Reply::Rows { rows, .. } => Ok(rows),
-            kingbus_source::Reply::Error { code, message } => {
-                Err(SnapshotError::Server(code, message))
-            }
-        })
+        Ok(
+            match reply.map_err(late)?.map_err(|error| error.to_string())? {
+                kingbus_source::Reply::Done => Ok(Vec::new()),
+                kingbus_source::Reply::Rows { rows, .. } => Ok(rows),
+                kingbus_source::Reply::Error { code, message } => {
+                    Err(SnapshotError::Server(code, message))
+                }
+            },
+        )
     }
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_api::refusal::Refusal;
 use kingbus_api::schema::SchemaReport;
 use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
@@ -108,7 +109,7 @@ impl AutomaticReads<'_> {
                 Ok(false) => SCAN_INTERVAL,
                 Err(text) => {
                     let report = SchemaReport {
-                        error: Some(text),
+                        error: Some(text.to_string()),
                         ..SchemaReport::default()
                     };
                     self.node.report_schema(report).await;
@@ -120,7 +121,7 @@ impl AutomaticReads<'_> {
     }
 
     /// Scans the new binlog, reports, and reads the source if that is due. Returns whether it was.
-    async fn step(&mut self) -> Result<bool, String> {
+    async fn step(&mut self) -> Result<bool, Refusal> {
         let (tracker, node) = (self.tracker, self.node);
         let (conditions, history) = (self.conditions().await, tracker.current(node).await?);
         let read = self

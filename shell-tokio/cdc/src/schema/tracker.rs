@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use kingbus_api::dump::DumpRequest;
+use kingbus_api::refusal::Refusal;
 use kingbus_api::status::Status;
 use kingbus_archive::{Manifest, RetainedStart};
-use kingbus_archive_storage::{ArchiveError, Download};
+use kingbus_archive_storage::Download;
 use kingbus_base::types::{Index, Span};
 use kingbus_base::version::Version;
 use kingbus_cdc::{CatchUp, resume};
@@ -40,13 +41,13 @@ impl SchemaTracker {
     }
 
     /// Returns the traits of the current source, or of the last one.
-    pub async fn source_traits(&self, requests: &NodeHandle) -> Result<SourceTraits, String> {
+    pub async fn source_traits(&self, requests: &NodeHandle) -> Result<SourceTraits, Refusal> {
         let identity = requests.applied_catalog().await?.identity;
         Ok(SourceTraits::of(&identity.unwrap_or_default().variables))
     }
 
     /// Returns the history up to the end of the store, or `None` if none is kept.
-    pub async fn current(&self, requests: &NodeHandle) -> Result<Option<Arc<History>>, String> {
+    pub async fn current(&self, requests: &NodeHandle) -> Result<Option<Arc<History>>, Refusal> {
         let mut tracker = self.tracker.lock().await;
         let Schemas { kept, is_lost, .. } = requests.schemas().await?;
         let lost_before = match is_lost {
@@ -73,7 +74,7 @@ impl SchemaTracker {
         &self,
         requests: &NodeHandle,
         is_unread: impl Fn(&Manifest) -> bool,
-    ) -> Result<Option<Arc<History>>, String> {
+    ) -> Result<Option<Arc<History>>, Refusal> {
         let current = self.current(requests).await?;
         let archive = self.dumps.archive();
         if current.is_none() || archive.settings().is_none() {
@@ -93,21 +94,22 @@ impl SchemaTracker {
                     return Ok(Some(Arc::new(history)));
                 }
                 Ok(None) => {}
-                Err(ArchiveError::Lost(text)) => warn!("{text}"),
-                Err(ArchiveError::Unavailable(text)) => return Err(text),
+                Err(error) if error.is_lost() => warn!("{error}"),
+                Err(error) => return Err(Refusal::unavailable(error)),
             }
         }
         Ok(current)
     }
 
-    async fn load(&self, span: Span) -> Result<Draft, String> {
+    async fn load(&self, span: Span) -> Result<Draft, Refusal> {
         let body = self.dumps.entry(span).await.unwrap_or_default();
         let history = match Command::decode(&body, Version::LAST) {
             Ok(Command::Schemas { new: Some(new), .. }) => History::decode(&new.history),
             _ => None,
         };
-        let history =
-            history.ok_or("this node cannot read the schema history. Use another node")?;
+        let history = history.ok_or_else(|| {
+            Refusal::unavailable("this node cannot read the schema history. Use another node")
+        })?;
         Ok(Draft::stored(Arc::new(history)))
     }
 
@@ -115,7 +117,7 @@ impl SchemaTracker {
         &self,
         requests: &NodeHandle,
         draft: Draft,
-    ) -> Result<Arc<History>, String> {
+    ) -> Result<Arc<History>, Refusal> {
         let status = status(requests).await?;
         let (until, mut catch_up) = match draft.update(status.scn) {
             Update::Current(history) => return Ok(history),
@@ -126,20 +128,21 @@ impl SchemaTracker {
             .archive()
             .executed_through(requests, &status, until)
             .await?
-            .map_err(|error| error.to_string())?;
+            .map_err(Refusal::unavailable)?;
         executed.union(&status.purged);
         let request = DumpRequest {
             is_background: true,
             ..resume::request("schema history", executed, true)
         };
-        let mut dump = self.dumps.begin(request).ok_or(NODE_UNRESPONSIVE)?;
+        let mut dump = self
+            .dumps
+            .begin(request)
+            .ok_or_else(|| Refusal::unavailable(NODE_UNRESPONSIVE))?;
         while let Piece::Events { head, body, .. } =
-            dump.next().await.map_err(|ended| ended.to_string())?
+            dump.next().await.map_err(Refusal::unavailable)?
         {
             for events in [&*head, body.as_ref().map_or(&[], |body| body.events())] {
-                catch_up
-                    .take(events)
-                    .map_err(|unreadable| unreadable.to_string())?;
+                catch_up.take(events).map_err(Refusal::unavailable)?;
             }
             tokio::task::yield_now().await;
         }
@@ -147,8 +150,8 @@ impl SchemaTracker {
     }
 }
 
-pub(crate) async fn status(requests: &NodeHandle) -> Result<Box<Status>, String> {
-    Ok(requests.status().await.ok_or(NODE_UNRESPONSIVE)?)
+pub(crate) async fn status(requests: &NodeHandle) -> Result<Box<Status>, Refusal> {
+    requests.current_status().await
 }
 
 /// Stores the history, which must cover everything applied as of `status`.
@@ -164,8 +167,5 @@ pub(crate) async fn write(
         replaces,
         history: history.ok_or(SnapshotError::TooLarge)?,
     };
-    Ok(requests
-        .set_schemas(Some(new))
-        .await
-        .map_err(String::from)?)
+    Ok(requests.set_schemas(Some(new)).await?)
 }

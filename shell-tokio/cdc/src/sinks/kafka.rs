@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::user_input;
 use kingbus_platform::os;
 use kingbus_sink::{Config, Failure, Outcome, Record};
@@ -17,6 +18,8 @@ use rdkafka::producer::{
 use rdkafka::{ClientConfig, ClientContext};
 use tokio::sync::Notify;
 use tokio::time::timeout;
+
+use crate::sinks::error::SinkError;
 
 const PORT: u16 = 9092;
 
@@ -76,7 +79,7 @@ impl Kafka {
     }
 
     /// Has the library validate the certificates, and returns the brokers.
-    pub(super) async fn check(mut self) -> Result<String, String> {
+    pub(super) async fn check(mut self) -> Result<String, SinkError> {
         let brokers = self
             .config
             .get("bootstrap.servers")
@@ -93,7 +96,7 @@ impl Kafka {
         records: &[Record],
         stalled: &(dyn Fn(String) + Sync),
     ) -> Outcome {
-        let transient = |text| (0, Failure::transient(text));
+        let transient = |error: SinkError| (0, Failure::transient(error.to_string()));
         self.create_topics(records).await.map_err(transient)?;
         let producer = self.connect().await.map_err(transient)?;
         let deliveries = producer.context();
@@ -149,25 +152,21 @@ impl Kafka {
         os::blocking(|| drop(producer)).await;
     }
 
-    async fn connect(&mut self) -> Result<&Producer, String> {
+    async fn connect(&mut self) -> Result<&Producer, SinkError> {
         if self.producer.is_none() {
             let config = self.config.clone();
             let created =
                 os::blocking(move || config.create_with_context(Deliveries::default())).await;
             self.producer = created.transpose().map_err(|error| match error {
                 // Its full text has the value, which may be a secret.
-                KafkaError::ClientConfig(_, _, key, _) => {
-                    format!("the Kafka client refuses the value of {key}")
-                }
-                other => other.to_string().replace("ssl.ca.pem", "ssl_ca"),
+                KafkaError::ClientConfig(_, _, key, _) => SinkError::ClientSetting { key },
+                other => SinkError::Client(other),
             })?;
         }
-        self.producer
-            .as_ref()
-            .ok_or_else(|| "the node is shutting down".to_owned())
+        self.producer.as_ref().ok_or(SinkError::ShuttingDown)
     }
 
-    async fn create_topics(&mut self, records: &[Record]) -> Result<(), String> {
+    async fn create_topics(&mut self, records: &[Record]) -> Result<(), SinkError> {
         let Some([partitions, replicas]) = self.new_topics else {
             return Ok(());
         };
@@ -187,7 +186,7 @@ impl Kafka {
                 NewTopic::new(name, *partitions, TopicReplication::Fixed(replicas))
             })
             .collect();
-        let failed = |error: KafkaError| format!("cannot create topics: {error}");
+        let failed = |error: KafkaError| SinkError::CreateTopics { error };
         let admin: AdminClient<DefaultClientContext> = self.config.create().map_err(failed)?;
         let options = AdminOptions::new()
             .request_timeout(Some(CREATE_TIMEOUT))
@@ -203,7 +202,7 @@ impl Kafka {
                     self.known_topics.insert(topic)
                 }
                 Err((topic, code)) => {
-                    return Err(format!("cannot create the topic {topic}: {code}"));
+                    return Err(SinkError::CreateTopic { topic, code });
                 }
             };
         }
@@ -212,18 +211,18 @@ impl Kafka {
 }
 
 /// Normalizes a list of brokers.
-pub(super) fn brokers(text: &str) -> Result<String, String> {
+pub(super) fn brokers(text: &str) -> Result<String, InvalidValue> {
     let all = text
         .split([',', ' ', '\n', '\r', '\t'])
         .filter(|one| !one.is_empty())
         .map(|one| {
             let (host, port) = user_input::host(one.trim_start_matches("PLAINTEXT://"))
-                .map_err(|error| format!("kafka: {error}"))?;
+                .map_err(|error| InvalidValue::of("kafka", error))?;
             Ok(format!("{host}:{}", port.unwrap_or(PORT)))
         });
-    let all = all.collect::<Result<Vec<_>, String>>()?.join(",");
+    let all = all.collect::<Result<Vec<_>, InvalidValue>>()?.join(",");
     if all.is_empty() {
-        Err("kafka: give at least one HOST:PORT".to_owned())
+        Err(InvalidValue::of("kafka", "give at least one HOST:PORT"))
     } else {
         Ok(all)
     }

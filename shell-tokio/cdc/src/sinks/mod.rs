@@ -1,5 +1,6 @@
 //! Runs the sinks while this node is the leader, and reports on them.
 
+pub mod error;
 mod kafka;
 mod webhook;
 mod worker;
@@ -11,6 +12,7 @@ use kingbus_api::cdc::{CdcReport, SinkReport};
 use kingbus_api::search::SearchKey;
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::backoff::Backoff;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::types::{Index, NodeId};
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::catalog::Catalog;
@@ -26,6 +28,7 @@ use self::kafka::Kafka;
 use self::webhook::Webhook;
 use self::worker::Worker;
 use crate::changes::Streams;
+use crate::sinks::error::SinkError;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -181,7 +184,7 @@ impl Slot {
 
 impl Destination {
     /// Fails if the settings are unusable. It does not wait for the destination.
-    async fn new(name: &str, config: &Config, epoch: Index) -> Result<Destination, String> {
+    async fn new(name: &str, config: &Config, epoch: Index) -> Result<Destination, InvalidValue> {
         Ok(match config.topics {
             Some(_) => Destination::Kafka(Kafka::new(config)),
             None => {
@@ -213,7 +216,7 @@ pub async fn define(
     name: &str,
     mut settings: SinkSettings,
     keys: &Keys,
-) -> Result<(SinkDefinition, Config), String> {
+) -> Result<(SinkDefinition, Config), SinkError> {
     settings.kafka = settings.kafka.as_deref().map(kafka::brokers).transpose()?;
     let config = Config::new(name, settings)?;
     let destination = match Destination::new(name, &config, Index(0)).await? {
@@ -230,10 +233,9 @@ pub async fn define(
     ))
 }
 
-pub fn settings_of(sink: &Sink, keys: &Keys) -> Result<SinkSettings, String> {
+pub fn settings_of(sink: &Sink, keys: &Keys) -> Result<SinkSettings, SinkError> {
     let json = keys
         .open(&sink.definition.settings)
-        .map_err(|wrong| wrong.to_string())?;
-    serde_json::from_str(json.reveal())
-        .map_err(|_| "its settings are from a newer version. Upgrade this node".to_owned())
+        .map_err(SinkError::Secret)?;
+    serde_json::from_str(json.reveal()).map_err(|_| SinkError::NewerVersion)
 }

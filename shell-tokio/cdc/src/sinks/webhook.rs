@@ -4,6 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use hmac::{Hmac, Mac};
 use kingbus_api::sink_settings::SinkSettings;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::types::Index;
 use kingbus_platform::os;
 use kingbus_platform::webhook::{Options, WebhookClient};
@@ -28,18 +29,20 @@ impl Webhook {
         sink: &str,
         settings: &SinkSettings,
         epoch: Index,
-    ) -> Result<Webhook, String> {
+    ) -> Result<Webhook, InvalidValue> {
         let url = settings
             .url
             .as_deref()
             .and_then(|text| Url::parse(text.trim()).ok());
         let url = url
             .filter(|url| matches!(url.scheme(), "http" | "https"))
-            .ok_or("url: must be a URL that starts with http:// or https://")?;
+            .ok_or_else(|| {
+                InvalidValue::of("url", "must be a URL that starts with http:// or https://")
+            })?;
         let secret = settings
             .secret
             .as_ref()
-            .ok_or("secret: must not be empty")?;
+            .ok_or_else(|| InvalidValue::of("secret", "must not be empty"))?;
         let mut options = Options {
             timeout: TIMEOUT,
             connect_timeout: Some(CONNECT_TIMEOUT),
@@ -51,17 +54,22 @@ impl Webhook {
             let all = Certificate::from_pem_bundle(pem.as_bytes())
                 .ok()
                 .filter(|all| !all.is_empty());
-            options.ca = Some(all.ok_or("ssl_ca: has no certificate in PEM format")?);
+            options.ca =
+                Some(all.ok_or_else(|| {
+                    InvalidValue::of("ssl_ca", "has no certificate in PEM format")
+                })?);
         }
         if let Some((certificate, key)) = settings.ssl_cert.as_ref().zip(settings.ssl_key.as_ref())
         {
             let identity = Identity::from_pem(format!("{certificate}\n{key}").as_bytes());
             options.identity =
-                Some(identity.map_err(|_| "ssl_cert: it or its key is not in PEM format")?);
+                Some(identity.map_err(|_| {
+                    InvalidValue::of("ssl_cert", "it or its key is not in PEM format")
+                })?);
         }
         let client = WebhookClient::new(url, options).await;
         Ok(Webhook {
-            client: client.map_err(|error| error.to_string())?,
+            client: client.map_err(InvalidValue::new)?,
             sink: sink.to_owned(),
             signer: Hmac::new_from_slice(secret.as_bytes()).expect("a key can have any length"),
             epoch,

@@ -217,12 +217,12 @@ impl Holder {
     async fn hold(&mut self, sink: &Sink, position: StreamPosition) -> Result<Infallible, End> {
         let name = &self.worker.name;
         let config = settings_of(sink, &self.worker.streams.keys)
-            .and_then(|settings| Config::new(name, settings))
-            .map_err(End::Interrupted)?;
+            .and_then(|settings| Ok(Config::new(name, settings)?))
+            .map_err(|error| End::Interrupted(error.to_string()))?;
         let output = self.worker.open_stream(&config, &position).await?;
         let mut destination = Destination::new(name, &config, self.epoch)
             .await
-            .map_err(End::Interrupted)?;
+            .map_err(|error| End::Interrupted(error.to_string()))?;
         self.worker
             .activity
             .send_modify(|activity| activity.acknowledged = Some(position.scn));

@@ -1,0 +1,33 @@
+//! The errors of this crate.
+
+use kingbus_base::budget::Exhausted;
+use kingbus_rows::error::RowError;
+
+/// Why a transaction cannot be decoded. It is small, because every event returns a `Result`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum DecodeError {
+    #[error("{0}")]
+    Memory(Box<Exhausted>),
+    #[error("the compressed transaction is truncated or corrupt")]
+    CorruptPayload,
+    #[error("the transaction uses an unknown compression algorithm")]
+    UnknownCompression,
+    #[error("malformed table map")]
+    MalformedTableMap,
+    #[error("the event has {mib} MiB, which exceeds the limit of {mib_max} MiB")]
+    EventTooLarge { mib: usize, mib_max: usize },
+}
+
+/// Why a table's rows cannot be shown.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum TableError {
+    #[error("{0}")]
+    Map(Box<RowError>),
+    #[error(
+        "columns of {database}.{table} cannot be excluded, because their names are unknown; see \
+         `kingbus status`"
+    )]
+    NamesUnknown { database: String, table: String },
+    #[error("all columns of {database}.{table} are excluded; exclude the table instead")]
+    AllExcluded { database: String, table: String },
+}

@@ -1,0 +1,53 @@
+//! The errors of this module.
+
+use kingbus_base::invalid::InvalidValue;
+use kingbus_rows::error::KeyError;
+
+use super::KEY_BYTES_MAX;
+use crate::Unreadable;
+
+/// Why a snapshot cannot read the requested rows.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    #[error(transparent)]
+    Request(#[from] InvalidValue),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error("{}", .0.text)]
+    Row(Unreadable),
+    #[error(
+        "this stream excludes {database}.{table}. Include it, or cancel the request with `kingbus \
+         consumers snapshot NAME --cancel`"
+    )]
+    Excluded { database: String, table: String },
+    #[error("the query server's account may not read {database}.*. Grant SELECT, or exclude it")]
+    Revoked { database: String },
+    #[error(
+        "the query server has the replication filter {field}={rules}, so rows may be missing. Choose a \
+         server without filters"
+    )]
+    Filtered { field: String, rules: String },
+    #[error(
+        "{pattern} matches no table on the query server that the consumer may read. Check its spelling \
+         and case"
+    )]
+    NoMatch { pattern: String },
+    #[error(
+        "{table} is system-versioned, which snapshots do not support. Exclude it with !{table}"
+    )]
+    Versioned { table: String },
+    #[error("{table} has a column of an unsupported type")]
+    UnsupportedType { table: String },
+    #[error(
+        "{table} has no primary key or NOT NULL unique key. Add one, or exclude it with !{table}"
+    )]
+    NoKey { table: String },
+    #[error("a column of the primary key of {table} is excluded. Include it, or exclude the table")]
+    KeyExcluded { table: String },
+    #[error("{text:?} is not a value of the column {column}")]
+    Bound { text: String, column: String },
+    #[error("the query server sent a malformed row")]
+    MalformedRow,
+    #[error("a key of {database}.{table} is longer than {KEY_BYTES_MAX} bytes")]
+    KeyTooLong { database: String, table: String },
+}
