@@ -1,4 +1,4 @@
-//! The errors of this crate.
+//! Defines the errors of reading binlog files and manifests.
 
 use kingbus_api::dump_errors::{POSITION_PAST_END, hole_text, inside_of_event_text};
 use kingbus_binlog::event::EventError;

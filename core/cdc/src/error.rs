@@ -1,4 +1,4 @@
-//! The errors of this crate.
+//! Defines the errors of decoding a transaction.
 
 use kingbus_base::budget::Exhausted;
 use kingbus_rows::error::RowError;

@@ -1,4 +1,4 @@
-//! The errors of this crate.
+//! Defines the errors of reading and writing the log.
 
 /// Why the segments or the index could not be read or written.
 #[derive(Debug, thiserror::Error)]

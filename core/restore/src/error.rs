@@ -1,4 +1,4 @@
-//! The errors of this crate.
+//! Defines the errors of a point-in-time recovery.
 
 use kingbus_binlog::Flavor;
 use kingbus_failover::mysql::QuestionError;

@@ -1,4 +1,4 @@
-//! The errors of this crate.
+//! Defines the errors of decoding rows and matching keys.
 
 use crate::key::NAMES_UNKNOWN;
 

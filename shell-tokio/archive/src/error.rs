@@ -1,4 +1,4 @@
-//! The errors of this crate.
+//! Defines the errors of the archive's storage.
 
 use std::io;
 use std::path::PathBuf;

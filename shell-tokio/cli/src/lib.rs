@@ -232,7 +232,7 @@ impl Cli {
                     file,
                     bytes_max: record_mib_max.saturating_mul(1 << 20),
                 });
-                kingbus_daemon::run(&config).map_err(anyhow::Error::msg)
+                kingbus_daemon::run(&config)
             }
             Command::Completions { shell } => {
                 let script = help::completions(shell);
@@ -293,7 +293,7 @@ fn check_config(file: &Path) -> Result<()> {
     let mistakes: Vec<String> = config.mistakes().iter().map(ToString::to_string).collect();
     ensure!(mistakes.is_empty(), mistakes.join("\n"));
     if let Some(archive) = &config.archive {
-        kingbus_archive_storage::check_mounted(archive).map_err(anyhow::Error::msg)?;
+        kingbus_archive_storage::check_mounted(archive)?;
     }
     let (file, node) = (file.display().to_string(), config.node());
     done(

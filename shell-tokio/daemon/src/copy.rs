@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use kingbus_host::Share;
 use kingbus_node::io::DiskInput;
 use kingbus_platform::config::Config;
@@ -82,7 +83,7 @@ impl CopyHandle {
 
 impl CopyTask {
     /// Runs the copy until it is stopped or fails. Nothing writes to its directory afterwards.
-    pub(crate) async fn run(self, mut stop: oneshot::Receiver<Stop>) -> Result<(), String> {
+    pub(crate) async fn run(self, mut stop: oneshot::Receiver<Stop>) -> anyhow::Result<()> {
         let mut reloads = self.process.config.clone();
         // A reload does not move the data directory.
         let own = |config: &Config| {
@@ -99,11 +100,11 @@ impl CopyTask {
             tokio::select! {
                 biased;
                 why = &mut stop => break Ok(why.unwrap_or(Stop::Released)),
-                text = stream.failure() => break Err(text),
+                text = stream.failure() => break Err(anyhow!(text)),
                 Ok(()) = reloads.changed() => drop(config.send_replace(own(&reloads.borrow_and_update()))),
             }
         };
-        if result == Ok(Stop::Shutdown) {
+        if matches!(result, Ok(Stop::Shutdown)) {
             stream.step_down().await;
         }
         self.process.ports.remove(&self.copy.id.name, ports);
@@ -120,7 +121,7 @@ impl CopyTask {
     async fn start(
         &self,
         reloads: watch::Receiver<Arc<Config>>,
-    ) -> Result<(RunningStream, CopyHandle), String> {
+    ) -> anyhow::Result<(RunningStream, CopyHandle)> {
         let CopyTask {
             process,
             resources,
@@ -136,13 +137,13 @@ impl CopyTask {
         let opened = os::blocking(move || {
             copies::create(&data)?;
             open::open_deferring_index(&data, uuid).map_err(|error| match error {
-                OpenError::Corrupt(corruption) => format!("{}: {corruption}", data.display()),
-                OpenError::Failed(text) => text,
+                OpenError::Corrupt(corruption) => anyhow!("{}: {corruption}", data.display()),
+                OpenError::Failed(text) => anyhow!(text),
             })
         });
         let Opened { storage, recovered } = opened
             .await
-            .ok_or("cannot open the Raft log; see the server log")??;
+            .ok_or_else(|| anyhow!("cannot open the Raft log; see the server log"))??;
         drop(turn);
         let (inbox, disk, inputs) = inbox::queues();
         let cache = Arc::new(Cache::new(Share::MIN.cache_bytes));

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use kingbus_admin::Backend;
 use kingbus_api::streams::CopyStatus;
 use kingbus_base::types::{NodeId, StreamId};
@@ -36,11 +37,11 @@ const PAUSE: Duration = Duration::from_millis(50);
 enum Slot {
     Closed,
     Open {
-        task: AbortOnDropHandle<Result<(), String>>,
+        task: AbortOnDropHandle<anyhow::Result<()>>,
         stop: Option<oneshot::Sender<Stop>>,
         handle: Arc<OnceLock<CopyHandle>>,
     },
-    Deleting(AbortOnDropHandle<Result<(), String>>),
+    Deleting(AbortOnDropHandle<anyhow::Result<()>>),
     Failed(String),
 }
 
@@ -57,7 +58,7 @@ pub(crate) struct HostDriver {
 }
 
 impl HostDriver {
-    pub(crate) fn new(process: Arc<Process>) -> Result<HostDriver, String> {
+    pub(crate) fn new(process: Arc<Process>) -> anyhow::Result<HostDriver> {
         let config = process.config.borrow().clone();
         let slots = copies::list(&config.data)?
             .into_iter()
@@ -153,7 +154,7 @@ impl HostDriver {
         actions.into_iter().for_each(|action| self.execute(action));
     }
 
-    async fn save_registry(&self, status: &CopyStatus) -> Result<(), String> {
+    async fn save_registry(&self, status: &CopyStatus) -> anyhow::Result<()> {
         let host = &self.process.host;
         let Some(node) = self.default().filter(|_| host.lock().is_outdated(status)) else {
             return Ok(());
@@ -168,7 +169,9 @@ impl HostDriver {
         if saved.registry.last_id != StreamId::DEFAULT {
             let data = self.config.data.clone();
             let written = os::blocking(move || copies::save(&data, &saved).map(|()| saved));
-            saved = written.await.ok_or("see the server log above")??;
+            saved = written
+                .await
+                .ok_or_else(|| anyhow!("see the server log above"))??;
         }
         host.lock().adopt(saved);
         Ok(())
@@ -211,7 +214,7 @@ impl HostDriver {
             let (Slot::Open { task, .. } | Slot::Deleting(task)) = slot else {
                 continue;
             };
-            match task.await.unwrap_or_else(|error| Err(error.to_string())) {
+            match task.await.unwrap_or_else(|error| Err(error.into())) {
                 Ok(()) if is_deleted => {
                     info!("deleted this node's copy of the stream '{}'", copy.name);
                     self.logged.remove(&copy.stream);
@@ -222,7 +225,7 @@ impl HostDriver {
                         copy.stream,
                         &format!("The stream '{}' has failed: {text}", copy.name),
                     );
-                    self.slots.insert(copy, Slot::Failed(text));
+                    self.slots.insert(copy, Slot::Failed(text.to_string()));
                 }
             }
         }
@@ -254,7 +257,7 @@ impl HostDriver {
             if listener.is_empty() {
                 match bind("the stream's port", &format!("{address}:{number}")).await {
                     Ok(bound) => drop(listener.spawn(port.listen_alone(bound))),
-                    Err(text) => drop(errors.insert(id, text)),
+                    Err(error) => drop(errors.insert(id, error.to_string())),
                 }
             }
         }
@@ -277,7 +280,7 @@ impl HostDriver {
                 .stop(Stop::Released),
             Action::Delete(copy) => {
                 let (data, doomed) = (self.config.data.clone(), copy.clone());
-                let task = tokio::task::spawn_blocking(move || copies::delete(&data, &doomed));
+                let task = tokio::task::spawn_blocking(move || Ok(copies::delete(&data, &doomed)?));
                 self.slots
                     .insert(copy, Slot::Deleting(AbortOnDropHandle::new(task)));
             }
@@ -309,7 +312,7 @@ impl HostDriver {
             self.config.replicas.connections_max,
             os::raise_open_files(),
         ) {
-            return Slot::Failed(text);
+            return Slot::Failed(text.to_string());
         }
         let ((stop, stopped), handle, span) = (
             oneshot::channel(),

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_host::{Host, Saved};
@@ -56,7 +57,7 @@ use crate::archiver::Uploads;
 const STREAM_RECENT_ROWS_MAX: usize = 256;
 
 /// Runs a node until it is stopped. The error is a message for the operator.
-pub fn run(config: &Config) -> Result<(), String> {
+pub fn run(config: &Config) -> anyhow::Result<()> {
     os::set_private_umask();
     os::disable_core_dumps();
     open_files::check(config.replicas.connections_max, os::raise_open_files())?;
@@ -65,7 +66,7 @@ pub fn run(config: &Config) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
-    let runtime = runtime.map_err(|error| format!("cannot start the async runtime: {error}"))?;
+    let runtime = runtime.map_err(|error| anyhow!("cannot start the async runtime: {error}"))?;
     let (changed, changes) = watch::channel(Arc::new(config.clone()));
     let manager = ServiceManager::from_environment();
     let reloads = restart_on_panic("configuration reload", {
@@ -80,7 +81,7 @@ pub fn run(config: &Config) -> Result<(), String> {
     logging::flush();
     match config.clone().renumbered().node() == config.node() {
         true => ended,
-        false => ended.and_then(|()| Err(rejoin::reexec())),
+        false => ended.and_then(|()| Err(anyhow!(rejoin::reexec()))),
     }
 }
 
@@ -107,7 +108,7 @@ pub async fn serve(
     directory: &Directory,
     manager: &ServiceManager,
     stop: impl Future<Output = ()>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let config = changes.borrow().clone();
     let config = &*config;
     let identity = Identity::find(config, directory)?;
@@ -177,7 +178,10 @@ pub async fn serve(
     if timeout(STOP_TIMEOUT, tasks.stop()).await.is_err() {
         info!("timed out closing the ports");
     }
-    result?.map_or(Ok(()), |id| rejoin::take_over(id, &config.data))
+    if let Some(id) = result? {
+        rejoin::take_over(id, &config.data)?;
+    }
+    Ok(())
 }
 
 /// Runs all streams until `stop`, or until this node is given a new ID to restart with.
@@ -186,7 +190,7 @@ async fn run_streams(
     ports: Ports,
     queues: (Inbox, DiskResponses, Inputs),
     stop: impl Future<Output = ()>,
-) -> Result<Option<RejoinedId>, String> {
+) -> anyhow::Result<Option<RejoinedId>> {
     let ((hosting, stop_host), mut host) = (oneshot::channel(), JoinSet::new());
     host.spawn(HostDriver::new(process.clone())?.run(stop_host));
     let mut default = None;
@@ -194,8 +198,8 @@ async fn run_streams(
         biased;
         () = stop => Ok(None),
         result = process.run_default(queues, &mut default) => result,
-        panicked = process.host.tasks.failure() => Err(panicked.to_string()),
-        _ = host.join_next() => Err("cannot manage the streams; see the server log above".to_owned()),
+        panicked = process.host.tasks.failure() => Err(anyhow!(panicked)),
+        _ = host.join_next() => Err(anyhow!("cannot manage the streams; see the server log above")),
     };
     drop(hosting);
     if let (Some(default), Ok(_)) = (&default, &result) {
@@ -217,18 +221,19 @@ impl Process {
         &self,
         (inbox, answers, inputs): (Inbox, DiskResponses, Inputs),
         running: &mut Option<RunningStream>,
-    ) -> Result<Option<RejoinedId>, String> {
+    ) -> anyhow::Result<Option<RejoinedId>> {
         let config = self.config.borrow().clone();
         let (data, uuid) = (config.data.clone(), self.identity.server_uuid);
         let opened = os::blocking(move || open::open_deferring_index(&data, uuid)).await;
-        let Opened { storage, recovered } =
-            match opened.ok_or("cannot open the Raft log; see the server log above")? {
-                Ok(opened) => opened,
-                Err(OpenError::Corrupt(corruption)) => {
-                    match corrupt::report(self, &config, &corruption).await {}
-                }
-                Err(OpenError::Failed(text)) => return Err(text),
-            };
+        let Opened { storage, recovered } = match opened
+            .ok_or_else(|| anyhow!("cannot open the Raft log; see the server log above"))?
+        {
+            Ok(opened) => opened,
+            Err(OpenError::Corrupt(corruption)) => {
+                match corrupt::report(self, &config, &corruption).await {}
+            }
+            Err(OpenError::Failed(text)) => return Err(anyhow!(text)),
+        };
         let reader = Reader::new(
             storage.files.clone(),
             Arc::new(Cache::new(disk::CACHE_BYTES_MAX)),
@@ -251,7 +256,7 @@ impl Process {
         tokio::select! {
             biased;
             Ok(number) = renumbered.wait_for(Option::is_some) => Ok(*number),
-            text = stream.failure() => Err(text),
+            text = stream.failure() => Err(anyhow!(text)),
         }
     }
 
@@ -275,7 +280,7 @@ impl Process {
 }
 
 /// Writes `ca.pem`, and returns the CA that issues the certificates of the ports.
-fn publish_authority(keys: &Keys, directory: &Directory) -> Result<Authority, String> {
+fn publish_authority(keys: &Keys, directory: &Directory) -> anyhow::Result<Authority> {
     let mut authorities = Authority::for_each_secret(keys);
     let pem: String = authorities.iter().map(Authority::pem).collect();
     // During a rotation the ports keep using the previous CA, which gives replicas that verify

@@ -57,7 +57,7 @@ async fn reload_config(began: &Config, config: &watch::Sender<Arc<Config>>, numb
     let file = began.file.clone();
     let load = move || {
         let read = Config::load(&file).map_err(|error| error.to_string());
-        read.and_then(Config::with_token)
+        read.and_then(|config| config.with_token().map_err(|error| error.to_string()))
     };
     let read = os::blocking(load).await;
     let read = match read {

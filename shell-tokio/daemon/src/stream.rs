@@ -57,7 +57,7 @@ pub(crate) struct RunningStream {
 }
 
 impl OpenStream {
-    pub(crate) async fn start(self, process: &Process) -> Result<RunningStream, String> {
+    pub(crate) async fn start(self, process: &Process) -> anyhow::Result<RunningStream> {
         let config = self.config.clone();
         let (member, node_config) = (config.node(), node_config(&config, &self.identity));
         let tasks = self.ports.mysql.tasks().clone();

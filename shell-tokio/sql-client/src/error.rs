@@ -1,4 +1,4 @@
-//! The errors of this crate.
+//! Defines the errors of an SQL session.
 
 use std::io;
 use std::time::Duration;

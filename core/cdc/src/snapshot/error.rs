@@ -1,4 +1,4 @@
-//! The errors of this module.
+//! Defines the errors of reading a snapshot.
 
 use kingbus_base::invalid::InvalidValue;
 use kingbus_rows::error::KeyError;

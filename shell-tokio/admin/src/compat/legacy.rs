@@ -1,6 +1,7 @@
 //! Serves the kingbus 0.8 HTTP API for existing scripts. Its requests carry no token, so it has its
 //! own loopback-only port, which is disabled unless configured.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -77,7 +78,7 @@ async fn reject_cross_site(request: Request, next: Next) -> Response {
 struct ApiError(StatusCode, Refusal);
 
 impl ApiError {
-    fn new(status: StatusCode, text: impl Into<String>) -> ApiError {
+    fn new(status: StatusCode, text: impl Display) -> ApiError {
         ApiError(status, Refusal::new(implied_code(status), text))
     }
 }
@@ -95,7 +96,7 @@ fn success(data: impl Into<Value>) -> Answer {
     Ok(Json(json!({ "message": "success", "data": data.into() })))
 }
 
-fn bad(text: impl Into<String>) -> ApiError {
+fn bad(text: impl Display) -> ApiError {
     ApiError::new(StatusCode::BAD_REQUEST, text)
 }
 

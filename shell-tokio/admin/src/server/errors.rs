@@ -1,11 +1,15 @@
 //! Builds the JSON error responses, which carry a message in `error` and a stable code in `code`.
 
+use std::fmt::Display;
+
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use kingbus_admin_api::ErrorBody;
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::invalid::InvalidValue;
+use kingbus_cdc_runtime::sinks::error::SinkError;
 
 /// A failed request. Text becomes status 400, and a refusal gets the status of its code.
 pub(crate) struct Failure(StatusCode, Refusal);
@@ -57,8 +61,8 @@ impl IntoResponse for Failure {
 }
 
 /// Responds with status 400.
-pub(crate) fn bad_request(text: String) -> Response {
-    error(StatusCode::BAD_REQUEST, &text)
+pub(crate) fn bad_request(text: impl Display) -> Response {
+    error(StatusCode::BAD_REQUEST, &text.to_string())
 }
 
 /// Responds with a refusal of the node, which has status 503.
@@ -93,6 +97,18 @@ pub(crate) fn implied_code(status: StatusCode) -> ErrorCode {
         StatusCode::NOT_IMPLEMENTED => ErrorCode::NotImplemented,
         StatusCode::SERVICE_UNAVAILABLE => ErrorCode::Unavailable,
         _ => ErrorCode::Rejected,
+    }
+}
+
+impl From<InvalidValue> for Failure {
+    fn from(error: InvalidValue) -> Failure {
+        error.to_string().into()
+    }
+}
+
+impl From<SinkError> for Failure {
+    fn from(error: SinkError) -> Failure {
+        error.to_string().into()
     }
 }
 

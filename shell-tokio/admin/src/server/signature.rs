@@ -18,6 +18,7 @@ pub(crate) use schemars::JsonSchema as Documented;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::new_source::without_values;
 use kingbus_platform::config::user_input::plain_types;
 
@@ -124,13 +125,14 @@ impl<T: DeserializeOwned> JsonBody<T> {
         JsonBody(bytes.into(), PhantomData)
     }
 
-    pub(crate) fn parse(&self) -> Result<T, String> {
-        serde_json::from_slice(&self.0).map_err(|error| plain_types(&error.to_string()))
+    pub(crate) fn parse(&self) -> Result<T, InvalidValue> {
+        serde_json::from_slice(&self.0)
+            .map_err(|error| InvalidValue::new(plain_types(&error.to_string())))
     }
 
     /// Parses a body that may contain a password. The error quotes no values.
-    pub(crate) fn parse_redacted(&self) -> Result<T, String> {
-        serde_json::from_slice(&self.0).map_err(|error| without_values(&error))
+    pub(crate) fn parse_redacted(&self) -> Result<T, InvalidValue> {
+        serde_json::from_slice(&self.0).map_err(|error| InvalidValue::new(without_values(&error)))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The errors of this module.
+//! Defines the errors of setting up a sink.
 
 use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::secret::WrongSecret;

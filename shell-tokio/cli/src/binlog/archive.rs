@@ -70,9 +70,7 @@ impl LocationArgs {
             Some(_) if self.stream.other().is_some() => {
                 bail!("With --url, omit --stream and end the URL with /streams/NAME-ID.");
             }
-            Some(url) => config::Archive::at(url)
-                .map_err(anyhow::Error::msg)
-                .context("--url")?,
+            Some(url) => config::Archive::at(url).context("--url")?,
             None => self.configured()?,
         };
         open(given, self.key_file.as_deref())
@@ -83,19 +81,13 @@ impl LocationArgs {
         let name = file.display();
         let text = user_input::read(&file)
             .map_err(|error| anyhow!("{name}: {error}. Pass --url or --config"))?;
-        let found = config::Archive::parse(&text)
-            .map_err(anyhow::Error::msg)
-            .with_context(|| name.to_string())?;
+        let found = config::Archive::parse(&text).with_context(|| name.to_string())?;
         let archive = found.with_context(|| format!("{name}: no [archive] section. Pass --url"))?;
         let Some(name) = self.stream.other() else {
             return Ok(archive);
         };
         let data = config::Config::load(&file)?.data;
-        let id = copies::load(&data)
-            .map_err(anyhow::Error::msg)?
-            .registry
-            .named(name)
-            .map(|(id, _)| id);
+        let id = copies::load(&data)?.registry.named(name).map(|(id, _)| id);
         let unknown =
             format!("There is no stream '{name}'. For a deleted one, pass its archive with --url.");
         Ok(archive.of_stream(name, id.context(unknown)?))
@@ -107,7 +99,7 @@ pub(crate) fn open(mut given: config::Archive, key_file: Option<&Path>) -> Resul
     if let Some(file) = key_file {
         given.keys = config::Archive::keys_in(file).map_err(|text| anyhow!("--key-file {text}"))?;
     }
-    Bucket::open(&given).map_err(anyhow::Error::msg)
+    Bucket::open(&given).map_err(anyhow::Error::from)
 }
 
 /// Runs a command's future to completion on a new runtime.
@@ -124,10 +116,7 @@ pub(crate) async fn listed(
     bucket: &Bucket,
     oldest: Option<&RetainedStart>,
 ) -> Result<(Inventory, Vec<String>)> {
-    let contents = Manifests::default()
-        .update(bucket, usize::MAX)
-        .await
-        .map_err(anyhow::Error::msg)?;
+    let contents = Manifests::default().update(bucket, usize::MAX).await?;
     Ok((contents.all().clone(), contents.problems(oldest)))
 }
 
@@ -141,10 +130,7 @@ async fn latest(
     if !file.is_partial() {
         return Ok(file.clone());
     }
-    let contents = manifests
-        .update(bucket, usize::MAX)
-        .await
-        .map_err(anyhow::Error::msg)?;
+    let contents = manifests.update(bucket, usize::MAX).await?;
     Ok(contents.all().get(&file.name).unwrap_or(file).clone())
 }
 
@@ -198,10 +184,7 @@ async fn list(bucket: &Bucket) -> Result<()> {
 
 async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<()> {
     let mut manifests = Manifests::default();
-    let contents = manifests
-        .update(bucket, usize::MAX)
-        .await
-        .map_err(anyhow::Error::msg)?;
+    let contents = manifests.update(bucket, usize::MAX).await?;
     let (inventory, problems) = (contents.all(), contents.problems(None));
     let named = |name: &String| {
         inventory
@@ -223,17 +206,10 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<()> {
             continue;
         }
         let (mut download, mut new) = (
-            Download::with_digest(bucket, file)
-                .map_err(String::from)
-                .map_err(anyhow::Error::msg)?,
+            Download::with_digest(bucket, file)?,
             NewFile::create(to, &file.name)?,
         );
-        while let Some(block) = download
-            .next()
-            .await
-            .map_err(String::from)
-            .map_err(anyhow::Error::msg)?
-        {
+        while let Some(block) = download.next().await? {
             progress.add(&file.name, block.len());
             new.write(&block)?;
         }
@@ -259,10 +235,7 @@ pub(crate) async fn verify(
     rate: Option<u64>,
 ) -> Result<(usize, Vec<String>)> {
     let mut manifests = Manifests::default();
-    let contents = manifests
-        .update(bucket, usize::MAX)
-        .await
-        .map_err(anyhow::Error::msg)?;
+    let contents = manifests.update(bucket, usize::MAX).await?;
     let (files, mut problems) = (contents.all().files(), contents.problems(oldest));
     let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), rate);
     for file in files {
@@ -278,30 +251,16 @@ pub(crate) async fn verify(
 async fn check(bucket: &Bucket, file: &Arc<Manifest>, progress: &mut Progress) -> Result<()> {
     let named = || format!("{} in the archive", file.name);
     let (mut download, mut scanner) = (
-        Download::with_digest(bucket, file)
-            .map_err(String::from)
-            .map_err(anyhow::Error::msg)?,
+        Download::with_digest(bucket, file)?,
         FileScanner::verifying(),
     );
-    while let Some(block) = download
-        .next()
-        .await
-        .map_err(String::from)
-        .map_err(anyhow::Error::msg)?
-    {
+    while let Some(block) = download.next().await? {
         progress.add(&file.name, block.len());
-        scanner
-            .take(&block)
-            .map_err(anyhow::Error::msg)
-            .with_context(named)?;
+        scanner.take(&block).with_context(named)?;
     }
-    Download::schemas(bucket, file)
-        .await
-        .map_err(String::from)
-        .map_err(anyhow::Error::msg)?;
+    Download::schemas(bucket, file).await?;
     scanner
         .finish(&file.gtids)
         .and_then(|()| scanner.follows(&file.before))
-        .map_err(anyhow::Error::msg)
         .with_context(named)
 }

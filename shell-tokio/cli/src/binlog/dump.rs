@@ -83,13 +83,10 @@ impl DumpArgs {
             file.read(&client, |bytes| {
                 progress.add(&file.name, bytes.len());
                 kept.clear();
-                excerpt.take(bytes, &mut kept).map_err(anyhow::Error::msg)?;
+                excerpt.take(bytes, &mut kept)?;
                 new.write(&kept)
             })?;
-            excerpt
-                .finish()
-                .map_err(anyhow::Error::msg)
-                .with_context(|| file.label())?;
+            excerpt.finish().with_context(|| file.label())?;
             progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
             if excerpt.is_shifted() {
                 file_order::warn_of_offsets(&file.name);
@@ -117,11 +114,7 @@ fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)
         (Position::Earliest, Side::From) | (Position::Latest, Side::Until) => return Ok(None),
         (Position::Gtids(gtids), _) => {
             let executed = fetch_status(client)?.status.executed;
-            Bound::Gtids(
-                resolve(&gtids, &executed)
-                    .map_err(Refusal::from)
-                    .map_err(anyhow::Error::msg)?,
-            )
+            Bound::Gtids(resolve(&gtids, &executed).map_err(Refusal::from)?)
         }
         (Position::Gtid(gtid), Side::Until) => Bound::Gtids(GtidSet::of(gtid)),
         (Position::File { name, offset }, Side::From) => at(name, offset.unwrap_or(0)),

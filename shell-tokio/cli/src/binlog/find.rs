@@ -175,7 +175,7 @@ pub(crate) fn search_statements(
                     newest.truncate(wanted - 1);
                     newest.push_front(one);
                 })
-                .map_err(anyhow::Error::msg)
+                .map_err(anyhow::Error::from)
         })?;
         found.extend(newest.into_iter().map(|one: Match| FoundStatement {
             gtid: one.transaction.gtid,

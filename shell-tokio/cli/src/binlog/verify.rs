@@ -63,12 +63,7 @@ impl VerifyArgs {
         let config = self.node.stream.config(&config)?;
         if let Some(given) = config.archive.filter(|_| !self.no_archive) {
             let found = block_on(async {
-                archive::verify(
-                    &Bucket::open(&given).map_err(anyhow::Error::msg)?,
-                    oldest.as_ref(),
-                    rate,
-                )
-                .await
+                archive::verify(&Bucket::open(&given)?, oldest.as_ref(), rate).await
             });
             wrong.extend(found.map_or_else(|error| vec![format!("{error:#}")], |(_, wrong)| wrong));
         }
@@ -115,7 +110,7 @@ fn check(
     file.read(client, |bytes| {
         progress.add(&file.name, bytes.len());
         digest.update(bytes);
-        survey.take(bytes).map_err(anyhow::Error::msg)
+        survey.take(bytes).map_err(anyhow::Error::from)
     })?;
     let mut said = file.gtids.clone();
     if grows {
@@ -124,8 +119,6 @@ fn check(
     let right = survey
         .finish(&said)
         .and_then(|()| survey.follows(&file.before));
-    right
-        .map_err(anyhow::Error::msg)
-        .with_context(|| file.label())?;
+    right.with_context(|| file.label())?;
     Ok((!grows && survey.is_whole()).then(|| hex::encode(digest.finalize())))
 }

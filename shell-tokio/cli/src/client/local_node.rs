@@ -26,12 +26,12 @@ pub(crate) fn find(named: Option<&Path>, say: impl Fn(&str)) -> Result<Option<Ad
     if let Some(file) = named {
         let option = || format!("--config {}", file.display());
         let text = user_input::read(file).with_context(option)?;
-        let found = AdminEndpoint::parse(&text).map_err(anyhow::Error::msg);
+        let found = AdminEndpoint::parse(&text).map_err(anyhow::Error::from);
         return found.map(Some).with_context(option);
     }
     for place in PLACES.map(Path::new) {
         match read_found(place)
-            .map(|text| text.map(|text| AdminEndpoint::parse(&text).map_err(anyhow::Error::msg)))
+            .map(|text| text.map(|text| AdminEndpoint::parse(&text).map_err(anyhow::Error::from)))
         {
             Ok(None) => {}
             Ok(Some(Ok(found))) => return Ok(Some(found)),

@@ -147,7 +147,7 @@ impl ClusterArgs {
         let (token, token_error) = match (given, found) {
             (Some(given), _) => (Some(given), None),
             (None, Ok(found)) => (found, None),
-            (None, Err(token_error)) => (None, Some(token_error)),
+            (None, Err(token_error)) => (None, Some(token_error.to_string())),
         };
         let address = named.map_or_else(|| at.clone(), str::to_owned);
         Client::new(address, at, encryption, ca.as_deref(), token, token_error)

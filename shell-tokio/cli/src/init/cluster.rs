@@ -27,7 +27,7 @@ pub fn parse(text: &str) -> Result<Vec<(String, u16)>> {
     let mut nodes: Vec<(String, u16)> = Vec::new();
     let is_between = |c: char| c == ',' || c == ';' || c.is_whitespace();
     for text in text.split(is_between).filter(|text| !text.is_empty()) {
-        let (host, port) = user_input::host(text).map_err(anyhow::Error::msg)?;
+        let (host, port) = user_input::host(text)?;
         let same = nodes.iter().filter(|(known, _)| *known == host).count();
         let port = port.unwrap_or(PEERS_PORT + same as u16);
         nodes.push((host, port));

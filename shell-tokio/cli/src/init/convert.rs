@@ -91,9 +91,7 @@ fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>> {
             let urls: Vec<&str> = value.split(',').map(url_of).collect();
             if urls.len() > 1 && init.nodes.is_none() {
                 let hosts: Result<Vec<_>, _> = urls.into_iter().map(user_input::host).collect();
-                let hosts = hosts
-                    .map_err(anyhow::Error::msg)
-                    .with_context(|| key.to_owned())?;
+                let hosts = hosts.with_context(|| key.to_owned())?;
                 let hosts: Vec<String> = hosts.into_iter().map(|(host, _)| host).collect();
                 init.nodes = Some(hosts.join(","));
             }

@@ -178,7 +178,7 @@ impl Outcome {
                     if facts.semi_sync_enabled == Some(true) && !args.replaces_0_8 {
                         let has_standby = check::has_standby(&definition, &keys, &config);
                         self.choose_semi_sync(
-                            runtime.block_on(has_standby).map_err(anyhow::Error::msg),
+                            runtime.block_on(has_standby).map_err(anyhow::Error::from),
                         );
                     }
                     return Ok(Some(facts.version));

@@ -67,7 +67,7 @@ impl PathArgs {
 
 /// Makes a path absolute, since the node may be started from another directory.
 fn whole(path: &Path) -> Result<PathBuf> {
-    let path = user_input::path(path, std::env::var("HOME").ok()).map_err(anyhow::Error::msg)?;
+    let path = user_input::path(path, std::env::var("HOME").ok())?;
     std::path::absolute(&path).with_context(|| path.display().to_string())
 }
 

@@ -79,7 +79,7 @@ impl SourceArgs {
             "--source",
             "Source MySQL server, as HOST or HOST:PORT",
             address.as_deref(),
-            |text| user_input::server(text, MYSQL_PORT).map_err(anyhow::Error::msg),
+            |text| user_input::server(text, MYSQL_PORT).map_err(anyhow::Error::from),
         )?;
         let user = questions.text(
             given(&self.source_user),

@@ -81,7 +81,7 @@ impl RecoverArgs {
                 "{} is not a kingbus data directory",
                 other.display()
             );
-            let _locked = Directory::open(other).map_err(anyhow::Error::msg)?;
+            let _locked = Directory::open(other)?;
             all.push(found(other, &open(&self.stream.directory(other)?)?));
         }
         detail(&shown(&all))?;
@@ -134,12 +134,7 @@ impl RecoverArgs {
                 "Recovered. Start this node, and run `kingbus stream rebuild` for every other copy."
                     .to_owned()
             }
-            None if copies::list(&config.data)
-                .map_err(anyhow::Error::msg)?
-                .is_empty() =>
-            {
-                text.to_owned()
-            }
+            None if copies::list(&config.data)?.is_empty() => text.to_owned(),
             None => format!("{text}{streams}"),
         };
         done(&text, fields)

@@ -36,10 +36,7 @@ impl StreamArg {
     /// Returns the stream's directory within a node's.
     pub(crate) fn directory(&self, data: &Path) -> Result<PathBuf> {
         self.other().map_or(Ok(data.to_owned()), |name| {
-            Ok(copy_directory(
-                data,
-                &copies::find(data, name).map_err(anyhow::Error::msg)?,
-            ))
+            Ok(copy_directory(data, &copies::find(data, name)?))
         })
     }
 
@@ -47,17 +44,15 @@ impl StreamArg {
         let Some(name) = self.other() else {
             return Ok(node.clone());
         };
-        let id = copies::find(&node.data, name).map_err(anyhow::Error::msg)?;
+        let id = copies::find(&node.data, name)?;
         let founders = [(id.member, String::new())].into();
         Ok(node.for_stream(&StreamCopy { id, founders }))
     }
 
     pub(crate) fn open(&self, node: &Config) -> Result<StoppedNode> {
-        let lock = Directory::open(&node.data).map_err(anyhow::Error::msg)?;
+        let lock = Directory::open(&node.data)?;
         let config = self.config(node)?;
-        let identity = Identity::find(node, &lock)
-            .map_err(anyhow::Error::msg)?
-            .of_stream(config.stream_id());
+        let identity = Identity::find(node, &lock)?.of_stream(config.stream_id());
         Ok(StoppedNode {
             config,
             identity,

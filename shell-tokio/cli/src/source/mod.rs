@@ -320,9 +320,7 @@ impl SourceArgs {
     /// Builds a request with the given options only.
     pub(crate) fn body(&self) -> Result<NewSource> {
         if let Some(start) = &self.start {
-            parse_start(start)
-                .map_err(anyhow::Error::msg)
-                .context("--start")?;
+            parse_start(start).context("--start")?;
         }
         let variable = "KINGBUS_SOURCE_PASSWORD";
         let password = secret(self.password_file.as_ref(), "--password-file", variable)?;

@@ -1,4 +1,4 @@
-//! The errors of this module.
+//! Defines the errors of archiving and verifying binlog.
 
 use kingbus_api::refusal::Refusal;
 use kingbus_archive::Conflict;

@@ -1,4 +1,4 @@
-//! The errors of this module.
+//! Defines the errors of the data directory.
 
 use std::io;
 use std::path::PathBuf;

@@ -20,7 +20,7 @@ use crate::disk::error::DiskError;
 /// The `server_id` of a standalone node whose data was initialized by version 0.1.
 const SERVER_ID_V0_1: u32 = 33_070;
 
-/// Why a node cannot tell who it is.
+/// Why a node's identity cannot be determined.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     #[error(transparent)]

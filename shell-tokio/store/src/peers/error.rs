@@ -1,4 +1,4 @@
-//! The errors of this module.
+//! Defines the errors of connections between nodes.
 
 use std::io;
 

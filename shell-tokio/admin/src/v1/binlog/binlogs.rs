@@ -10,6 +10,7 @@ use axum::{Extension, Json};
 use kingbus_admin_api::binlog::{Binlog, Place, Wanted};
 use kingbus_api::input::position::Position;
 use kingbus_archive_storage::Archive;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::scn::Scn;
 use kingbus_node::io::ListedFile;
 use kingbus_platform::os::timestamp;
@@ -94,18 +95,20 @@ pub(crate) async fn transaction(
     Ok(Json(found.into()))
 }
 
-fn position(wanted: &Wanted) -> Result<Position, String> {
+fn position(wanted: &Wanted) -> Result<Position, InvalidValue> {
     let parse = |text| Position::parse(text, &timestamp::clock());
     match (&wanted.gtid, &wanted.time, wanted.scn, &wanted.at) {
         (Some(text), None, None, None) => match parse(text) {
             Ok(gtid @ Position::Gtid(_)) => Ok(gtid),
-            Ok(_) | Err(_) => Err(format!(
+            Ok(_) | Err(_) => Err(InvalidValue::new(format!(
                 "`{text:.80}` is not a GTID, such as 3e11fa47-71ca-11e1-9e33-c80aa9429562:23"
-            )),
+            ))),
         },
         (None, Some(time), None, None) => timestamp::parse(time).map(Position::Time),
         (None, None, Some(scn), None) => Ok(Position::Scn(Scn(scn))),
         (None, None, None, Some(text)) => Ok(parse(text)?),
-        _ => Err("give exactly one of at=..., gtid=..., time=... and scn=...".to_owned()),
+        _ => Err(InvalidValue::new(
+            "give exactly one of at=..., gtid=..., time=... and scn=...",
+        )),
     }
 }

@@ -1,5 +1,6 @@
 //! Serves the archive endpoints and binlog file downloads.
 
+use std::fmt::Display;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::extract::Path;
@@ -42,8 +43,8 @@ fn recoverable_range(range: Recoverable) -> RecoverableRange {
     }
 }
 
-fn unavailable(text: impl Into<String>) -> Response {
-    error(StatusCode::SERVICE_UNAVAILABLE, &text.into())
+fn unavailable(text: impl Display) -> Response {
+    error(StatusCode::SERVICE_UNAVAILABLE, &text.to_string())
 }
 
 pub(crate) async fn archive(port: Port) -> Result<Json<ArchiveStatus>, Response> {

@@ -176,7 +176,7 @@ async fn scan(
                     search.take(&block)?;
                 }
             }
-            Ok::<(), String>(())
+            Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
         };
         read.await.map_err(Refusal::unavailable)?;
     }

@@ -1,5 +1,7 @@
 //! Resolves the `after` and `until` parameters of the change stream.
 
+use std::fmt::Display;
+
 use axum::http::StatusCode;
 use kingbus_api::completeness::Completeness;
 use kingbus_api::gtid_position::resolve;
@@ -191,6 +193,6 @@ async fn served(
     Err((StatusCode::GONE, Refusal::new(ErrorCode::Purged, text)))
 }
 
-fn unavailable(text: impl Into<String>) -> Rejection {
+fn unavailable(text: impl Display) -> Rejection {
     rejection(Refusal::unavailable(text))
 }

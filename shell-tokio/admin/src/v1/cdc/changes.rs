@@ -11,6 +11,7 @@ use kingbus_admin_api::headers::{EVENT_STREAM, LAST_EVENT_ID, START_HEADER};
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
+use kingbus_base::invalid::InvalidValue;
 use kingbus_cdc::StreamOptions;
 use kingbus_cdc::resume::LinePosition;
 use kingbus_cdc::snapshot::SnapshotOptions;
@@ -200,35 +201,37 @@ fn position(
     })
 }
 
-fn options(asked: &WantedChanges) -> Result<StreamOptions, String> {
+fn options(asked: &WantedChanges) -> Result<StreamOptions, InvalidValue> {
     let tables = asked
         .tables
         .as_deref()
         .unwrap_or_default()
         .parse::<Selection>();
-    let tables = tables.map_err(|error| format!("tables: {error}"))?;
+    let tables = tables.map_err(|error| InvalidValue::of("tables", error))?;
     let filter = tables.without_columns(asked.exclude_columns.as_deref().unwrap_or_default());
     let format = asked.format.as_deref().unwrap_or("kingbus").parse();
-    let format = format.map_err(|error| format!("format: {error}"))?;
+    let format = format.map_err(|error| InvalidValue::of("format", error))?;
     let rows_only = choice("lines", &asked.lines, ["all", "rows"])?.unwrap_or(false);
     let xa_at_commit =
         choice("xa", &asked.xa, ["prepared", "committed"])?.unwrap_or(rows_only || asked.snapshot);
     if asked.snapshot && !xa_at_commit {
-        return Err(
-            "a snapshot needs xa=committed, because it lacks the rows of prepared transactions"
-                .to_owned(),
-        );
+        return Err(InvalidValue::new(
+            "a snapshot needs xa=committed, because it lacks the rows of prepared transactions",
+        ));
     }
     if rows_only && !xa_at_commit {
-        return Err(
-            "xa=prepared needs lines=all, because rows alone do not show a rollback".to_owned(),
-        );
+        return Err(InvalidValue::new(
+            "xa=prepared needs lines=all, because rows alone do not show a rollback",
+        ));
     }
     if asked.schema && format != Format::Debezium {
-        return Err("schema: only the debezium format has a schema".to_owned());
+        return Err(InvalidValue::of(
+            "schema",
+            "only the debezium format has a schema",
+        ));
     }
     Ok(StreamOptions {
-        filter: filter.map_err(|error| format!("exclude_columns: {error}"))?,
+        filter: filter.map_err(|error| InvalidValue::of("exclude_columns", error))?,
         format,
         with_keys: asked.keys,
         with_schema: asked.schema,
@@ -244,13 +247,14 @@ fn choice(
     parameter: &str,
     value: &Option<String>,
     [no, yes]: [&str; 2],
-) -> Result<Option<bool>, String> {
+) -> Result<Option<bool>, InvalidValue> {
     match value.as_deref().map(str::trim) {
         None => Ok(None),
         Some(word) if word.eq_ignore_ascii_case(no) => Ok(Some(false)),
         Some(word) if word.eq_ignore_ascii_case(yes) => Ok(Some(true)),
-        Some(word) => Err(format!(
-            "{parameter}: unknown value `{word}`; expected {no} or {yes}"
+        Some(word) => Err(InvalidValue::of(
+            parameter,
+            format!("unknown value `{word}`; expected {no} or {yes}"),
         )),
     }
 }

@@ -10,6 +10,7 @@ use kingbus_admin_api::inspection::{HistoryQuery, IndexedTables, RowIndexStatus,
 use kingbus_api::input::position::Position;
 use kingbus_api::inspection::{RowHistory, Top};
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
 use kingbus_cdc_runtime::changes::{Reader, Streams, read_lines};
@@ -172,11 +173,11 @@ pub(crate) async fn delete_index(port: Port) -> Result<Json<Done>, Failure> {
     port.change_cdc(CdcChange::SetIndexedTables(None)).await
 }
 
-pub(crate) fn tables(patterns: Option<&str>) -> Result<Selection, String> {
+pub(crate) fn tables(patterns: Option<&str>) -> Result<Selection, InvalidValue> {
     patterns
         .unwrap_or_default()
         .parse()
-        .map_err(|error| format!("tables: {error}"))
+        .map_err(|error| InvalidValue::of("tables", error))
 }
 
 async fn scan(

@@ -5,6 +5,7 @@ use axum::response::Response;
 use kingbus_admin_api::Done;
 use kingbus_admin_api::cdc::{NewQueryServer, QueryServerSet};
 use kingbus_api::cdc::QueryServerStatus;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, QueryServer};
 use kingbus_mysql_port::query::QuerySession;
@@ -42,7 +43,11 @@ pub(crate) async fn delete(port: Port) -> Result<Json<Done>, Failure> {
     port.change_cdc(CdcChange::SetQueryServer(None)).await
 }
 
-fn define(new: NewQueryServer, catalog: &Catalog, keys: &Keys) -> Result<QueryServer, String> {
+fn define(
+    new: NewQueryServer,
+    catalog: &Catalog,
+    keys: &Keys,
+) -> Result<QueryServer, InvalidValue> {
     let NewQueryServer {
         source,
         host,
@@ -65,7 +70,9 @@ fn define(new: NewQueryServer, catalog: &Catalog, keys: &Keys) -> Result<QuerySe
             password: keys.seal(&Secret::new(password)),
         });
     } else if source || host.is_none() {
-        return Err("give either a host with its port and TLS settings, or source".to_owned());
+        return Err(InvalidValue::new(
+            "give either a host with its port and TLS settings, or source",
+        ));
     }
     let (user, password) = (Some(user), Some(password));
     let new = NewSource {

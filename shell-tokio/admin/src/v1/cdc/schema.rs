@@ -22,11 +22,8 @@ impl Port {
         filter: Selection,
         privileges: Selection,
     ) -> Result<Vec<KnownTable>, Response> {
-        let unavailable = |text: String| error(StatusCode::SERVICE_UNAVAILABLE, &text);
-        let requests = self
-            .node()
-            .await
-            .map_err(|refusal| unavailable(refusal.text))?;
+        let unavailable = |refusal: Refusal| error(StatusCode::SERVICE_UNAVAILABLE, &refusal.text);
+        let requests = self.node().await.map_err(unavailable)?;
         let history = self.tracker.current(&requests).await.map_err(unavailable)?;
         let text = "there is no schema history. `kingbus status` shows any missing GRANT; then run \
             `kingbus schema snapshot`";
@@ -60,10 +57,7 @@ pub(crate) async fn read(port: Port) -> Result<Started, Response> {
     let this = port.clone();
     port.begin("take a schema snapshot".to_owned(), async move {
         let node = this.node().await?;
-        this.tracker
-            .read_source(&node)
-            .await
-            .map_err(Refusal::rejected)?;
+        this.tracker.read_source(&node).await?;
         let history = this
             .tracker
             .current(&node)

@@ -10,6 +10,7 @@ use kingbus_admin_api::inspection::{TableQuery, UndoQuery, UndoSql};
 use kingbus_api::input::position::Position;
 use kingbus_api::inspection::TableFacts;
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_cdc::StreamOptions;
 use kingbus_cdc_runtime::changes::{Output, Reader, Streams, read_lines};
@@ -115,14 +116,15 @@ async fn facts(streams: &Streams, name: &Name) -> Result<TableFacts, Refusal> {
                 &streams.node.host.logins,
                 Options::default(),
             )
-            .await?;
+            .await
+            .ok()?;
             let results = client
                 .rows_of_each(kingbus_undo::statements_for_facts(name))
                 .await;
             client.close().await;
-            results
+            results.ok()
         });
-        if let Ok(Ok(results)) = asked.await {
+        if let Ok(Some(results)) = asked.await {
             kingbus_undo::add_facts(&mut facts, name, results);
         }
     }
@@ -230,16 +232,16 @@ async fn range(streams: &Streams, since: &str, until: &str) -> Result<Scope, Fai
 }
 
 /// Parses a list. An empty item is an error, because an empty list would mean everything.
-fn list<T: FromStr<Err = String>>(
+fn list<T: FromStr<Err = InvalidValue>>(
     parameter: &str,
     text: &Option<String>,
     separator: char,
-) -> Result<Vec<T>, String> {
+) -> Result<Vec<T>, InvalidValue> {
     let items = text.iter().flat_map(|text| text.trim().split(separator));
     items
         .map(|item| {
             item.parse()
-                .map_err(|error| format!("{parameter}: {error}"))
+                .map_err(|error| InvalidValue::of(parameter, error))
         })
         .collect()
 }

@@ -63,7 +63,11 @@ pub(crate) async fn doctor(
     Ok(Json(diagnose(&Evidence {
         status: &status,
         replication: leaders_source(&status),
-        settings: node_settings(&config, &catalog, archive_error),
+        settings: node_settings(
+            &config,
+            &catalog,
+            archive_error.map(|error| error.to_string()),
+        ),
         source,
         candidates,
         password_warning,

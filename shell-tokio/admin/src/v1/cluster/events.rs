@@ -6,6 +6,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::response::Response;
 use kingbus_admin_api::cluster::EventsQuery;
 use kingbus_api::timeline::{EventKind, TimelineEvent};
+use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::os::timestamp;
 
 use crate::{Port, bad_request, node_refusal};
@@ -30,14 +31,14 @@ pub(crate) async fn events(
     Ok(Json(node.journal.newest(limit, is_wanted)))
 }
 
-fn parse_kind(name: &str) -> Result<EventKind, String> {
+fn parse_kind(name: &str) -> Result<EventKind, InvalidValue> {
     match EventKind::from_name(name.trim()) {
         EventKind::Unknown => {
             let all: Vec<_> = EventKind::ALL.iter().map(|kind| kind.as_str()).collect();
             let all = all.join(", ");
-            Err(format!(
+            Err(InvalidValue::new(format!(
                 "Unknown kind of event '{name:.40}'. Use one of: {all}."
-            ))
+            )))
         }
         kind => Ok(kind),
     }

@@ -8,6 +8,7 @@ use kingbus_admin_api::Done;
 use kingbus_admin_api::cluster::{Change, LeaderTransfer, NewLeader};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::status::{MemberStatus, Status};
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::types::NodeId;
 use kingbus_log::members::MemberChange;
 use kingbus_platform::config;
@@ -23,21 +24,21 @@ const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Port {
     /// Parses and validates the membership changes in a request body.
-    fn changes(&self, body: &JsonBody<Vec<Change>>) -> Result<Vec<MemberChange>, String> {
+    fn changes(&self, body: &JsonBody<Vec<Change>>) -> Result<Vec<MemberChange>, InvalidValue> {
         let changes = body.parse()?;
         if !self.clustered {
             let text = "this node is standalone. Add a [cluster] section that lists only this node, and \
                         restart it";
-            return Err(text.to_owned());
+            return Err(InvalidValue::new(text));
         }
         let changes: Vec<MemberChange> = changes.into_iter().map(MemberChange::from).collect();
         for change in &changes {
             if let Some(address) = change.new_address()
                 && !config::is_address(address)
             {
-                return Err(format!(
+                return Err(InvalidValue::new(format!(
                     "`{address}` is not HOST:PORT, such as 10.0.0.4:7307"
-                ));
+                )));
             }
         }
         let said: Vec<String> = changes.iter().map(MemberChange::to_string).collect();

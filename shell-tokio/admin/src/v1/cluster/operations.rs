@@ -9,7 +9,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use kingbus_admin_api::cluster::Operation;
 use kingbus_admin_api::request::Endpoint;
-use kingbus_api::refusal::Refusal;
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::OperationState;
 use kingbus_platform::os::{self, timestamp};
 use kingbus_platform::tasks::{Tasks, catch_panic};
@@ -46,7 +46,7 @@ impl Operations {
         tasks: &Tasks,
         what: String,
         work: F,
-    ) -> Result<Operation, String>
+    ) -> Result<Operation, Refusal>
     where
         F: Future<Output = Result<String, Refusal>> + Send + 'static,
     {
@@ -56,7 +56,12 @@ impl Operations {
                 let over = all
                     .iter()
                     .position(|one| one.state != OperationState::Running);
-                let over = over.ok_or("too many operations are running; try again later")?;
+                let over = over.ok_or_else(|| {
+                    Refusal::new(
+                        ErrorCode::TooManyRequests,
+                        "too many operations are running; try again later",
+                    )
+                })?;
                 all.remove(over);
             }
             *last += 1;
@@ -121,7 +126,7 @@ impl Port {
         F: Future<Output = Result<String, Refusal>> + Send + 'static,
     {
         let started = self.operations.begin(&self.tasks, what, work).map(Started);
-        started.map_err(|text| error(StatusCode::TOO_MANY_REQUESTS, &text))
+        started.map_err(|refusal| error(StatusCode::TOO_MANY_REQUESTS, &refusal.text))
     }
 }
 

@@ -8,6 +8,7 @@ use kingbus_admin_api::streams::{NewStream, StreamMove, StreamRebuild, StreamSet
 use kingbus_admin_api::{Done, endpoints};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::{Overview, StreamOverview};
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::types::NodeId;
 use kingbus_host::{NodeChoice, View};
 use kingbus_log::members::configured;
@@ -81,7 +82,9 @@ async fn list(port: Port) -> Json<Overview> {
 async fn get(port: Port, Path(name): Path<String>) -> Result<Json<StreamOverview>, Failure> {
     let found = port.host.lock().view().overview().stream(&name).cloned();
     let text = "There is no such stream. See `kingbus stream list`.";
-    Ok(Json(found.ok_or(Refusal::new(ErrorCode::NotFound, text))?))
+    Ok(Json(
+        found.ok_or_else(|| Refusal::new(ErrorCode::NotFound, text))?,
+    ))
 }
 
 async fn create(port: Port, body: JsonBody<NewStream>) -> Result<Json<Done>, Failure> {
@@ -166,7 +169,7 @@ impl Port {
         &self,
         port: Option<u16>,
         quota_bytes: Option<u64>,
-    ) -> Result<StreamChange, String> {
+    ) -> Result<StreamChange, InvalidValue> {
         let config = self.config.borrow();
         let peers = config
             .cluster
@@ -181,12 +184,12 @@ impl Port {
         if let Some(port) = port
             && taken.any(|address| address.ends_with(&format!(":{port}")))
         {
-            return Err(format!(
+            return Err(InvalidValue::new(format!(
                 "Port {port} is one of the node's own ports. Choose another one."
-            ));
+            )));
         }
         if let Some(1..QUOTA_BYTES_MIN) = quota_bytes {
-            return Err("A quota must be at least 1 MB.".to_owned());
+            return Err(InvalidValue::new("A quota must be at least 1 MB."));
         }
         Ok(StreamChange::Set {
             port: port.map(|port| (port > 0).then_some(port)),

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_admin_api::Done;
 use kingbus_admin_api::cluster::{NewPassword, NewUser, User};
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::text::printable;
 use kingbus_platform::os;
 use kingbus_protocol::account_name;
@@ -53,14 +54,15 @@ pub(crate) async fn password(
 
 /// Returns the user name in a path. An existing account whose name contains `@` takes precedence
 /// over reading the rest as a host.
-fn resolved(accounts: &AllAccounts, name: String) -> Result<String, String> {
+fn resolved(accounts: &AllAccounts, name: String) -> Result<String, InvalidValue> {
     match accounts.contains_key(&name) {
         true => Ok(name),
         false => account_name::without_host(&name).map(str::to_owned),
     }
 }
 
-fn host_not_found(text: String) -> Response {
+fn host_not_found(invalid: InvalidValue) -> Response {
+    let text = invalid.to_string();
     error(StatusCode::NOT_FOUND, &text)
 }
 
@@ -90,7 +92,7 @@ fn is_configured(port: &Port, name: &str) -> bool {
 
 async fn changed(
     port: &Port,
-    change: Result<AccountChange, String>,
+    change: Result<AccountChange, InvalidValue>,
 ) -> Result<Json<Done>, Response> {
     let change = change.map_err(bad_request)?;
     if is_configured(port, &change.name) {
@@ -115,15 +117,18 @@ async fn changed(
         .await
 }
 
-fn created(new: NewUser) -> Result<AccountChange, String> {
+fn created(new: NewUser) -> Result<AccountChange, InvalidValue> {
     let name = account_name::without_host(&new.name)?.to_owned();
     account_name::check(&name)?;
     let plugin = match &new.plugin {
         None => Plugin::CachingSha2,
         Some(name) => Plugin::from_name(name.as_bytes()).ok_or_else(|| {
-            format!(
-                "plugin: unknown plugin `{name}`; expected caching_sha2_password or \
+            InvalidValue::of(
+                "plugin",
+                format!(
+                    "unknown plugin `{name}`; expected caching_sha2_password or \
                      mysql_native_password"
+                ),
             )
         })?,
     };
@@ -136,8 +141,9 @@ fn created(new: NewUser) -> Result<AccountChange, String> {
         Some("ssl") => Requires::Tls,
         Some("x509") => Requires::Certificate,
         Some(other) => {
-            return Err(format!(
-                "require: unknown value `{other}`; expected ssl or x509"
+            return Err(InvalidValue::of(
+                "require",
+                format!("unknown value `{other}`; expected ssl or x509"),
             ));
         }
     };
@@ -158,7 +164,7 @@ fn altered(
     name: String,
     plugin: Option<Plugin>,
     new: NewPassword,
-) -> Result<AccountChange, String> {
+) -> Result<AccountChange, InvalidValue> {
     let plugin = plugin.unwrap_or(Plugin::CachingSha2);
     let password = new.password.map(|password| kept(plugin, &password));
     let what = AccountOperation::Alter {
@@ -169,12 +175,13 @@ fn altered(
     Ok(AccountChange { name, what })
 }
 
-fn kept(plugin: Plugin, password: &str) -> Result<PasswordHash, String> {
+fn kept(plugin: Plugin, password: &str) -> Result<PasswordHash, InvalidValue> {
     kingbus_protocol::auth::crypt::check_length(password.as_bytes())?;
     match password.is_empty() {
-        true => {
-            Err("password: must not be empty, because anyone could then read the binlog".to_owned())
-        }
+        true => Err(InvalidValue::of(
+            "password",
+            "must not be empty, because anyone could then read the binlog",
+        )),
         false => Ok(PasswordHash::of(
             plugin,
             &Password::new(password),
@@ -183,7 +190,7 @@ fn kept(plugin: Plugin, password: &str) -> Result<PasswordHash, String> {
     }
 }
 
-fn rights(names: &[String]) -> Result<Privileges, String> {
+fn rights(names: &[String]) -> Result<Privileges, InvalidValue> {
     let mut rights = Privileges::default();
     for name in names {
         match name.as_str() {
@@ -192,8 +199,11 @@ fn rights(names: &[String]) -> Result<Privileges, String> {
             "query" => rights.query = true,
             "admin" => rights.admin = true,
             other => {
-                return Err(format!(
-                    "rights: unknown privilege `{other}`; expected replicate, monitor, query or admin"
+                return Err(InvalidValue::of(
+                    "rights",
+                    format!(
+                        "unknown privilege `{other}`; expected replicate, monitor, query or admin"
+                    ),
                 ));
             }
         }
@@ -232,7 +242,7 @@ fn shown(name: &str, account: &Account) -> User {
 mod tests {
     use super::*;
 
-    fn parse(body: &[u8]) -> Result<NewUser, String> {
+    fn parse(body: &[u8]) -> Result<NewUser, InvalidValue> {
         JsonBody::new(body.to_vec()).parse_redacted()
     }
 
@@ -287,7 +297,7 @@ mod tests {
                 .and_then(created)
                 .expect_err("refused");
             assert!(
-                error.contains(part) && !error.contains("hunter2"),
+                error.to_string().contains(part) && !error.to_string().contains("hunter2"),
                 "{error}"
             );
         }

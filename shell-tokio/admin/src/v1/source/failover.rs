@@ -12,6 +12,7 @@ use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::SourceState;
 use kingbus_api::status::SourceStatus;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_failover::{Request, Switchover};
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
 use kingbus_platform::config::user_input;
@@ -38,7 +39,7 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
 const PRIORITY_DEFAULT: u32 = 100;
 
 /// Parses `HOST:PORT` or a bare host.
-pub(crate) fn server(text: &str) -> Result<Server, String> {
+pub(crate) fn server(text: &str) -> Result<Server, InvalidValue> {
     let (host, port) = user_input::server(text, 3306)?;
     Ok(Server { host, port })
 }

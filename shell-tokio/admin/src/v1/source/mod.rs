@@ -11,6 +11,7 @@ use kingbus_admin_api::Done;
 use kingbus_admin_api::source::{SourceSettings, leaders_source};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::status::SourceStatus;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_failover::judge_test;
 use kingbus_ingest::check;
 use kingbus_log::state::catalog::Catalog;
@@ -34,7 +35,7 @@ impl Port {
     /// Validates a change of the source. Errors never contain the password.
     async fn source_change(
         &self,
-        new: Result<NewSource, String>,
+        new: Result<NewSource, InvalidValue>,
     ) -> Result<SourceChange, Response> {
         let new = new.map_err(bad_request)?;
         source_settings::plan(new, &self.catalog().await?, &self.keys).map_err(bad_request)
@@ -43,7 +44,7 @@ impl Port {
     async fn change_source(
         &self,
         query: PrecheckQuery,
-        new: Result<NewSource, String>,
+        new: Result<NewSource, InvalidValue>,
     ) -> Result<Json<Done>, Response> {
         let change = self.source_change(new).await?;
         let node = self.node().await.map_err(node_refusal)?;

@@ -19,6 +19,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::os;
 use kingbus_platform::secret::{Keys, Secret};
+use kingbus_restore::error::RestoreError;
 use kingbus_restore::{Progress, Restore, Server, Settings};
 use kingbus_sql_client::logins::Logins;
 use kingbus_sql_client::{Options, SqlClient};
@@ -85,7 +86,7 @@ impl RestoreArgs {
         let server = self.server.definition(&keys)?;
         // Searches and prompts can take long, so each phase has a connection of its own.
         let (executed, local) = session(&server, &keys, &client, |server, local| {
-            kingbus_restore::check_channels(&server).map_err(anyhow::Error::msg)?;
+            kingbus_restore::check_channels(&server)?;
             Ok((server.observation().executed.clone(), local))
         })?;
         let point = self.point.resolve(&client, &executed)?;
@@ -98,7 +99,7 @@ impl RestoreArgs {
             allows_local_changes: self.allow_local_changes,
         };
         session(&server, &keys, &client, |mut server, _| {
-            kingbus_restore::check(&mut server, &target, &settings).map_err(anyhow::Error::msg)
+            kingbus_restore::check(&mut server, &target, &settings).map_err(anyhow::Error::from)
         })?;
         let plan = plan(&server, &point, &point.executed.minus(&executed), &settings)
             + "The checks have created and removed a stopped replication channel, to see the filters.\n";
@@ -111,8 +112,7 @@ impl RestoreArgs {
         );
         let began = Instant::now();
         let applied = session(&server, &keys, &client, |server, _| {
-            let mut restore =
-                Restore::start(server, &target, &settings).map_err(anyhow::Error::msg)?;
+            let mut restore = Restore::start(server, &target, &settings)?;
             note(
                 "If this command is interrupted, the server continues up to the target. Run it \
                  again to verify the result.",
@@ -124,7 +124,7 @@ impl RestoreArgs {
                 ),
                 None => error,
             })?;
-            restore.finish().map_err(anyhow::Error::msg)
+            restore.finish().map_err(anyhow::Error::from)
         })?;
         let text = format!(
             "Applied {} in {}. Verified: the server's GTIDs are exactly those of the target.",
@@ -209,19 +209,20 @@ fn session<T>(
         .enable_all()
         .build();
     let runtime = runtime.context("Cannot start the runtime")?;
-    let mut client = runtime
-        .block_on(SqlClient::connect(
-            server,
-            keys,
-            &Logins::default(),
-            Options::default(),
-        ))
-        .map_err(String::from)
-        .map_err(anyhow::Error::msg)?;
+    let mut client = runtime.block_on(SqlClient::connect(
+        server,
+        keys,
+        &Logins::default(),
+        Options::default(),
+    ))?;
     let local = client.local;
-    let mut connection = |statement: &str| runtime.block_on(client.query(statement));
+    let mut connection = |statement: &str| {
+        runtime
+            .block_on(client.query(statement))
+            .map_err(|error| RestoreError::Connection(error.into()))
+    };
     let result = Server::inspect(&mut connection, &stored)
-        .map_err(anyhow::Error::msg)
+        .map_err(anyhow::Error::from)
         .and_then(|server| work(server, local));
     runtime.block_on(client.close());
     result
@@ -263,7 +264,7 @@ fn follow(restore: &mut Restore<'_>) -> Result<()> {
         })) = polled
         else {
             show("");
-            return polled.map(drop).map_err(anyhow::Error::msg);
+            return polled.map(drop).map_err(anyhow::Error::from);
         };
         let percent = u128::from(applied) * 100 / u128::from(total);
         let left = left_s.map(|seconds| format!(", about {} left", clock_time(seconds)));

@@ -62,7 +62,7 @@ impl ServerArgs {
             password: Some(password.reveal().to_owned()),
             ..self.tls.settings()?
         };
-        server.apply(None, keys).map_err(anyhow::Error::msg)
+        server.apply(None, keys).map_err(anyhow::Error::from)
     }
 }
 
@@ -92,18 +92,11 @@ impl ChannelArgs {
     ) -> Result<StoreAccount> {
         let (host, port) = match &self.address {
             Some(address) => {
-                let (host, port) = user_input::host(address)
-                    .map_err(anyhow::Error::msg)
-                    .context("--node")?;
+                let (host, port) = user_input::host(address).context("--node")?;
                 (host, port.unwrap_or(point.port))
             }
             None if is_loopback(admin_address) => (local.to_string(), point.port),
-            None => (
-                user_input::host(admin_address)
-                    .map_err(anyhow::Error::msg)?
-                    .0,
-                point.port,
-            ),
+            None => (user_input::host(admin_address)?.0, point.port),
         };
         let stream = node.stream.other().unwrap_or(DEFAULT);
         let user = &login_name(

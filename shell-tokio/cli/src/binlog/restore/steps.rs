@@ -41,8 +41,7 @@ impl RestorePointArgs {
                 let text = time.as_deref().unwrap_or_default();
                 timestamp::parse(text)
                     .map(Position::Time)
-                    .or_else(|error| parse_position(&client, text).or(Err(error)))
-                    .map_err(anyhow::Error::msg)?
+                    .or_else(|error| parse_position(&client, text).or(Err(error)))?
             }
         };
         let point = target::before(&client, &position)?;

@@ -81,7 +81,7 @@ pub(super) fn target(client: &Client, point: &RestorePoint, executed: &GtidSet) 
 fn release_of(client: &Client, file: &RemoteFile) -> Result<Release> {
     let mut scanner = FileScanner::default();
     let read = file.read(client, |bytes| {
-        scanner.take(bytes).map_err(anyhow::Error::msg)?;
+        scanner.take(bytes)?;
         // An error ends the download.
         ensure!(scanner.format.is_none());
         Ok(())

@@ -13,6 +13,7 @@ use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::os;
 use kingbus_platform::secret::{Keys, Secret};
 use kingbus_schema::Name;
+use kingbus_sql_client::error::SqlError;
 use kingbus_sql_client::logins::Logins;
 use kingbus_sql_client::{Options, SqlClient};
 use kingbus_undo::{Change, OnConflict, Plan, Script};
@@ -26,7 +27,7 @@ use crate::client::note;
 use crate::terminal::progress;
 
 const BATCH_BYTES_MAX: usize = 32 << 20;
-const DUPLICATE_KEY: &str = "error 1062:";
+const DUPLICATE_KEY: u16 = 1062;
 
 pub(super) struct Server {
     writer: SqlClient,
@@ -66,24 +67,22 @@ struct Witness {
 impl Server {
     pub(super) fn connect(server: NewSource) -> Result<Server> {
         let keys = Keys::new(&Secret::new(hex::encode(os::random::<[u8; 32]>())));
-        let server = server.apply(None, &keys).map_err(anyhow::Error::msg)?;
+        let server = server.apply(None, &keys)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
         let runtime = runtime.context("cannot start the async runtime")?;
         let connect = || {
-            runtime
-                .block_on(SqlClient::connect(
-                    &server,
-                    &keys,
-                    &Logins::default(),
-                    Options::default(),
-                ))
-                .map_err(String::from)
+            runtime.block_on(SqlClient::connect(
+                &server,
+                &keys,
+                &Logins::default(),
+                Options::default(),
+            ))
         };
         Ok(Server {
-            writer: connect().map_err(anyhow::Error::msg)?,
-            observer: connect().map_err(anyhow::Error::msg)?,
+            writer: connect()?,
+            observer: connect()?,
             runtime,
         })
     }
@@ -92,12 +91,10 @@ impl Server {
         kingbus_undo::add_facts(
             facts,
             name,
-            self.runtime
-                .block_on(
-                    self.writer
-                        .rows_of_each(kingbus_undo::statements_for_facts(name)),
-                )
-                .map_err(anyhow::Error::msg)?,
+            self.runtime.block_on(
+                self.writer
+                    .rows_of_each(kingbus_undo::statements_for_facts(name)),
+            )?,
         );
         Ok(())
     }
@@ -183,14 +180,15 @@ impl Server {
             let label = || text(|out| change.put_label(out));
             counts.processed += 1;
             match self.reverse(change).or_else(|error| {
-                let error = format!("{error:#}");
-                match error.contains(DUPLICATE_KEY)
+                let code = error.downcast_ref().and_then(SqlError::code);
+                if code == Some(DUPLICATE_KEY)
                     && on_conflict == OnConflict::Stop
                     && change.is_delete()
                 {
-                    true => Ok(false),
-                    false => Err(anyhow!("Cannot undo {}: {}", label(), printable(&error))),
+                    return Ok(false);
                 }
+                let error = format!("{error:#}");
+                Err(anyhow!("Cannot undo {}: {}", label(), printable(&error)))
             })? {
                 true => {}
                 false if on_conflict == OnConflict::Stop => {
@@ -260,8 +258,7 @@ impl Server {
     fn execute(&mut self, statement: &str) -> Result<String> {
         Ok(self
             .runtime
-            .block_on(self.writer.rows(statement))
-            .map_err(anyhow::Error::msg)?
+            .block_on(self.writer.rows(statement))?
             .concat()
             .concat())
     }
@@ -269,8 +266,7 @@ impl Server {
     fn observe(&mut self, statement: &str) -> Result<String> {
         Ok(self
             .runtime
-            .block_on(self.observer.rows(statement))
-            .map_err(anyhow::Error::msg)?
+            .block_on(self.observer.rows(statement))?
             .concat()
             .concat())
     }
@@ -312,8 +308,7 @@ impl Journal {
         server.prepare(script)?;
         let (file, state) = (self.file.display(), &mut self.state);
         if state.range.is_none() {
-            (state.range, state.rows) =
-                (Some(plan.range().map_err(anyhow::Error::msg)?), plan.rows());
+            (state.range, state.rows) = (Some(plan.range()?), plan.rows());
             return Ok(String::new());
         }
         let unclear = |why| {

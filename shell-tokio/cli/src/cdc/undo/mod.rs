@@ -102,9 +102,7 @@ impl UndoArgs {
         let (client, mut server) = (self.node.client()?, self.server.connect()?);
         let Some(target) = server.as_mut().filter(|_| self.server.apply) else {
             let (plan, spool) = self.plan(&client, server.as_mut(), None)?;
-            let script = plan
-                .script(self.on_conflict, &self.ignore)
-                .map_err(anyhow::Error::msg)?;
+            let script = plan.script(self.on_conflict, &self.ignore)?;
             note(plan.summary().trim_end());
             return if self.server.confirm.is_dry_run() {
                 Ok(())
@@ -121,9 +119,7 @@ impl UndoArgs {
             .unwrap_or_else(|| format!("kingbus-undo-{:08x}.json", request as u32).into());
         let mut journal = Journal::open(file, request)?;
         let (plan, spool) = self.plan(&client, Some(target), journal.range())?;
-        let script = plan
-            .script(self.on_conflict, &self.ignore)
-            .map_err(anyhow::Error::msg)?;
+        let script = plan.script(self.on_conflict, &self.ignore)?;
         let resumed = journal.resume(&plan, &script, target)?;
         let question = format!(
             "Apply it to {}?",
@@ -192,7 +188,7 @@ impl UndoArgs {
                 }
                 Ok(())
             };
-            buffer.take(bytes, &mut keep).map_err(anyhow::Error::msg)
+            buffer.take(bytes, &mut keep).map_err(anyhow::Error::from)
         });
         progress::show("");
         read?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, anyhow, bail};
 use kingbus_api::facts::SourceFacts;
 use kingbus_archive::{FileScanner, Manifest, ObjectKind, ObjectName};
-use kingbus_archive_storage::{ArchiveError, Bucket, Download};
+use kingbus_archive_storage::{Bucket, Download};
 use kingbus_binlog::event::Checksum;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_platform::config::{self, Config};
@@ -85,9 +85,7 @@ impl Files {
         };
         let configured = config.archive.clone().filter(|given| given.url == url);
         let bucket = open(
-            configured
-                .map_or_else(|| config::Archive::at(&url), Ok)
-                .map_err(anyhow::Error::msg)?,
+            configured.map_or_else(|| config::Archive::at(&url), Ok)?,
             key_file,
         )?;
         match listed(&bucket, None).await? {
@@ -177,11 +175,11 @@ impl Files {
             return Ok(None);
         };
         let mut history = match Download::schemas(bucket, last).await {
-            Err(ArchiveError::Lost(text)) => {
-                note(&format!("{text}. Importing without the schema history."));
+            Err(error) if error.is_lost() => {
+                note(&format!("{error}. Importing without the schema history."));
                 None
             }
-            other => other.map_err(String::from).map_err(anyhow::Error::msg)?,
+            other => other?,
         };
         let renumbered = last.before.count() + last.gtids.count();
         (history.iter_mut()).for_each(|history| history.rebase(last.scn.number(), renumbered));
@@ -236,11 +234,9 @@ impl File {
     pub(super) fn open(&self) -> Result<Reader> {
         Ok(match &self.origin {
             Origin::Plain(path) => Reader::Plain(std::fs::File::open(path)?),
-            Origin::Archived(bucket, file) => Reader::Archived(Box::new(
-                Download::with_digest(bucket, file)
-                    .map_err(String::from)
-                    .map_err(anyhow::Error::msg)?,
-            )),
+            Origin::Archived(bucket, file) => {
+                Reader::Archived(Box::new(Download::with_digest(bucket, file)?))
+            }
         })
     }
 
@@ -256,8 +252,7 @@ impl File {
                 // Errors after the header are reported when the import reaches them.
                 survey
                     .take(&bytes)
-                    .or_else(|text| survey.previous.as_ref().map(|_| ()).ok_or(text))
-                    .map_err(anyhow::Error::msg)?;
+                    .or_else(|text| survey.previous.as_ref().map(|_| ()).ok_or(text))?;
             }
             anyhow::Ok(survey)
         };
@@ -269,11 +264,7 @@ impl Reader {
     /// Returns the next block, or `None` at the end of the file.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>> {
         match self {
-            Reader::Archived(download) => Ok(download
-                .next()
-                .await
-                .map_err(String::from)
-                .map_err(anyhow::Error::msg)?),
+            Reader::Archived(download) => Ok(download.next().await?),
             Reader::Plain(file) => {
                 let mut bytes = Vec::with_capacity(READ_BYTES as usize);
                 let len = file.take(READ_BYTES).read_to_end(&mut bytes)?;

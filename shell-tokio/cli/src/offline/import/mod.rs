@@ -96,16 +96,12 @@ async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> R
     for (file, nth) in all.iter().zip(1..).skip(from) {
         let copied = async {
             let mut reader = file.open()?;
-            node.import()
-                .begin(&file.name, file.has_holes())
-                .map_err(anyhow::Error::msg)?;
+            node.import().begin(&file.name, file.has_holes())?;
             while let Some(bytes) = reader.next().await? {
                 progress.add(&file.name, bytes.len());
                 node.take(&bytes).await?;
             }
-            node.import()
-                .end(nth == all.len())
-                .map_err(anyhow::Error::msg)?;
+            node.import().end(nth == all.len())?;
             node.wait_committed().await
         };
         let again = "The earlier files are imported; run the same command to resume";

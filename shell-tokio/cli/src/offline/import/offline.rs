@@ -141,7 +141,7 @@ impl OfflineNode {
 
     /// Ingests bytes of the file and waits until the node can accept more.
     pub(super) async fn take(&mut self, bytes: &[u8]) -> Result<()> {
-        self.import().take(bytes).map_err(anyhow::Error::msg)?;
+        self.import().take(bytes)?;
         self.until(|this| this.import().wants_input()).await
     }
 
