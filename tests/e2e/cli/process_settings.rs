@@ -92,6 +92,13 @@ fn memory_comes_from_jemalloc() {
 }
 
 #[test]
+fn version_names_the_binary() {
+    let output = Command::new(binaries::kingbus()).arg("--version").output();
+    let expected = format!("kingbus {}\n", env!("CARGO_PKG_VERSION"));
+    assert_eq!(output.expect("it runs").stdout, expected.as_bytes());
+}
+
+#[test]
 fn segments_are_not_world_accessible() {
     let scratch = Scratch::new("modes");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
