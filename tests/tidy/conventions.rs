@@ -85,6 +85,14 @@ fn only_consensus_names_raft_rs() {
     );
 }
 
+#[test]
+fn only_the_cdc_crate_uses_kafka_and_rocksdb() {
+    let mut manifests = files("shell-tokio", "Cargo.toml");
+    manifests.retain(|(path, _)| !path.ends_with("cdc/Cargo.toml"));
+    let is_native = |line: &str| line.starts_with("rdkafka") || line.starts_with("rocksdb");
+    none("outside shell-tokio/cdc", lines_with(&manifests, is_native));
+}
+
 /// Cargo does not discover test files here, so a file without its `mod` line would never run.
 #[test]
 fn every_module_is_declared_by_its_parent() {
