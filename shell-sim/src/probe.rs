@@ -384,7 +384,7 @@ mod tests {
 
     #[test]
     fn all_that_is_counted_is_listed() {
-        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/world");
+        let root = std::path::PathBuf::from("src/world");
         let files = std::fs::read_dir(root).expect("the world's directory");
         let mut count = 0;
         for file in files {

@@ -13,7 +13,7 @@ const SLACK: f64 = 0.10;
 const MADE_WITH: &str = "# with ";
 
 fn path() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("counts/baseline.tsv")
+    Path::new("counts").join("baseline.tsv")
 }
 
 /// Describes the toolchain and CPU, on which the counts also depend.
