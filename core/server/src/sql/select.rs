@@ -94,6 +94,9 @@ impl Parser<'_> {
 
     fn operand(&mut self) -> Option<Expression> {
         let negative = self.symbol('-');
+        if self.is_compound_literal() {
+            return None;
+        }
         let expression = match self.next()? {
             Kind::Number(digits) if digits.contains('.') => {
                 digits.parse::<f64>().ok()?;
@@ -116,6 +119,18 @@ impl Parser<'_> {
             Kind::Quoted(_) | Kind::Symbol(_) => return None,
         };
         (!negative).then_some(expression)
+    }
+
+    /// Whether a literal such as `1e3`, `0x41` or `'a' 'b'` is next. Its second token is not an alias.
+    fn is_compound_literal(&self) -> bool {
+        let Some([first, second, ..]) = self.tokens.get(self.at..) else {
+            return false;
+        };
+        match (&first.kind, &second.kind) {
+            (Kind::Number(_), Kind::Word(_)) => first.end == second.start,
+            (Kind::Text(_), Kind::Text(_)) => true,
+            _ => false,
+        }
     }
 
     fn function(&mut self, name: &str) -> Option<Expression> {
@@ -177,6 +192,26 @@ fn is_alias(kind: &Kind) -> bool {
         Kind::Quoted(_) | Kind::Text(_) => true,
         Kind::Number(_) | Kind::UserVariable(_) | Kind::SystemVariable(_) | Kind::Symbol(_) => {
             false
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::sql::parse;
+
+    #[test]
+    fn part_of_a_literal_is_not_an_alias() {
+        for sql in [
+            "SELECT 1e3",
+            "SELECT -1.5e3",
+            "SELECT 0x41",
+            "SELECT 'a' 'b'",
+        ] {
+            assert!(parse(sql).is_err(), "{sql}");
+        }
+        for sql in ["SELECT 1 e3", "SELECT 1 'b'", "SELECT 'a' AS 'b'"] {
+            assert!(parse(sql).is_ok(), "{sql}");
         }
     }
 }
