@@ -11,9 +11,9 @@ use kingbus_node::envelope::Envelope;
 use kingbus_node::io::{DiskEffect, DiskInput, Input};
 use kingbus_node::{Config, Node};
 
-use crate::disk::Disk;
-use crate::frames::frame_bytes;
-use crate::run::{Failure, FailureKind};
+use crate::engine::frames::frame_bytes;
+use crate::models::disk::Disk;
+use crate::runner::run::{Failure, FailureKind};
 use crate::schedule::Settings;
 
 /// The result of a run.

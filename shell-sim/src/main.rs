@@ -8,16 +8,16 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use clap::{Args, Parser, Subcommand};
+use kingbus_sim::engine::trace::Print;
 use kingbus_sim::failover::{self, plan::Plan};
-use kingbus_sim::model_bugs::ModelBug;
-use kingbus_sim::output::{put, say};
-use kingbus_sim::progress::Progress;
-use kingbus_sim::recorded::replay_file;
-use kingbus_sim::run::{Failure, FailureKind, Outcome, run};
+use kingbus_sim::models::bugs::ModelBug;
+use kingbus_sim::runner::output::{put, say};
+use kingbus_sim::runner::progress::Progress;
+use kingbus_sim::runner::recorded::replay_file;
+use kingbus_sim::runner::run::{Failure, FailureKind, Outcome, run};
+use kingbus_sim::runner::shrink::shrink;
+use kingbus_sim::runner::soak::{Summary, soak};
 use kingbus_sim::schedule::Schedule;
-use kingbus_sim::shrink::shrink;
-use kingbus_sim::soak::{Summary, soak};
-use kingbus_sim::trace::Print;
 
 /// The exit code for a request that cannot be carried out.
 const EXIT_USAGE: u8 = 2;
@@ -33,7 +33,7 @@ struct Arguments {
     command: Command,
     /// Injects this bug into the core. `ci/injected-bugs` lists the names.
     #[cfg(feature = "injected-bugs")]
-    #[arg(long, global = true, value_parser = kingbus_sim::injected::bug)]
+    #[arg(long, global = true, value_parser = kingbus_sim::runner::injected::bug)]
     bug: Option<kingbus_base::injected::Bug>,
 }
 
@@ -184,7 +184,7 @@ fn repro_command_for_seed(seed: u64, nodes: Option<u64>, plant: Option<ModelBug>
 fn command(which: &str, plant: Option<ModelBug>) -> String {
     let plant = plant.map_or_else(String::new, |plant| format!(" --plant {}", plant.name()));
     #[cfg(feature = "injected-bugs")]
-    let plant = match kingbus_sim::injected::injected_globally() {
+    let plant = match kingbus_sim::runner::injected::injected_globally() {
         Some(bug) => format!("{plant} --bug {}", bug.name()),
         None => plant,
     };
@@ -210,7 +210,7 @@ fn read(file: &Path) -> Result<Schedule, String> {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     #[cfg(feature = "injected-bugs")]
-    kingbus_sim::injected::inject_globally(arguments.bug);
+    kingbus_sim::runner::injected::inject_globally(arguments.bug);
     let done = match arguments.command {
         Command::Run { which, quiet } => play(
             &which,

@@ -6,10 +6,10 @@ use std::fs;
 use std::path::Path;
 
 use kingbus_base::injected::{Bug, plant};
-use kingbus_sim::injected::{bug, caught, caught_by_seed};
-use kingbus_sim::run::{FailureKind, run};
+use kingbus_sim::engine::trace::Print;
+use kingbus_sim::runner::injected::{bug, caught, caught_by_seed};
+use kingbus_sim::runner::run::{FailureKind, run};
 use kingbus_sim::schedule::Schedule;
-use kingbus_sim::trace::Print;
 
 const TABLE: &str = include_str!("injected_bugs.tsv");
 

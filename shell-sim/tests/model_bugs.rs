@@ -1,9 +1,9 @@
 //! Tests that each bug injected into the models is caught, and by the right oracle.
 
-use kingbus_sim::model_bugs::ModelBug;
-use kingbus_sim::run::{FailureKind, run};
+use kingbus_sim::engine::trace::Print;
+use kingbus_sim::models::bugs::ModelBug;
+use kingbus_sim::runner::run::{FailureKind, run};
 use kingbus_sim::schedule::Schedule;
-use kingbus_sim::trace::Print;
 
 const SEEDS_MAX: u64 = 60;
 

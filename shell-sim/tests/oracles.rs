@@ -5,13 +5,16 @@ use std::fs;
 use std::path::Path;
 
 /// The modules that hold shared state or dispatch events and are not oracles.
-const NO_ORACLES: [&str; 5] = ["mod", "all", "configurations", "logs", "record"];
+const NO_ORACLES: [&str; 1] = ["mod"];
 
 /// Returns the name and source text of each oracle file.
 fn oracles() -> Vec<(String, String)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/oracles");
     let files = fs::read_dir(directory).expect("the directory is there");
-    let files = files.map(|file| file.expect("it can be listed").path());
+    let subjects = files.filter_map(|subject| fs::read_dir(subject.ok()?.path()).ok());
+    let files = subjects
+        .flatten()
+        .map(|file| file.expect("it can be listed").path());
     let named = files.map(|file| {
         let stem = file.file_stem().expect("a file has a name");
         let text = fs::read_to_string(&file).expect("it is text");

@@ -1,9 +1,9 @@
 //! Tests that replaying a node's recorded inputs reproduces its state.
 
 use bytes::Bytes;
-use kingbus_sim::recorded::{End, Report, replay};
+use kingbus_sim::engine::trace::{Print, Trace};
+use kingbus_sim::runner::recorded::{End, Report, replay};
 use kingbus_sim::schedule::Schedule;
-use kingbus_sim::trace::{Print, Trace};
 use kingbus_sim::world::{Progress, World};
 
 fn recordings(schedule: Schedule) -> Vec<Vec<u8>> {

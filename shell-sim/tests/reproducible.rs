@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use kingbus_sim::run::run;
+use kingbus_sim::engine::trace::Print;
+use kingbus_sim::runner::run::run;
 use kingbus_sim::schedule::Schedule;
-use kingbus_sim::trace::Print;
 
 fn last_line(seed: u64) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_kingbus-sim"))

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use kingbus_sim::run::run;
+use kingbus_sim::engine::trace::Print;
+use kingbus_sim::runner::run::run;
 use kingbus_sim::schedule::Schedule;
-use kingbus_sim::trace::Print;
 
 #[test]
 fn every_scenario_holds() {

@@ -3,11 +3,11 @@
 use std::fs;
 use std::process::Command;
 
-use kingbus_sim::model_bugs::ModelBug;
-use kingbus_sim::run::run;
+use kingbus_sim::engine::trace::Print;
+use kingbus_sim::models::bugs::ModelBug;
+use kingbus_sim::runner::run::run;
+use kingbus_sim::runner::shrink::shrink;
 use kingbus_sim::schedule::Schedule;
-use kingbus_sim::shrink::shrink;
-use kingbus_sim::trace::Print;
 
 const SEEDS_MAX: u64 = 60;
 

@@ -4,7 +4,7 @@ use kingbus_failover::mysql::{
     Action, Change, ChangeError, Conversation, Details, Next, Observation, StoreAccount, Visit,
     VisitResult,
 };
-use kingbus_sim::failover::model::{Options, Server, SessionId, Version};
+use kingbus_sim::models::server::{Options, Server, SessionId, Version};
 
 const SEMI_SYNC: &str = "rpl_semi_sync_source_enabled";
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_sim::connection::{Connection, SendResult};
+use kingbus_sim::models::connection::{Connection, SendResult};
 use kingbus_sim::rng::Rng;
 use kingbus_sim::schedule::{Moment, Target};
 

@@ -10,8 +10,8 @@ use kingbus_node::Node;
 use kingbus_node::io::{
     AdminEffect, AdminInput, DiskInput, Effect, Input, Serving, SourceEffect, SourceInput,
 };
+use kingbus_sim::engine::trace::Note;
 use kingbus_sim::oracles::{Violation, acks_use_the_delivering_connection, memory_is_bounded};
-use kingbus_sim::trace::Note;
 use madsim::net::{Endpoint, TcpListener};
 use madsim::task::spawn;
 use madsim::time::sleep;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use kingbus_base::version::Version;
 use kingbus_node::io::{DiskInput, Input};
+use kingbus_sim::engine::trace::Note;
 use kingbus_sim::schedule::{Fault, IndexLoss, Moment, Settings, Sides, Target, What};
-use kingbus_sim::trace::Note;
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
 use madsim::task::{NodeId, spawn};

@@ -7,13 +7,13 @@ use kingbus_api::states::DiskState;
 use kingbus_api::status::Status;
 use kingbus_base::types::TICK_MS;
 use kingbus_node::io::{DiskInput, Input};
+use kingbus_sim::engine::trace::Note;
 use kingbus_sim::oracles::{
     Violation, a_corrupt_disk_is_reported, a_corrupt_node_does_not_participate,
     check_intact_disk_accepted,
 };
 use kingbus_sim::rng::Rng;
 use kingbus_sim::schedule::Hardware;
-use kingbus_sim::trace::Note;
 use madsim::runtime::Handle;
 use madsim::task::spawn;
 

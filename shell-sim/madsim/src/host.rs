@@ -9,7 +9,7 @@ use kingbus_base::types::{ReplicaId, TICK_MS};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::Input;
-use kingbus_sim::disk::Disk;
+use kingbus_sim::models::disk::Disk;
 use kingbus_sim::rng::Rng;
 use kingbus_sim::schedule::{Armed, Settings};
 use tokio::sync::{Notify, mpsc, watch};

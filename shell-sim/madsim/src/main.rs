@@ -42,7 +42,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use kingbus_sim::model_bugs::ModelBug;
+use kingbus_sim::models::bugs::ModelBug;
 use kingbus_sim::schedule::Schedule;
 
 use self::soak::{RunRequest, soak};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use kingbus_log::state::index::{Content, Row};
 use kingbus_node::io::Input;
+use kingbus_sim::engine::trace::Note;
 use kingbus_sim::oracles::{Violation, members_text};
 use kingbus_sim::schedule::{Change, Target};
-use kingbus_sim::trace::Note;
 use madsim::time::sleep;
 
 use crate::world::{Shared, World};

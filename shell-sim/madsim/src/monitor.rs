@@ -6,10 +6,10 @@ use std::time::Duration;
 use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
 use kingbus_node::io::{AdminInput, Input};
-use kingbus_sim::convergence::{NodeReport, lacks};
-use kingbus_sim::operator::{RequestKind, STATUS_TOKEN, transfer_leadership};
+use kingbus_sim::engine::trace::Note;
+use kingbus_sim::models::operator::{RequestKind, STATUS_TOKEN, transfer_leadership};
+use kingbus_sim::oracles::convergence::{NodeReport, lacks};
 use kingbus_sim::oracles::{Violation, check_serves_while_fresh};
-use kingbus_sim::trace::Note;
 use madsim::time::sleep;
 
 use crate::host::Host;

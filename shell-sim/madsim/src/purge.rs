@@ -2,9 +2,9 @@
 
 use kingbus_base::types::SegmentId;
 use kingbus_node::io::Input;
-use kingbus_sim::operator;
+use kingbus_sim::engine::trace::Note;
+use kingbus_sim::models::operator;
 use kingbus_sim::oracles::Violation;
-use kingbus_sim::trace::Note;
 
 use crate::world::World;
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_sim::engine::trace::Note;
 use kingbus_sim::oracles::{ReplicaStream, Violation};
-use kingbus_sim::trace::Note;
 use madsim::net::TcpStream;
 use madsim::task::spawn;
 use madsim::time::{sleep, sleep_until, timeout};

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use kingbus_sim::model_bugs::ModelBug;
-use kingbus_sim::run::{Failure, FailureKind};
+use kingbus_sim::engine::trace::{Print, Trace};
+use kingbus_sim::models::bugs::ModelBug;
+use kingbus_sim::runner::run::{Failure, FailureKind};
 use kingbus_sim::schedule::Schedule;
-use kingbus_sim::trace::{Print, Trace};
 use madsim::net::NetSim;
 use madsim::rand::{Rng, thread_rng};
 use madsim::runtime::Handle;

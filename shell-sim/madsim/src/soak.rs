@@ -7,8 +7,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use kingbus_sim::model_bugs::ModelBug;
-use kingbus_sim::run::{Failure, FailureKind};
+use kingbus_sim::models::bugs::ModelBug;
+use kingbus_sim::runner::run::{Failure, FailureKind};
 use kingbus_sim::schedule::Schedule;
 use madsim::Config;
 use madsim::runtime::Runtime;

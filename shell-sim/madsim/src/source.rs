@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use kingbus_api::facts::SourceFacts;
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_sim::engine::trace::Note;
+use kingbus_sim::models::source::{Piece, Stream};
 use kingbus_sim::rng::Rng;
-use kingbus_sim::source::{Piece, Stream};
-use kingbus_sim::trace::Note;
 use madsim::net::{TcpListener, TcpStream};
 use madsim::task::spawn;
 use madsim::time::sleep;

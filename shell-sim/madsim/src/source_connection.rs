@@ -11,9 +11,9 @@ use kingbus_base::types::Epoch;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::chunk::{Chunk, Part};
 use kingbus_node::io::{Input, SourceInput};
-use kingbus_sim::model_bugs::ModelBug;
+use kingbus_sim::engine::trace::{Note, mark};
+use kingbus_sim::models::bugs::ModelBug;
 use kingbus_sim::oracles::{PURGED, no_silent_merge, the_source_is_understood};
-use kingbus_sim::trace::{Note, mark};
 use kingbus_source::{Assembler, Failure, History, HistoryMismatch, StoredFile};
 use madsim::net::TcpStream;
 use madsim::time::timeout;
@@ -170,7 +170,7 @@ impl Endpoints {
             doubtful,
         ));
         let transactions = world.sources.history(history).transactions();
-        let lacks = |t: &kingbus_sim::source::Transaction| !executed.contains(&t.gtid());
+        let lacks = |t: &kingbus_sim::models::source::Transaction| !executed.contains(&t.gtid());
         let from = transactions.iter().position(lacks);
         let from = from.unwrap_or(transactions.len()) as u64;
         world.note(Note::Dump {

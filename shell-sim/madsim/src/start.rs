@@ -3,14 +3,14 @@
 use kingbus_log::state::index::Row;
 use kingbus_node::io::Input;
 use kingbus_node::{Config, Node};
-use kingbus_sim::disk::Disk;
-use kingbus_sim::disk::open::Opened;
-use kingbus_sim::model_bugs::ModelBug;
+use kingbus_sim::engine::trace::Note;
+use kingbus_sim::models::bugs::ModelBug;
+use kingbus_sim::models::disk::Disk;
+use kingbus_sim::models::disk::open::Opened;
 use kingbus_sim::oracles::{
     Violation, a_crash_is_not_corruption, cannot_read, corruption_is_detected_at_startup,
 };
 use kingbus_sim::schedule::{BadReads, CLUSTER, Moment};
-use kingbus_sim::trace::Note;
 use tokio::sync::mpsc;
 
 use crate::world::{World, now_us};

@@ -1,9 +1,9 @@
 //! Injects faults on the source's side: crashes and restarts, failovers, and binlogs that are
 //! purged or truncated.
 
+use kingbus_sim::engine::trace::Note;
+use kingbus_sim::models::source::loaded;
 use kingbus_sim::schedule::{Schedule, Upstream, What};
-use kingbus_sim::source::loaded;
-use kingbus_sim::trace::Note;
 use madsim::runtime::Handle;
 
 use crate::address::source_name;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_sim::model_bugs::ModelBug;
-use kingbus_sim::operator::{PendingMemberChanges, SourceSetup};
+use kingbus_sim::engine::trace::{Note, Trace};
+use kingbus_sim::models::bugs::ModelBug;
+use kingbus_sim::models::operator::{PendingMemberChanges, SourceSetup};
+use kingbus_sim::models::replica::Replica;
+use kingbus_sim::models::source::Sources;
 use kingbus_sim::oracles::{Oracles, Violation};
-use kingbus_sim::replica::Replica;
 use kingbus_sim::schedule::Schedule;
-use kingbus_sim::source::Sources;
-use kingbus_sim::trace::{Note, Trace};
 use madsim::time::TimeHandle;
 use tokio::sync::{Notify, mpsc};
 

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use kingbus_base::injected::Bug;
-use kingbus_sim::injected::{Detection, bug, search};
-use kingbus_sim::output::say;
+use kingbus_sim::runner::injected::{Detection, bug, search};
+use kingbus_sim::runner::output::say;
 
 /// Runs seeds with each injected bug until it is caught. Exits with 1 if any bug is missed.
 #[derive(Debug, Parser)]

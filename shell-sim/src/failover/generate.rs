@@ -5,9 +5,9 @@ use kingbus_failover::HookOptions;
 use kingbus_failover::mysql::Lock;
 use kingbus_log::state::failover_state::Policy;
 
-use super::model::{Slots, Version};
 use super::plan::What::{Destroy, Freeze, Kill, Partition, Switchover};
 use super::plan::{Fault, Nodes, Plan, Quirk, Restart, ServerPlan, Trigger, What, Which};
+use crate::models::server::{Slots, Version};
 use crate::rng::Rng;
 
 /// The cluster is configured and has observed every server by this time.

@@ -4,7 +4,6 @@
 //! fails. The servers are [models](model) that execute the reconciler's own SQL.
 
 mod generate;
-pub mod model;
 mod oracles;
 pub mod plan;
 mod world;
@@ -16,7 +15,7 @@ use std::sync::Mutex;
 use self::plan::Plan;
 use self::world::World;
 pub(crate) use self::world::binlog::Binlog;
-use crate::run::{Failure, FailureKind, guarded};
+use crate::runner::run::{Failure, FailureKind, guarded};
 
 /// What happened in one or more runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use kingbus_log::state::failover_state::Policy;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::model::{Slots, Version};
+use crate::models::server::{Slots, Version};
 
 /// Everything that a seed decides in advance.
 #[derive(Clone, Debug, Serialize, Deserialize)]

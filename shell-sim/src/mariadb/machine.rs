@@ -12,8 +12,8 @@ use kingbus_source::{Assembler, History};
 
 use super::server::{Dump, Transaction};
 use super::{NODES, World};
-use crate::disk::Disk;
 use crate::lockstep;
+use crate::models::disk::Disk;
 use crate::schedule::{IndexLoss, Settings};
 
 pub(super) struct Machine {

@@ -17,10 +17,10 @@ use kingbus_node::io::{AdminInput, Input, PeerInput};
 use self::machine::Machine;
 use self::replica::{Replica, includes};
 use self::server::{Server, Transaction, position};
-use crate::disk::Disk;
 use crate::lockstep::Outcome;
+use crate::models::disk::Disk;
 use crate::rng::Rng;
-use crate::run::{Failure, FailureKind, guarded};
+use crate::runner::run::{Failure, FailureKind, guarded};
 
 const NODES: u64 = 3;
 /// The replica that reads only from the nodes, and so shows what they have stored.

@@ -9,7 +9,7 @@ use kingbus_node::io::{Input, ReplicaEffect, ReplicaInput};
 use super::machine::Machine;
 use super::server::{Transaction, position};
 use super::{NODES, WITNESS, World};
-use crate::run::FailureKind;
+use crate::runner::run::FailureKind;
 
 #[derive(Default)]
 pub(super) struct Replica {

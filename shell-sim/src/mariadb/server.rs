@@ -6,7 +6,7 @@ use kingbus_api::facts::SourceFacts;
 use kingbus_binlog::event::{HEADER_LEN, flags, kind, make_rotate};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 
-use crate::source::events::{EventContext, event, format_description_of, rotate};
+use crate::models::source::events::{EventContext, event, format_description_of, rotate};
 
 const VERSION: &str = "11.8.3-MariaDB-log";
 

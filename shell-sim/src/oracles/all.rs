@@ -11,30 +11,30 @@ use kingbus_log::state::catalog::Command;
 use kingbus_log::state::index::{Content, IndexOp, Row};
 use kingbus_log::{RecordHeader, Recovered};
 
-use super::a_leader_has_a_quorum::a_leader_has_a_quorum;
-use super::a_leader_is_a_voter::a_leader_is_a_voter;
-use super::answers_are_durable::answers_are_durable;
-use super::committed_is_durable_on_a_quorum::Committed;
 use super::configurations::id;
-use super::executed_is_a_function_of_the_log::Executed;
-use super::honest_purge::{check_errant_refusal, honest_purge};
-use super::leader_completeness::leader_completeness;
-use super::log_has_no_gap::log_has_no_gap;
-use super::log_matching::LogMatching;
-use super::members_are_a_function_of_the_log::members_are_a_function_of_the_log;
-use super::no_acknowledged_transaction_is_lost::Acknowledged;
-use super::only_what_is_committed_is_served::only_what_is_committed_is_served;
+use super::ingest::executed_is_a_function_of_the_log::Executed;
+use super::ingest::no_acknowledged_transaction_is_lost::Acknowledged;
+use super::raft::a_leader_has_a_quorum::a_leader_has_a_quorum;
+use super::raft::a_leader_is_a_voter::a_leader_is_a_voter;
+use super::raft::answers_are_durable::answers_are_durable;
+use super::raft::committed_is_durable_on_a_quorum::Committed;
+use super::raft::leader_completeness::leader_completeness;
+use super::raft::log_has_no_gap::log_has_no_gap;
+use super::raft::log_matching::LogMatching;
+use super::raft::members_are_a_function_of_the_log::members_are_a_function_of_the_log;
+use super::raft::snapshots_are_committed::snapshots_are_committed;
+use super::raft::term_and_commit_never_go_back::{TermAndCommit, term_and_vote_stay};
+use super::readers::honest_purge::{check_errant_refusal, honest_purge};
+use super::readers::only_what_is_committed_is_served::only_what_is_committed_is_served;
 use super::record::{Record, base_in};
-use super::recovery_keeps_what_was_durable::recovery_keeps_what_was_durable;
-use super::snapshots_are_committed::snapshots_are_committed;
-use super::term_and_commit_never_go_back::{TermAndCommit, term_and_vote_stay};
+use super::storage::recovery_keeps_what_was_durable::recovery_keeps_what_was_durable;
 use super::{
     Commands, Configurations, ElectionSafety, Logs, OneClock, OneHistory, OneVoteATerm, Purges,
     StateMachineSafety, Violation, one_dump_per_replica,
 };
-use crate::disk::Disk;
+use crate::models::disk::Disk;
+use crate::models::source::{Sources, Transaction};
 use crate::schedule::CLUSTER;
-use crate::source::{Sources, Transaction};
 
 /// All stateful oracles and the state that they share.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use kingbus_api::states::MemberRole;
 use kingbus_base::types::{DiskId, Index, NodeId};
 use kingbus_log::members::{Members, Role};
 
-use super::members_are_a_function_of_the_log::members_of;
+use super::raft::members_are_a_function_of_the_log::members_of;
 use super::{Violation, number};
 
 /// The configurations so far.

@@ -45,7 +45,7 @@ pub(super) struct Log {
 
 /// A log at one point in time: the terms of entries 1.., and the hard state.
 #[derive(Clone, Debug, Default)]
-pub(super) struct View {
+pub(crate) struct View {
     pub(super) terms: Vec<u64>,
     pub(super) term: u64,
     pub(super) vote: u64,

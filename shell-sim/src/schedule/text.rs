@@ -21,7 +21,7 @@ use super::{
     Change, Fault, Hardware, IndexLoss, Misbehavior, Moment, Schedule, Settings, Sides, Target,
     Upstream, What,
 };
-use crate::probe;
+use crate::engine::probe;
 
 /// A parse error in a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use kingbus_node::io::{AdminInput, DiskInput, Input, PeerInput};
 
 use super::World;
 use super::raft_node::RaftNode;
-use crate::disk::Disk;
+use crate::models::disk::Disk;
 use crate::schedule::{IndexLoss, Settings};
 
 pub(super) struct Machine {

@@ -21,7 +21,7 @@ use self::operator::Operator;
 use self::oracles::Truth;
 use crate::lockstep::Outcome;
 use crate::rng::Rng;
-use crate::run::{FailureKind, guarded};
+use crate::runner::run::{FailureKind, guarded};
 
 /// Faults and requests end at this time, and the cluster must have converged by the second one.
 const FAULTS_END_MS: u64 = 14_000;

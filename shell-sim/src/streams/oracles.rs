@@ -11,7 +11,7 @@ use kingbus_log::state::streams::StreamChange;
 use super::World;
 use super::machine::Machine;
 use super::source::Source;
-use crate::run::FailureKind;
+use crate::runner::run::FailureKind;
 
 /// A healthy stream acknowledges a commit at least this often, even across a leadership transfer.
 const STALL_MS_MAX: u64 = 1_300;

@@ -12,8 +12,8 @@ use kingbus_node::{Node, Ticker};
 
 use super::World;
 use super::source::Connection;
-use crate::disk::Disk;
 use crate::lockstep;
+use crate::models::disk::Disk;
 use crate::schedule::Settings;
 
 pub(super) struct RaftNode {

@@ -11,7 +11,7 @@ use kingbus_source::{Assembler, History};
 use super::World;
 use super::raft_node::RaftNode;
 use crate::failover::Binlog;
-use crate::failover::model::Entry;
+use crate::models::server::Entry;
 
 const COMMIT_MS: u64 = 400;
 

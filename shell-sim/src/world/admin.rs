@@ -16,7 +16,7 @@ use kingbus_log::state::schemas::NewSchemas;
 use kingbus_node::io::{AdminEffect, AdminInput, Input};
 
 use super::{Event, World};
-use crate::operator::{ADMIN_TOKENS, definition, server};
+use crate::models::operator::{ADMIN_TOKENS, definition, server};
 use crate::oracles::{Violation, check_leadership_transferred, found_by_time_is_true};
 use crate::rng::Rng;
 

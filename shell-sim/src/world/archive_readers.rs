@@ -12,7 +12,7 @@ use kingbus_cdc::{Changes, StreamOptions, resume};
 
 use super::World;
 use super::consumer::decode;
-use crate::mysql::read_len;
+use crate::models::protocol::read_len;
 use crate::oracles::{
     ConsumerProgress, OneHistory, ReplicaProgress, ReplicaStream, Violation, check_replay_end,
     extracts_are_exact, replay_failed,

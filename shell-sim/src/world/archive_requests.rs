@@ -8,10 +8,10 @@ use kingbus_base::types::Index;
 
 use super::World;
 use super::archiver::Task;
-use crate::bucket::{Body, Bucket};
+use crate::models::bucket::{Body, Bucket};
+use crate::models::source::events::FIRST_SECOND;
 use crate::oracles::{Violation, delete_is_allowed, manifest_is_true, purged_is_archived};
 use crate::rng::Rng;
-use crate::source::events::FIRST_SECOND;
 
 /// The maximum time between two requests, and the duration of a hang, which outlasts an election.
 const LATENCY_US_MAX: u64 = 5_000;

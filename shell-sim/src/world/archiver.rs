@@ -17,8 +17,8 @@ use kingbus_node::io::{AdminEffect, AdminInput, Input, ListedFile};
 
 use super::archive_requests::Request;
 use super::{Event, World};
-use crate::bucket::{Body, OBJECT_BYTES};
-use crate::operator::ARCHIVER_TOKENS;
+use crate::models::bucket::{Body, OBJECT_BYTES};
+use crate::models::operator::ARCHIVER_TOKENS;
 use crate::oracles::Violation;
 use crate::schedule::CLUSTER;
 

@@ -13,7 +13,7 @@ use kingbus_cdc::{Changes, StreamOptions};
 use kingbus_node::io::{AdminInput, Input, ReplicaEffect, ReplicaInput};
 
 use super::{Event, World};
-use crate::operator::FIND_TOKENS;
+use crate::models::operator::FIND_TOKENS;
 use crate::oracles::{ConsumerProgress, Violation, check_diverged_lookup};
 use crate::rng::Rng;
 

@@ -9,15 +9,15 @@ use kingbus_node::io::{DiskInput, Input};
 
 use super::host::{Host, Process};
 use super::{CLUSTER, Event, World};
-use crate::disk::open::Opened;
-use crate::model_bugs::ModelBug;
+use crate::engine::trace::Note;
+use crate::models::bugs::ModelBug;
+use crate::models::disk::open::Opened;
 use crate::oracles::{
     Violation, a_corrupt_disk_is_reported, a_corrupt_node_does_not_participate,
     a_crash_is_not_corruption, cannot_read, check_intact_disk_accepted,
     check_stuck_leader_transfers, corruption_is_detected_at_startup,
 };
 use crate::schedule::BadReads;
-use crate::trace::Note;
 
 /// The operator restarts a node with a corrupt disk after this delay.
 const RESTART_US: u64 = 2_000_000;

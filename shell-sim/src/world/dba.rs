@@ -13,8 +13,8 @@ use kingbus_protocol::accounts::{AccountOperation, Privileges};
 use kingbus_server::{FileSize, NodeReply, NodeRequest, Output};
 
 use super::{Event, World};
-use crate::mysql::client::{Client, OPERATOR, Reply, UNIX_TIME};
-use crate::operator::DBA_TOKENS;
+use crate::models::operator::DBA_TOKENS;
+use crate::models::protocol::client::{Client, OPERATOR, Reply, UNIX_TIME};
 use crate::oracles::{
     Violation, clients_are_understood, dump_is_true, files_are_true, found_is_true,
     place_is_refused,

@@ -9,12 +9,12 @@ use kingbus_node::io::{AdminEffect, DiskEffect, DiskInput, Effect, Input, Replic
 
 use super::replicas::END_OF_FILE;
 use super::{Event, World};
-use crate::operator::{ADMIN_TOKENS, ARCHIVER_TOKENS, DBA_TOKENS, FIND_TOKENS};
+use crate::engine::trace::Note;
+use crate::models::operator::{ADMIN_TOKENS, ARCHIVER_TOKENS, DBA_TOKENS, FIND_TOKENS};
 use crate::oracles::{
     Violation, a_dump_ends_once, applied_is_durable, check_sent_entry, checkpoints_read_back,
     write_sequence_numbers_increase,
 };
-use crate::trace::Note;
 
 impl World {
     pub(super) fn effect(

@@ -5,9 +5,9 @@ use kingbus_node::io::Input;
 
 use super::armed_cuts::ArmedCuts;
 use super::{Event, World};
+use crate::engine::trace::Note;
 use crate::oracles::{QuorumAvailability, Violation};
 use crate::schedule::{Fault, IndexLoss, Moment, Sides, Target, What};
-use crate::trace::Note;
 
 /// A crash within this time of a startup counts as soon after it.
 const SOON_US: u64 = 100_000;
@@ -135,7 +135,7 @@ impl World {
         Ok(())
     }
 
-    fn replica_mut(&mut self, number: u64) -> Option<&mut crate::replica::Replica> {
+    fn replica_mut(&mut self, number: u64) -> Option<&mut crate::models::replica::Replica> {
         self.replicas
             .iter_mut()
             .find(|replica| replica.number == number)

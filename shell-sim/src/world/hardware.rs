@@ -4,8 +4,8 @@ use kingbus_base::types::TICK_MS;
 use kingbus_node::io::Input;
 
 use super::World;
+use crate::engine::probe::cell;
 use crate::oracles::Violation;
-use crate::probe::cell;
 use crate::rng::Rng;
 use crate::schedule::{Hardware, Moment, Structure};
 

@@ -12,14 +12,14 @@ use super::TICK_US;
 use super::event::Event;
 use super::maintenance::Maintenance;
 use super::misbehavior::LowDisk;
-use crate::disk::Disk;
-use crate::mysql::client::Client;
+use crate::models::disk::Disk;
+use crate::models::protocol::client::Client;
+use crate::models::source::Link;
 use crate::oracles::{
     Backlog, HealthChecks, Lag, Paced, Requests, ShellState, SourceAssessment, UnsavedNotes,
 };
 use crate::rng::Rng;
 use crate::schedule::{Armed, Settings};
-use crate::source::Link;
 
 /// A disk with this much added latency is considered unhealthy.
 const SLOW_US_MAX: u64 = 100_000;

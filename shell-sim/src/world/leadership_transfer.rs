@@ -3,9 +3,9 @@
 use kingbus_node::io::Input;
 
 use super::{Event, World};
-use crate::operator::transfer_leadership;
+use crate::engine::trace::Note;
+use crate::models::operator::transfer_leadership;
 use crate::oracles::{Violation, check_leadership_transferred};
-use crate::trace::Note;
 
 /// How long a node is down if the operator restarts it after the transfer.
 const RESTART_US: u64 = 1_000_000;

@@ -9,9 +9,9 @@ use kingbus_node::io::{Input, SourceInput};
 use kingbus_source::lease::{Claim, Lease, LeaseReport, Permission, Standing, Step};
 
 use super::{Event, World};
+use crate::models::source::{Execution, Locks};
 use crate::oracles::{Contest, Violation};
 use crate::schedule::Misbehavior;
-use crate::source::{Execution, Locks};
 
 /// How soon a statement that waits notices that its lock is free.
 const POLL_US: u64 = 50_000;

@@ -8,7 +8,7 @@ use kingbus_log::{Done, Job, StableLog};
 use kingbus_node::io::{DiskInput, Input};
 
 use super::{Event, World};
-use crate::disk::CORRUPT_ITEM;
+use crate::models::disk::CORRUPT_ITEM;
 use crate::oracles::{
     Violation, a_crash_is_not_corruption, a_voter_has_checked_its_log,
     corruption_is_detected_in_time, corruption_is_remembered, heartbeats_continue,

@@ -6,9 +6,9 @@ use kingbus_log::state::index::{Content, Row};
 use kingbus_node::io::Input;
 
 use super::{Event, World};
+use crate::engine::trace::Note;
 use crate::oracles::{Violation, members_text};
 use crate::schedule::{Change, Target};
-use crate::trace::Note;
 
 /// The pause between attempts.
 const PAUSE_US: u64 = 200_000;

@@ -6,9 +6,9 @@ use kingbus_node::io::{DiskInput, Input, SourceInput};
 use kingbus_source::{Failure, Retry};
 
 use super::{Event, World};
+use crate::engine::trace::Note;
 use crate::oracles::Violation;
 use crate::schedule::Misbehavior;
-use crate::trace::Note;
 
 /// The share of reads from a garbling source that are affected.
 const GARBLED_PPM: u64 = 100_000;

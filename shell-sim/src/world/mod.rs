@@ -61,18 +61,18 @@ use self::operator::OperatorState;
 use self::peers::announced_commit;
 use self::recorded::Recorded;
 use self::timeline::Timeline;
-use crate::model_bugs::ModelBug;
-use crate::network::Network;
-use crate::operator::{PendingMemberChanges, SourceSetup};
+use crate::engine::probe::Probes;
+use crate::engine::trace::{Note, Trace};
+use crate::models::bugs::ModelBug;
+use crate::models::network::Network;
+use crate::models::operator::{PendingMemberChanges, SourceSetup};
+use crate::models::replica::Replica;
+use crate::models::source::Sources;
 use crate::oracles::{
     Oracles, PurgeRequests, QuorumAvailability, SlowCommits, Steady, Violation, memory_is_bounded,
 };
-use crate::probe::Probes;
-use crate::replica::Replica;
 use crate::rng::Rng;
 use crate::schedule::{CLUSTER, Schedule, Settings};
-use crate::source::Sources;
-use crate::trace::{Note, Trace};
 
 const TICK_US: u64 = TICK_MS * 1_000;
 const WATCH_US: u64 = 250_000;

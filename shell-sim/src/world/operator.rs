@@ -9,13 +9,13 @@ use kingbus_node::io::{AdminInput, DiskInput, Input};
 
 use super::host::Process;
 use super::{Event, Progress, WATCH_US, World};
-use crate::convergence::{NodeReport, lacks};
-use crate::operator::{RequestKind, STATUS_TOKEN};
+use crate::engine::trace::Note;
+use crate::models::operator::{RequestKind, STATUS_TOKEN};
+use crate::oracles::convergence::{NodeReport, lacks};
 use crate::oracles::{
     Observed, Violation, an_unreachable_node_is_reported, check_serves_while_fresh,
     check_wrong_positions, has_settled, the_status_is_accurate,
 };
-use crate::trace::Note;
 
 /// The operator's retry interval.
 const RETRY_US: u64 = 1_000_000;

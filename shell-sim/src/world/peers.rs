@@ -10,13 +10,13 @@ use kingbus_node::links::{Channel, LINK_TICKS, Meter};
 use raft::eraftpb::MessageType;
 
 use super::{Event, World};
-use crate::frames::{alter, frame_bytes, kind_name};
-use crate::model_bugs::ModelBug;
-use crate::network::{Delivery, Network};
+use crate::engine::frames::{alter, frame_bytes, kind_name};
+use crate::engine::trace::Note;
+use crate::models::bugs::ModelBug;
+use crate::models::network::{Delivery, Network};
 use crate::oracles::{
     Paced, Violation, frames_read_back, nobody_is_sent_what_it_cannot_read, vote_is_durable,
 };
-use crate::trace::Note;
 
 /// A sender notices a broken connection within this time.
 const UNNOTICED_US_MAX: u64 = 3_000_000;
@@ -268,7 +268,7 @@ impl World {
         self.hosts[to].heard_us = self.now_us;
         // On a slow link, a node's messages arrive long after it has stopped.
         self.hosts[from].silent_us = self.hosts[from].silent_us.map(|_| self.now_us);
-        let crc = crate::trace::mark(&frame);
+        let crc = crate::engine::trace::mark(&frame);
         let (from, life) = (from as u64 + 1, self.hosts[to].life);
         self.note(Note::Arrived {
             from,

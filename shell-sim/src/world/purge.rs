@@ -9,9 +9,9 @@ use kingbus_log::state::index::{Content, Row};
 use kingbus_node::io::Input;
 
 use super::World;
-use crate::operator;
+use crate::engine::trace::Note;
+use crate::models::operator;
 use crate::oracles::{Violation, is_beyond_limits, recent_binlog_is_retained};
-use crate::trace::Note;
 
 impl World {
     /// Requests a purge of everything before one of the newest files. Sometimes sends the request

@@ -8,13 +8,13 @@ use kingbus_node::config::REPLICA_CREDIT_BYTES;
 use kingbus_node::io::{Input, ReplicaInput};
 
 use super::{Event, World};
-use crate::model_bugs::ModelBug;
+use crate::engine::trace::Note;
+use crate::models::bugs::ModelBug;
+use crate::models::replica::Conn;
 use crate::oracles::{
     ReplicaStream, Violation, acknowledgements_are_reported, check_cause_of_refusal,
     clients_are_understood, credit_is_kept, missing_gtids_are_reported,
 };
-use crate::replica::Conn;
-use crate::trace::Note;
 
 /// The time a node takes to notice a connection that was lost silently.
 const FORGOTTEN_US: u64 = 8_000_000;
@@ -145,7 +145,7 @@ impl World {
         credit_is_kept(node, outstanding)?;
         let used = outstanding >= REPLICA_CREDIT_BYTES;
         self.probes.hit_if(used, "replica_credit_used_up");
-        let crc = crate::trace::mark(&bytes);
+        let crc = crate::engine::trace::mark(&bytes);
         // A socket accepts bytes before they arrive, and they may never arrive.
         let (bytes, leaves_us) = match &mut conn.client {
             Some(client) => (client.frame(&bytes).into(), now_us),

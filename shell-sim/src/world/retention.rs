@@ -6,10 +6,10 @@ use kingbus_base::types::Index;
 use kingbus_node::io::{AdminInput, Input};
 
 use super::World;
-use crate::operator::RETENTION_TOKEN;
+use crate::models::operator::RETENTION_TOKEN;
+use crate::models::source::events::FIRST_SECOND;
 use crate::oracles::Violation;
 use crate::schedule::{Hardware, What};
-use crate::source::events::FIRST_SECOND;
 
 /// How far a wrong clock is ahead.
 const YEAR_S: u64 = 365 * 24 * 60 * 60;

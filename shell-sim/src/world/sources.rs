@@ -12,15 +12,15 @@ use kingbus_source::{Failure, HistoryMismatch};
 use super::misbehavior::access_denied;
 use super::upstream::source_number;
 use super::{Event, World};
-use crate::model_bugs::ModelBug;
+use crate::engine::trace::Note;
+use crate::models::bugs::ModelBug;
+use crate::models::source::{Link, Wire};
 use crate::oracles::{
     PURGED, Violation, acks_use_the_delivering_connection, check_dump_request, check_loss,
     check_missing_link, check_refusal_persists, no_silent_merge, only_the_leader_replicates,
     the_source_is_understood,
 };
 use crate::schedule::Misbehavior;
-use crate::source::{Link, Wire};
-use crate::trace::Note;
 
 /// The maximum number of events per read.
 const EVENTS_MAX: u64 = 24;
@@ -382,7 +382,7 @@ impl World {
         self.probes
             .hit_if(chunk.end_position >> 32 > 0, "file_beyond_4_gib");
         self.oracles.history.given(&body, link.history);
-        let (epoch, crc) = (link.epoch, crate::trace::mark(&body));
+        let (epoch, crc) = (link.epoch, crate::engine::trace::mark(&body));
         self.note(Note::Chunk {
             node: node as u64 + 1,
             epoch: epoch.0,

@@ -7,12 +7,12 @@ use kingbus_node::{Config, Node};
 
 use super::host::Process;
 use super::{Event, TICK_US, World};
-use crate::disk::Disk;
-use crate::disk::open::Opened;
-use crate::model_bugs::ModelBug;
+use crate::engine::trace::Note;
+use crate::models::bugs::ModelBug;
+use crate::models::disk::Disk;
+use crate::models::disk::open::Opened;
 use crate::oracles::{ShellState, Violation};
 use crate::schedule::Moment;
-use crate::trace::Note;
 
 /// The share of startup crashes that happen after the log has been read.
 const STARTED_PPM: u64 = 500_000;

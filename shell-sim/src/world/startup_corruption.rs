@@ -4,8 +4,8 @@
 use kingbus_base::version::Version;
 
 use super::{CLUSTER, World};
-use crate::disk::Disk;
-use crate::disk::open::Begin;
+use crate::models::disk::Disk;
+use crate::models::disk::open::Begin;
 use crate::oracles::{Violation, corruption_is_detected_at_startup};
 use crate::rng::Rng;
 use crate::schedule::CorruptionKind;

@@ -7,13 +7,13 @@ use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_node::io::StoredFile;
 
 use super::{Event, World};
+use crate::engine::trace::Note;
+use crate::models::source::{Sources, loaded};
 use crate::oracles::{
     Excuse, PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment, Violation,
     a_refused_source_is_reported,
 };
 use crate::schedule::Upstream;
-use crate::source::{Sources, loaded};
-use crate::trace::Note;
 
 /// See [`World::rewritten`].
 const SAME_SECOND_US: u64 = 100_000;

@@ -5,7 +5,7 @@ use kingbus_api::status::Status;
 use raft::eraftpb::{Message, MessageType};
 
 use super::{Event, World};
-use crate::trace::Note;
+use crate::engine::trace::Note;
 
 impl World {
     /// Crashes a node and wipes its disk. Does nothing before the cluster is bootstrapped: it

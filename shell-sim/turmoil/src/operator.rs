@@ -3,7 +3,7 @@
 use std::io;
 
 use kingbus_api::status::Status;
-use kingbus_sim::mysql::server;
+use kingbus_sim::models::protocol::server;
 use kingbus_sim::rng::Rng;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

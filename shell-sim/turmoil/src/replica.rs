@@ -3,7 +3,7 @@
 use std::io;
 
 use kingbus_protocol::auth::{self, Plugin};
-use kingbus_sim::mysql::client::{dump_command, response};
+use kingbus_sim::models::protocol::client::{dump_command, response};
 use kingbus_sim::oracles::{ReplicaProgress, ReplicaStream};
 use kingbus_sim::rng::Rng;
 use tokio::time::{Duration, sleep, timeout};

@@ -3,9 +3,9 @@
 use std::io;
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_sim::mysql::server::{Answer, Server, Setup, acknowledged};
+use kingbus_sim::models::protocol::server::{Answer, Server, Setup, acknowledged};
+use kingbus_sim::models::source::{Piece, Stream};
 use kingbus_sim::rng::Rng;
-use kingbus_sim::source::{Piece, Stream};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::spawn_local;
 use tokio::time::{Duration, sleep};

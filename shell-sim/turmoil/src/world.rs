@@ -9,15 +9,14 @@ use kingbus_api::states::{DiskState, NodeRole};
 use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::chunk::{Chunk, Part};
+use kingbus_sim::models::replica::Replica;
+use kingbus_sim::models::source::Source;
 use kingbus_sim::oracles::{OneHistory, Violation};
-use kingbus_sim::replica::Replica;
 use kingbus_sim::rng::{Rng, mix};
-use kingbus_sim::source::Source;
 use tokio::sync::Notify;
 
-use super::impostor;
 use super::plan::{NODES, Plan, REPLICAS, node_host};
-use super::storage::{NOTHING_IS_LOST, Storage};
+use super::{NOTHING_IS_LOST, Storage, impostor};
 
 /// Within this time a deposed leader notices and stops contacting the source.
 const DEPOSED_MS_MAX: u64 = 3_000;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kingbus_harness::mysqld::Version;
-use kingbus_sim::failover::model::{self, Options, Server, SessionId};
+use kingbus_sim::models::server::{self, Options, Server, SessionId};
 use kingbus_source::Reply;
 
 use super::player::{Response, Subject};
@@ -30,10 +30,10 @@ impl Model {
     pub fn start(version: Version, tls_version: &str) -> Model {
         let series = match version {
             Version::Maria10_11 | Version::Maria11_8 => panic!("only MySQL is modeled"),
-            Version::V5_7 => model::Version::V5_7,
-            Version::V8_0 => model::Version::V8_0,
-            Version::V8_4 => model::Version::V8_4,
-            Version::V9_7 => model::Version::V9_7,
+            Version::V5_7 => server::Version::V5_7,
+            Version::V8_0 => server::Version::V8_0,
+            Version::V8_4 => server::Version::V8_4,
+            Version::V9_7 => server::Version::V9_7,
         };
         let mut options = Options::new(series, 1);
         options

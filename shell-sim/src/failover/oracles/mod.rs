@@ -14,9 +14,9 @@ mod write_stalls_are_short;
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 use super::Counts;
-use super::model::{Change, Version};
 use super::plan::{Plan, Quirk};
 use super::world::{World, name};
+use crate::models::server::{Change, Version};
 
 /// A semi-sync timeout from this value on outlasts any run.
 const FOREVER_MS: u64 = 3_600_000;

@@ -4,7 +4,7 @@ use kingbus_source::Reply;
 
 use super::World;
 use super::servers::APPLICATION;
-use crate::failover::model::SessionId;
+use crate::models::server::SessionId;
 
 const PAUSE_MS_MAX: u64 = 1_200;
 

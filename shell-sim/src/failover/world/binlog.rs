@@ -4,9 +4,9 @@ use bytes::Bytes;
 use kingbus_binlog::event::{make_heartbeat_v2, make_rotate};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 
-use crate::failover::model::Entry;
-use crate::source::events::{EventContext, format_description, previous_gtids, rotate};
-use crate::source::transactions::{Recipe, TransactionKind, transaction};
+use crate::models::server::Entry;
+use crate::models::source::events::{EventContext, format_description, previous_gtids, rotate};
+use crate::models::source::transactions::{Recipe, TransactionKind, transaction};
 
 /// The events of a binlog, as far as a dump has needed them.
 pub(crate) struct Binlog {

@@ -4,8 +4,8 @@ use kingbus_binlog::gtid::{Gtid, Tsid};
 use kingbus_node::io::{AdminInput, Input};
 
 use super::{KINGBUS, World};
-use crate::failover::model::Slots;
 use crate::failover::plan::{Fault, Nodes, Quirk, Trigger, What, Which};
+use crate::models::server::Slots;
 
 /// A server needs this long to start.
 const RESTART_MS_MIN: u64 = 1_000;

@@ -3,7 +3,7 @@
 use kingbus_binlog::gtid::Gtid;
 
 use super::{World, name};
-use crate::failover::model::{Entry, Group};
+use crate::models::server::{Entry, Group};
 
 /// The group replaces a primary that has failed, and readmits a member, after about this time.
 const DETECTION_MS: u64 = 2_000;

@@ -4,7 +4,7 @@ use kingbus_failover::{HOOK_TIMEOUT_MS, Hook, HookEvent};
 
 use super::World;
 use super::servers::{MYSQL_PORT, semi_sync_variables};
-use crate::failover::model::Version;
+use crate::models::server::Version;
 
 /// A server that the `fence` hook has powered off starts again after this time.
 const POWER_CYCLE_MS: u64 = 6_000;

@@ -19,11 +19,11 @@ use kingbus_source::LoginBackoff;
 
 use super::streams::Stream;
 use super::{Process, World};
-use crate::disk::Disk;
+use crate::engine::frames::frame_bytes;
 use crate::failover::plan::{Plan, Trigger};
-use crate::frames::frame_bytes;
+use crate::models::disk::Disk;
+use crate::models::source::events::FIRST_SECOND;
 use crate::schedule::{CLUSTER, IndexLoss, Settings};
-use crate::source::events::FIRST_SECOND;
 
 /// The shell reports the wall clock at this interval.
 const CLOCK_MS: u64 = 10_000;

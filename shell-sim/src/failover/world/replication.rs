@@ -4,8 +4,8 @@ use kingbus_binlog::gtid::Gtid;
 
 use super::World;
 use super::servers::{FOREIGN_CHANNEL, NODE_PORT, ROOT};
-use crate::failover::model::{Entry, SessionId};
 use crate::failover::plan::Quirk;
+use crate::models::server::{Entry, SessionId};
 use crate::schedule::CLUSTER;
 
 /// `replica_net_timeout` and `SOURCE_CONNECT_RETRY`.

@@ -11,8 +11,8 @@ use kingbus_source::{Failure, Misconfiguration, Reply, Retry};
 use super::World;
 use super::binlog::Binlog;
 use super::replication::Receiver;
-use crate::failover::model::{Channel, Group, Options, Server, SessionId, Version};
 use crate::failover::plan::{Plan, Quirk, Restart};
+use crate::models::server::{Channel, Group, Options, Server, SessionId, Version};
 
 /// The accounts. Their passwords are empty until a fault changes one.
 pub(in crate::failover) const KINGBUS: &str = "kingbus";

@@ -11,8 +11,8 @@ use kingbus_node::io::{Input, SourceEffect, SourceInput};
 use kingbus_source::{Assembler, Failure, History};
 
 use super::{Process, World};
-use crate::failover::model::{SessionId, Version};
 use crate::failover::plan::Quirk;
+use crate::models::server::{SessionId, Version};
 use crate::schedule::CLUSTER;
 
 /// The shell's limit for silence on a connection. It is twice as long for MySQL 5.7.

@@ -7,8 +7,8 @@ use kingbus_source::Reply;
 
 use super::servers::NODE_PORT;
 use super::{Process, World, name};
-use crate::failover::model::SessionId;
 use crate::failover::plan::Trigger;
+use crate::models::server::SessionId;
 
 /// A permit that takes longer than this is denied.
 const PERMIT_MS: u64 = 2_000;

@@ -1,0 +1,6 @@
+//! The engine of the simulation.
+
+pub mod frames;
+pub mod probe;
+pub mod summary;
+pub mod trace;

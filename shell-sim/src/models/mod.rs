@@ -1,0 +1,12 @@
+//! Models of everything outside the core. They have no clock or event queue, so all simulations share them.
+
+pub mod bucket;
+pub mod bugs;
+pub mod connection;
+pub mod disk;
+pub mod network;
+pub mod operator;
+pub mod protocol;
+pub mod replica;
+pub mod server;
+pub mod source;

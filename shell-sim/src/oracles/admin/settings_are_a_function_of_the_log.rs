@@ -1,0 +1,154 @@
+//! Checks that operator settings match the log on every node, including after a restart or a
+//! snapshot (docs/internals/state.md).
+
+use std::collections::BTreeMap;
+
+use kingbus_api::retention::Limits;
+use kingbus_api::states::SourceState;
+use kingbus_api::status::Status;
+use kingbus_base::types::Index;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
+use kingbus_log::state::failover_state::{FailoverChange, Policy};
+use kingbus_log::state::schemas::Schemas;
+
+use crate::oracles::Violation;
+
+/// The commands in the log, each with its entry and the resulting settings.
+#[derive(Debug, Default)]
+pub struct Commands {
+    all: Vec<(Index, Command, OperatorSettings)>,
+    at_first: OperatorSettings,
+}
+
+/// The settings that operators have made.
+#[derive(Clone, Debug, Default)]
+pub struct OperatorSettings {
+    /// The source's host.
+    pub(crate) source: Option<String>,
+    /// Whether replication from the source is paused.
+    pub paused: bool,
+    /// Whether the cluster has left the source to a rival.
+    pub has_stood_down: bool,
+    /// The cluster-wide retention limits, if set.
+    pub limits: Option<Limits>,
+    policy: Policy,
+    consumers: BTreeMap<String, Consumer>,
+    /// The entry that holds the schema history, and the first entry that it needs.
+    pub schemas: Option<(Index, Index)>,
+}
+
+impl OperatorSettings {
+    /// Returns the first entry that a consumer needs.
+    pub fn consumers_need(&self) -> Option<Index> {
+        self.consumers.values().map(|one| one.entry).min()
+    }
+
+    /// Returns the first entry that is not archived.
+    pub fn archive_needs(&self) -> Index {
+        self.consumers
+            .get(ARCHIVE)
+            .map_or(Index(0), |one| one.entry)
+    }
+
+    fn change(&mut self, entry: Index, command: &Command) {
+        match command {
+            Command::SetSource { definition, .. } => {
+                let source = definition.as_ref().map(|source| source.host.clone());
+                self.has_stood_down &= source == self.source;
+                self.source = source;
+                self.paused = false;
+            }
+            Command::Follow { follow, .. } => self.paused = !follow,
+            Command::StandDown(reason) => {
+                self.has_stood_down = reason.is_some();
+                self.paused |= self.has_stood_down;
+            }
+            Command::SetRetention { limits, .. } => self.limits = *limits,
+            Command::ChangeFailover {
+                change: FailoverChange::Policy(policy),
+                ..
+            } => self.policy = *policy,
+            Command::Consume { change, .. } => {
+                match change {
+                    ConsumerChange::Is(one) => self.consumers.insert(one.name.clone(), one.clone()),
+                    ConsumerChange::Remove(name) => self.consumers.remove(name),
+                };
+            }
+            Command::Schemas { new, .. } => {
+                let last = self.schemas.map(|(entry, _)| entry);
+                let replaces = new.as_ref().and_then(|new| new.replaces);
+                if replaces.is_none() || replaces == last {
+                    self.schemas = new.as_ref().map(|new| (entry, new.needs));
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Commands {
+    /// Records a command when the first node applies it.
+    pub(crate) fn applied(&mut self, entry: Index, command: Command) {
+        let mut set = self.behind(entry).clone();
+        set.change(entry, &command);
+        self.all.push((entry, command, set));
+    }
+
+    /// Returns the settings after an entry.
+    pub fn behind(&self, entry: Index) -> &OperatorSettings {
+        let count = self.all.partition_point(|(at, ..)| *at <= entry);
+        self.all[..count]
+            .last()
+            .map_or(&self.at_first, |(.., set)| set)
+    }
+
+    /// Returns the commands after an entry, each with its entry and the resulting settings.
+    pub fn since(&self, entry: Index) -> &[(Index, Command, OperatorSettings)] {
+        &self.all[self.all.partition_point(|(at, ..)| *at <= entry)..]
+    }
+
+    /// Checks the settings in a node's status.
+    pub(crate) fn status(&self, status: &Status) -> Result<(), Violation> {
+        let (set, source) = (self.behind(Index(status.applied)), &status.source);
+        let said = status.consumers.iter();
+        let said = said.map(|one| (&one.name, one.scn, one.behind));
+        let last = status.scn.number();
+        let due = set.consumers.values();
+        let due = due.map(|one| (&one.name, one.scn, last.saturating_sub(one.scn.number())));
+        let policy = source.failover_state.as_ref().map(|said| Policy {
+            after_ms: said.after_ms,
+            promotes: said.promotes,
+            attaches: said.attaches_old_source,
+        });
+        if source.host == set.source
+            && (source.state == SourceState::Paused) == (set.paused && set.source.is_some())
+            && status.retention_agreed.then_some(status.retention) == set.limits
+            && policy.is_none_or(|policy| policy == set.policy)
+            && said.eq(due)
+        {
+            return Ok(());
+        }
+        let said = (&source.host, &source.state, status.retention, policy);
+        wrong(format!(
+            "{set:?} is set, but node {} reports {said:?}, {:?}",
+            status.node, status.consumers
+        ))
+    }
+
+    /// Checks where a node reports the schema history to be, given its applied index and first
+    /// entry.
+    pub fn schemas(&self, said: &Schemas, applied: Index, first: Index) -> Result<(), Violation> {
+        let due = self.behind(applied).schemas;
+        let is_lost = due.is_some_and(|(_, needs)| needs < first);
+        let kept = said.kept.map(|kept| (kept.entry, kept.needs));
+        match (kept, said.is_lost) == (due, is_lost) && (due.is_some() || !said.is_due) {
+            true => Ok(()),
+            false => wrong(format!("the schema history is at {due:?}, not {said:?}")),
+        }
+    }
+}
+
+fn wrong(text: String) -> Result<(), Violation> {
+    Err(Violation::new("settings_are_a_function_of_the_log", text))
+}

@@ -1,0 +1,99 @@
+//! Checks that the cluster has converged after all faults have healed.
+
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::GtidSet;
+
+use crate::models::operator::PendingMemberChanges;
+use crate::models::replica::Replica;
+use crate::models::source::Sources;
+use crate::oracles::{Oracles, members_text};
+
+/// The last status that a node reported.
+#[derive(Clone, Copy)]
+pub struct NodeReport<'a> {
+    /// Its executed GTID set.
+    pub executed: &'a GtidSet,
+    /// Its last applied entry.
+    pub applied: u64,
+    /// The server version and checksum algorithm that it reports to replicas.
+    pub greeting: &'a Option<(String, String)>,
+    /// Its disk was wiped and it no longer participates.
+    pub given_up: bool,
+    /// The cluster version.
+    pub cluster_version: u8,
+    /// Its active alerts.
+    pub alerts: &'a [String],
+}
+
+/// Describes the first thing that has not converged yet. `nodes` includes all nodes, even
+/// non-members.
+pub fn lacks<'a>(
+    sources: &Sources,
+    oracles: &Oracles,
+    member_changes: &PendingMemberChanges,
+    nodes: impl Iterator<Item = NodeReport<'a>>,
+    replicas: impl Iterator<Item = &'a mut Replica>,
+) -> Option<String> {
+    if !oracles.has_applied_the_acknowledged() {
+        return Some("an acknowledged transaction is missing from every node".to_owned());
+    }
+    let source = sources.primary();
+    let history = &oracles.history;
+    let missing = source.executed().minus(history.executed());
+    if !missing.is_empty() {
+        return Some(format!("{missing} of the source is not committed"));
+    }
+    let (all, semi_sync) = (source.transactions().len(), &source.semi_sync);
+    if semi_sync.is_there() && semi_sync.acknowledged < all {
+        let acknowledged = semi_sync.acknowledged;
+        let text = format!("{acknowledged} of {all} transactions are acknowledged");
+        return Some(text);
+    }
+    let members = oracles.members.last();
+    if !member_changes.is_empty() || members.is_joint() || members.future_voters().next().is_some()
+    {
+        return Some(format!(
+            "a membership change is in progress: {}",
+            members_text(members)
+        ));
+    }
+    let (version, checksum) = source.version_and_checksum();
+    let greeting = Some((version, checksum.to_owned()));
+    let mut applied = Vec::new();
+    let nodes: Vec<NodeReport<'a>> = nodes.collect();
+    // A wiped node reports nothing, so the others must assume that it may run an older binary.
+    let all_are_there = !nodes.iter().any(|said| said.given_up);
+    for (id, said) in (1..).map(NodeId).zip(nodes) {
+        if members.get(id).is_none() || said.given_up {
+            continue;
+        }
+        if said.executed != history.executed() {
+            return Some(format!("node {id} has {}", said.executed));
+        }
+        if *said.greeting != greeting {
+            let said = said.greeting;
+            return Some(format!("node {id} reports {said:?}, expected {greeting:?}"));
+        }
+        if all_are_there && said.cluster_version != Version::LAST.0 {
+            return Some(format!(
+                "node {id} is at cluster version {}",
+                said.cluster_version
+            ));
+        }
+        if all_are_there && !said.alerts.is_empty() {
+            return Some(format!("node {id} has alerts: {}", said.alerts.join("; ")));
+        }
+        applied.push(said.applied);
+    }
+    let all = history.transactions().len();
+    for replica in replicas {
+        let (number, next) = (replica.number, replica.have.next(history));
+        if next < all {
+            let text = format!("replica {number} is missing transaction {next} of {all}");
+            return Some(text);
+        }
+    }
+    let differ = applied.windows(2).any(|pair| pair[0] != pair[1]);
+    differ.then(|| format!("applied indexes are {applied:?}"))
+}

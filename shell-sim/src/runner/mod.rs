@@ -1,0 +1,10 @@
+//! Runs, soaks, shrinks and replays, for the command line and the tests.
+
+#[cfg(feature = "injected-bugs")]
+pub mod injected;
+pub mod output;
+pub mod progress;
+pub mod recorded;
+pub mod run;
+pub mod shrink;
+pub mod soak;
