@@ -1,0 +1,28 @@
+//! The milestones of a run, from which the oracles compute their deadlines.
+
+/// When the notable things in a run last happened, in any stream.
+#[derive(Default)]
+pub struct Timeline {
+    /// A node received new transactions.
+    pub advanced_us: u64,
+    /// A fault started.
+    pub struck_us: u64,
+    /// A fault started or ended, or a node started or stopped.
+    pub disturbed_us: u64,
+    /// Until this time, a node's reports may not reach the leader or may be ignored.
+    pub unreliable_us: u64,
+    /// All faults ended. The convergence deadline runs from here.
+    pub healed_us: Option<u64>,
+    /// Nothing has been pending since this time.
+    pub converged_us: Option<u64>,
+}
+
+impl Timeline {
+    pub fn mark_unreliable(&mut self, until_us: u64) {
+        self.unreliable_us = self.unreliable_us.max(until_us);
+    }
+
+    pub fn is_healed(&self) -> bool {
+        self.healed_us.is_some()
+    }
+}
