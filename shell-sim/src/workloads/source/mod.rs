@@ -1,0 +1,24 @@
+//! A source that an operator manages: its clients and faults, and the nodes' connections to it.
+
+mod connection;
+mod dump;
+pub mod ingest;
+mod late_inputs;
+mod lease;
+mod operator;
+mod servers;
+mod wire;
+
+use super::Registration;
+
+pub const WORKLOAD: Registration = Registration::new(|env| {
+    if env.settings.lease > 0 {
+        env.add_workload(lease::Leases::default());
+    }
+    env.add_workload(connection::Connections::default());
+    if env.settings.admin > 0 {
+        env.add_workload(late_inputs::LateInputs::default());
+    }
+    servers::Servers::start(env);
+    operator::SourceOperator::start(env);
+});
