@@ -2,7 +2,7 @@
 //! entirely a function of a seed.
 //!
 //! A [`Schedule`](schedule::Schedule) lists the faults. [`run`](runner::run::run) executes it in a
-//! [`World`](world::World) of nodes, a network, disks, one source and its replicas, while the
+//! [`World`](engine::World) of nodes, a network, disks, one source and its replicas, while the
 //! [`oracles`] check invariants. After the fault phase everything heals, and the cluster must
 //! converge within a deadline.
 
@@ -15,6 +15,6 @@ pub mod oracles;
 pub mod runner;
 pub mod schedule;
 pub mod streams;
-pub mod world;
+pub mod workloads;
 
 pub use kingbus_fixtures::rng;

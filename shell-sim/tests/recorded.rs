@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use kingbus_sim::engine::trace::{Print, Trace};
+use kingbus_sim::engine::{Progress, World};
 use kingbus_sim::runner::recorded::{End, Report, replay};
 use kingbus_sim::schedule::Schedule;
-use kingbus_sim::world::{Progress, World};
 
 fn recordings(schedule: Schedule) -> Vec<Vec<u8>> {
     let mut world = World::new(schedule, None, Trace::new(Print::Nothing));

@@ -14,7 +14,7 @@ fn unknown_names_are_refused_with_near_ones() {
     ] {
         let error = Schedule::parse(text).unwrap_err();
         assert_eq!(error.line, line, "{error}");
-        assert!(error.what.contains(near), "{error}");
+        assert!(error.to_string().contains(near), "{error}");
     }
 }
 
@@ -34,6 +34,6 @@ fn settings_out_of_range_are_refused() {
     ] {
         let error = Schedule::parse(text).unwrap_err();
         assert_eq!(error.line, line, "{error}");
-        assert!(error.what.contains(name), "{error}");
+        assert!(error.to_string().contains(name), "{error}");
     }
 }

@@ -100,6 +100,7 @@ impl World {
             at_ms,
             for_ms,
             what,
+            ..
         } = self.schedule.faults[number].clone();
         self.note(Note::Fault(self.schedule.faults[number].to_string()));
         match what {
@@ -189,9 +190,11 @@ impl World {
                 None
             }
             // Only the core simulation models these.
-            What::Recover { .. } | What::Misbehavior(_) => None,
+            What::Recover { .. } | What::Misbehavior(_) | What::Hold { .. } | What::Workload(_) => {
+                None
+            }
             What::Members { changes } => {
-                self.queue_member_change(&changes);
+                self.queue_member_change(&changes.0);
                 None
             }
             What::SetSource => {

@@ -11,8 +11,10 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::Input;
 use kingbus_sim::models::disk::Disk;
 use kingbus_sim::rng::Rng;
-use kingbus_sim::schedule::{Armed, Settings};
+use kingbus_sim::schedule::Settings;
 use tokio::sync::{Notify, mpsc, watch};
+
+use crate::armed::Armed;
 
 const TICK_US: u64 = TICK_MS * 1_000;
 

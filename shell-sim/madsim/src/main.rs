@@ -14,6 +14,8 @@
 compile_error!("madsim needs a compiler flag: use ci/madsim, or RUSTFLAGS='--cfg madsim'");
 
 mod address;
+mod armed;
+mod budget;
 mod connections;
 mod disk;
 mod driver;
@@ -109,7 +111,7 @@ impl Arguments {
         let nodes = self.nodes;
         let said = nodes.map_or_else(String::new, |nodes| format!(" --nodes {nodes}"));
         let order = |seed| RunRequest {
-            schedule: Schedule::mixed(seed, nodes),
+            schedule: budget::keep_quorum(Schedule::mixed(seed, nodes)),
             plant,
             again: format!("ci/madsim --seed {seed}{said}{injected}"),
         };

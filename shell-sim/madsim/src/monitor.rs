@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
+use kingbus_base::types::NodeId;
 use kingbus_node::io::{AdminInput, Input};
 use kingbus_sim::engine::trace::Note;
 use kingbus_sim::models::operator::{RequestKind, STATUS_TOKEN, transfer_leadership};
-use kingbus_sim::oracles::convergence::{NodeReport, lacks};
+use kingbus_sim::oracles::convergence::{
+    NodeReport, membership_lag, node_lag, replica_lag, source_lag,
+};
 use kingbus_sim::oracles::{Violation, check_serves_while_fresh};
 use madsim::time::sleep;
 
@@ -103,9 +106,6 @@ impl World {
             }
             RequestKind::Purge => Note::Purge { node, done },
             RequestKind::TransferLeadership => Note::TransferLeadership { node, done },
-            RequestKind::Retention | RequestKind::Find => {
-                unreachable!("nobody asks for that here")
-            }
         };
         self.note(note);
     }
@@ -151,7 +151,8 @@ impl World {
 
     /// Describes what has not converged yet, if anything.
     fn lacks(&mut self) -> Option<String> {
-        let said = self.hosts.iter().map(|host| NodeReport {
+        let said = (1..).zip(&self.hosts).map(|(id, host)| NodeReport {
+            id: NodeId(id),
             executed: &host.executed,
             applied: host.applied,
             greeting: &host.greeting,
@@ -161,12 +162,9 @@ impl World {
             alerts: &[],
         });
         let replicas = self.clients.iter_mut().map(|client| &mut client.model);
-        lacks(
-            &self.sources,
-            &self.oracles,
-            &self.member_changes,
-            said,
-            replicas,
-        )
+        source_lag(&self.sources, &self.oracles)
+            .or_else(|| membership_lag(&self.oracles, &self.member_changes))
+            .or_else(|| node_lag(&self.sources, &self.oracles, said))
+            .or_else(|| replica_lag(&self.oracles.history, replicas))
     }
 }

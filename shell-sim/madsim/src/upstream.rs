@@ -3,7 +3,7 @@
 
 use kingbus_sim::engine::trace::Note;
 use kingbus_sim::models::source::loaded;
-use kingbus_sim::schedule::{Schedule, Upstream, What};
+use kingbus_sim::schedule::{OldSource, Schedule, Upstream, What};
 use madsim::runtime::Handle;
 
 use crate::address::source_name;
@@ -21,8 +21,8 @@ impl World {
     /// Starts a fault on the source's side and returns its recovery action, if any.
     pub fn upstream(&mut self, what: Upstream) -> Option<ActiveFault> {
         match what {
-            Upstream::Promote { lag, errant, dead } => {
-                self.promote(lag as usize, errant as usize, dead);
+            Upstream::Promote { lag, errant, old } => {
+                self.promote(lag as usize, errant as usize, old == OldSource::Dead);
                 None
             }
             Upstream::Return { source } => {

@@ -122,7 +122,7 @@ impl Shared {
             armed_source: false,
             source_setup: SourceSetup::default(),
             member_changes: PendingMemberChanges::default(),
-            oracles: Oracles::new(nodes as usize, schedule.members()),
+            oracles: Oracles::new(schedule.members()),
             trace,
             connections: Connections::new(seed),
             cuts: BTreeMap::new(),

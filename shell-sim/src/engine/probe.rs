@@ -75,6 +75,9 @@ const EXPECTED: &[&str] = &[
     "election_without_winner",
     "emptied_node_noticed",
     "entry_read_from_the_log",
+    "fault_ended_at_a_probe",
+    "fault_not_admitted",
+    "fault_started_at_a_probe",
     "file_beyond_4_gib",
     "file_replaced",
     "file_without_link",
@@ -87,6 +90,7 @@ const EXPECTED: &[&str] = &[
     "gtid_committed_late",
     "gtids_never_sent",
     "handed_over",
+    "held_messages_released",
     "hole_jumped_over",
     "hole_jumped_over_into_another_file",
     "impostor",
@@ -260,8 +264,16 @@ const RARER: &[&str] = &[
     "replica_told_of_a_loss",
 ];
 
-/// Runs that pass only because of a documented limit, each with the share of the seeds that may, in parts
-/// per million. A higher rate means that the limit has widened, or that the excuse hides a bug.
+/// How many of the seeds should reach a probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rate {
+    Expected,
+    Rare,
+    /// The run passes only because of a documented limit, as this share of the seeds may, in parts per million.
+    /// A higher rate means that the limit has widened, or that the excuse hides a bug.
+    Excuse(u64),
+}
+
 const EXCUSES: [(&str, u64); 5] = [
     ("excused_divergence_that_the_operator_accepted", 40_000),
     ("excused_last_copy_put_back", 10_000),
@@ -270,26 +282,39 @@ const EXCUSES: [(&str, u64); 5] = [
     ("excused_undetectable_divergence", 10_000),
 ];
 
-/// Returns all probe names. Each alert kind is also a probe.
-pub fn known() -> impl Iterator<Item = &'static str> {
-    let excuses = EXCUSES.map(|(name, _)| name);
-    expected()
-        .chain(RARER.iter().copied())
-        .chain(excuses)
-        .chain(Kind::ALL.map(Kind::name))
-}
-
-fn expected() -> impl Iterator<Item = &'static str> {
-    EXPECTED
+/// Returns all probes. Each alert kind is one too.
+pub fn all() -> impl Iterator<Item = (&'static str, Rate)> {
+    let expected = EXPECTED
         .iter()
         .copied()
-        .chain(FAULT_MATRIX.iter().flatten().map(String::as_str))
+        .chain(FAULT_MATRIX.iter().flatten().map(String::as_str));
+    let rare = RARER.iter().copied().chain(Kind::ALL.map(Kind::name));
+    expected
+        .map(|name| (name, Rate::Expected))
+        .chain(rare.map(|name| (name, Rate::Rare)))
+        .chain(EXCUSES.map(|(name, ppm)| (name, Rate::Excuse(ppm))))
+        .chain(
+            crate::workloads::ALL
+                .iter()
+                .flat_map(|workload| workload.probes)
+                .copied(),
+        )
+}
+
+pub fn known() -> impl Iterator<Item = &'static str> {
+    all().map(|(name, _)| name)
+}
+
+pub fn expected() -> impl Iterator<Item = &'static str> {
+    all()
+        .filter(|(_, rate)| *rate == Rate::Expected)
+        .map(|(name, _)| name)
 }
 
 /// The fault matrix: each kind of corruption is also expected in each structure.
 static FAULT_MATRIX: LazyLock<[[String; CorruptionKind::ALL.len()]; Structure::ALL.len()]> =
     LazyLock::new(|| {
-        Structure::ALL.map(|(_, name)| {
+        Structure::ALL.map(|name| {
             CorruptionKind::ALL.map(|harm| format!("atlas_{name}_{harm}").replace('-', "_"))
         })
     });
@@ -306,12 +331,23 @@ pub fn is_known(name: &str) -> bool {
 
 /// Hit counts by probe name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Probes(BTreeMap<&'static str, u64>);
+pub struct Probes {
+    counts: BTreeMap<&'static str, u64>,
+    /// The machine that is acting.
+    pub(super) machine: usize,
+    /// The probes that faults wait for, and those of them that were just hit, each with its machine.
+    pub(super) awaited: Vec<&'static str>,
+    pub(super) reached: Vec<(&'static str, usize)>,
+}
 
 impl Probes {
     /// Counts a hit.
     pub fn hit(&mut self, name: &'static str) {
-        *self.0.entry(name).or_default() += 1;
+        *self.counts.entry(name).or_default() += 1;
+        if self.awaited.contains(&name) {
+            self.awaited.retain(|other| *other != name);
+            self.reached.push((name, self.machine));
+        }
     }
 
     /// Counts a hit if `is` is true.
@@ -323,7 +359,7 @@ impl Probes {
 
     /// Returns a probe's hit count.
     pub fn count(&self, name: &str) -> u64 {
-        self.0.get(name).copied().unwrap_or(0)
+        self.counts.get(name).copied().unwrap_or(0)
     }
 
     /// Given how many of `seeds` runs reached each probe, returns the expected probes that too few did.
@@ -334,19 +370,16 @@ impl Probes {
 
     /// Given how many of `seeds` runs reached each probe, returns the excuses that too many needed.
     pub fn too_often_excused(&self, seeds: u64) -> Vec<&'static str> {
-        let is_common = |(name, ppm): &(&str, u64)| {
-            seeds >= EXCUSES_SEEDS_MIN && self.count(name) * 1_000_000 > seeds * ppm
+        let is_common = |(name, rate): &(&str, Rate)| {
+            seeds >= EXCUSES_SEEDS_MIN
+                && matches!(rate, Rate::Excuse(ppm) if self.count(name) * 1_000_000 > seeds * ppm)
         };
-        EXCUSES
-            .into_iter()
-            .filter(is_common)
-            .map(|(name, _)| name)
-            .collect()
+        all().filter(is_common).map(|(name, _)| name).collect()
     }
 
     /// Returns all counts, sorted by name.
     pub fn list(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        self.0.iter().map(|(name, count)| (*name, *count))
+        self.counts.iter().map(|(name, count)| (*name, *count))
     }
 
     /// Counts one hit for each probe that a run has reached.
@@ -384,20 +417,28 @@ mod tests {
 
     #[test]
     fn all_that_is_counted_is_listed() {
-        let root = std::path::PathBuf::from("src/world");
-        let files = std::fs::read_dir(root).expect("the world's directory");
+        let mut paths = vec![std::path::PathBuf::from("src")];
         let mut count = 0;
-        for file in files {
-            let path = file.expect("an entry").path();
+        while let Some(path) = paths.pop() {
+            if let Ok(entries) = std::fs::read_dir(&path) {
+                paths.extend(entries.map(|entry| entry.expect("an entry").path()));
+                continue;
+            }
             let text = std::fs::read_to_string(&path).expect("a source file");
-            for call in text.split("hit").skip(1) {
+            for call in text
+                .split("#[cfg(test)]")
+                .next()
+                .unwrap()
+                .split(".hit")
+                .skip(1)
+            {
                 if !call.starts_with('(') && !call.starts_with("_if(") {
                     continue;
                 }
                 for name in names(call) {
                     count += 1;
                     let file = path.display();
-                    assert!(is_known(name), "{file}: list {name} in probe.rs");
+                    assert!(is_known(name), "{file}: {name} is not declared");
                 }
             }
         }

@@ -73,27 +73,8 @@ impl RoutineCounts {
             | Note::Deleted { .. }
             | Note::ReplicaSent { .. }
             | Note::Status { .. } => {}
-            Note::Fault(_)
-            | Note::Started { .. }
-            | Note::Crashed { .. }
-            | Note::Corrupt { .. }
-            | Note::Leads { .. }
-            | Note::Applied { void: true, .. }
-            | Note::Serving { .. }
-            | Note::Source { .. }
-            | Note::Connect { .. }
-            | Note::Dump { .. }
-            | Note::Disconnect { .. }
-            | Note::SourceRefused { .. }
-            | Note::Operator { .. }
-            | Note::Members { .. }
-            | Note::Purge { .. }
-            | Note::TransferLeadership { .. }
-            | Note::Restored { .. }
-            | Note::ReplicaDump { .. }
-            | Note::ReplicaLost { .. }
-            | Note::Healed
-            | Note::Complete => return false,
+            Note::InStream(_, note) => return self.counts(note),
+            _ => return false,
         }
         true
     }

@@ -19,6 +19,10 @@ const TAIL_MAX: usize = 20;
 pub enum Note {
     /// A fault started, was triggered or ended.
     Fault(String),
+    /// Something that a workload reports.
+    Text(String),
+    /// An event of the named stream with this ID.
+    InStream(u64, Box<Note>),
     /// A node started with its recovered state.
     Started {
         node: u64,
@@ -273,6 +277,8 @@ impl fmt::Display for Note {
                 "node {node} {}term {term}, commit {commit}, applied {applied}",
                 yes(*leader, "leads, ")
             ),
+            Note::Text(text) => f.write_str(text),
+            Note::InStream(id, note) => write!(f, "stream {id}: {note}"),
             Note::Healed => f.write_str("all faults are over"),
             Note::Complete => f.write_str("the cluster has converged"),
         }

@@ -25,21 +25,6 @@ const MEMBERS_TOKENS: u64 = 1 << 32;
 const PURGE_TOKEN: u64 = 1 << 40;
 const TRANSFER_LEADERSHIP_TOKEN: u64 = 1 << 41;
 
-/// The token of the request that sets the retention period.
-pub const RETENTION_TOKEN: u64 = 1 << 43;
-
-/// The first token of requests from a row change consumer.
-pub const FIND_TOKENS: u64 = 1 << 44;
-
-/// The first token of requests from a DBA logged in to a node.
-pub const DBA_TOKENS: u64 = 1 << 45;
-
-/// The first token of the operator who exercises all other admin requests.
-pub const ADMIN_TOKENS: u64 = 1 << 46;
-
-/// The tokens of the archiver's requests start here.
-pub const ARCHIVER_TOKENS: u64 = 1 << 47;
-
 /// A step is abandoned after this many refusals.
 const TRIES_MAX: u32 = 8;
 
@@ -54,18 +39,12 @@ pub enum RequestKind {
     Purge,
     /// Transfer leadership.
     TransferLeadership,
-    /// Set the retention period.
-    Retention,
-    /// Find a transaction.
-    Find,
 }
 
 impl RequestKind {
     /// Returns the kind of the request with this token.
     pub fn of(token: u64) -> RequestKind {
         match token {
-            FIND_TOKENS.. => RequestKind::Find,
-            RETENTION_TOKEN.. => RequestKind::Retention,
             TRANSFER_LEADERSHIP_TOKEN.. => RequestKind::TransferLeadership,
             PURGE_TOKEN.. => RequestKind::Purge,
             MEMBERS_TOKENS.. => RequestKind::Members,

@@ -40,8 +40,6 @@ pub struct Replica {
 /// A connection to a node.
 #[derive(Debug)]
 pub struct Conn {
-    /// Its number among this replica's connections.
-    pub number: u64,
     /// The zero-based node index.
     pub node: usize,
     /// The incarnation of the node.

@@ -30,7 +30,7 @@ use super::record::{Record, base_in};
 use super::storage::recovery_keeps_what_was_durable::recovery_keeps_what_was_durable;
 use super::{
     Commands, Configurations, ElectionSafety, Logs, OneClock, OneHistory, OneVoteATerm, Purges,
-    StateMachineSafety, Violation, one_dump_per_replica,
+    SlowCommits, StateMachineSafety, Steady, Violation, one_dump_per_replica,
 };
 use crate::models::disk::Disk;
 use crate::models::source::{Sources, Transaction};
@@ -61,28 +61,33 @@ pub struct Oracles {
     pub purges: Purges,
     /// The settings that operators have made.
     pub commands: Commands,
+    /// These two are enabled only in runs without faults.
+    pub steady: Steady,
+    pub slow_commits: SlowCommits,
     /// For each applied entry, the total size of the log up to it.
     log_bytes: Vec<u64>,
 }
 
 impl Oracles {
-    /// Creates the oracles for `nodes` nodes, with `founders` as the initial members.
-    pub fn new(nodes: usize, founders: Members) -> Oracles {
+    /// Creates the oracles with `founders` as the initial members.
+    pub fn new(founders: Members) -> Oracles {
         Oracles {
-            logs: Logs::new(nodes),
-            members: Configurations::new(nodes, founders),
+            logs: Logs::default(),
+            members: Configurations::new(founders),
             elections: ElectionSafety::default(),
             votes: OneVoteATerm::default(),
             matching: LogMatching::default(),
             committed: Committed::default(),
-            state: StateMachineSafety::new(nodes),
+            state: StateMachineSafety::new(),
             terms: TermAndCommit::default(),
             clock: OneClock::default(),
             history: OneHistory::default(),
             acknowledged: Acknowledged::default(),
             executed: Executed::default(),
-            purges: Purges::new(nodes),
+            purges: Purges::new(),
             commands: Commands::default(),
+            steady: Steady::default(),
+            slow_commits: SlowCommits::default(),
             log_bytes: vec![0],
         }
     }

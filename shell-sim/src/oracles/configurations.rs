@@ -12,6 +12,7 @@ use kingbus_log::members::{Members, Role};
 
 use super::raft::members_are_a_function_of_the_log::members_of;
 use super::{Violation, number};
+use crate::engine::PerNode;
 
 /// The configurations so far.
 #[derive(Debug)]
@@ -20,7 +21,7 @@ pub struct Configurations {
     nobody: Members,
     /// Keyed by the index of the entry that created them.
     changes: BTreeMap<u64, Members>,
-    nodes: Vec<AppliedIndex>,
+    nodes: PerNode<AppliedIndex>,
     /// Founder disk IDs that an operator chose when recovering from quorum loss.
     new_founders: Vec<DiskId>,
 }
@@ -34,14 +35,14 @@ struct AppliedIndex {
 }
 
 impl Configurations {
-    /// Creates the history for `nodes` nodes, with `founders` as the initial members.
-    pub(super) fn new(nodes: usize, founders: Members) -> Configurations {
+    /// Creates the history with `founders` as the initial members.
+    pub(super) fn new(founders: Members) -> Configurations {
         Configurations {
             founders,
             nobody: Members::default(),
             changes: BTreeMap::new(),
             new_founders: Vec::new(),
-            nodes: vec![AppliedIndex::default(); nodes],
+            nodes: PerNode::default(),
         }
     }
 

@@ -4,6 +4,7 @@ use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 
+use super::OneHistory;
 use crate::models::operator::PendingMemberChanges;
 use crate::models::replica::Replica;
 use crate::models::source::Sources;
@@ -12,6 +13,7 @@ use crate::oracles::{Oracles, members_text};
 /// The last status that a node reported.
 #[derive(Clone, Copy)]
 pub struct NodeReport<'a> {
+    pub id: NodeId,
     /// Its executed GTID set.
     pub executed: &'a GtidSet,
     /// Its last applied entry.
@@ -26,15 +28,8 @@ pub struct NodeReport<'a> {
     pub alerts: &'a [String],
 }
 
-/// Describes the first thing that has not converged yet. `nodes` includes all nodes, even
-/// non-members.
-pub fn lacks<'a>(
-    sources: &Sources,
-    oracles: &Oracles,
-    member_changes: &PendingMemberChanges,
-    nodes: impl Iterator<Item = NodeReport<'a>>,
-    replicas: impl Iterator<Item = &'a mut Replica>,
-) -> Option<String> {
+/// Describes what the cluster has yet to store or acknowledge.
+pub fn source_lag(sources: &Sources, oracles: &Oracles) -> Option<String> {
     if !oracles.has_applied_the_acknowledged() {
         return Some("an acknowledged transaction is missing from every node".to_owned());
     }
@@ -50,6 +45,10 @@ pub fn lacks<'a>(
         let text = format!("{acknowledged} of {all} transactions are acknowledged");
         return Some(text);
     }
+    None
+}
+
+pub fn membership_lag(oracles: &Oracles, member_changes: &PendingMemberChanges) -> Option<String> {
     let members = oracles.members.last();
     if !member_changes.is_empty() || members.is_joint() || members.future_voters().next().is_some()
     {
@@ -58,34 +57,59 @@ pub fn lacks<'a>(
             members_text(members)
         ));
     }
-    let (version, checksum) = source.version_and_checksum();
+    None
+}
+
+/// Describes a member that differs from the others, or has an alert. `nodes` may include non-members.
+pub fn node_lag<'a>(
+    sources: &Sources,
+    oracles: &Oracles,
+    nodes: impl Iterator<Item = NodeReport<'a>>,
+) -> Option<String> {
+    let members = oracles.members.last();
+    let history = &oracles.history;
+    let (version, checksum) = sources.primary().version_and_checksum();
     let greeting = Some((version, checksum.to_owned()));
     let mut applied = Vec::new();
     let nodes: Vec<NodeReport<'a>> = nodes.collect();
     // A wiped node reports nothing, so the others must assume that it may run an older binary.
-    let all_are_there = !nodes.iter().any(|said| said.given_up);
-    for (id, said) in (1..).map(NodeId).zip(nodes) {
-        if members.get(id).is_none() || said.given_up {
+    let all_are_there = !nodes.iter().any(|report| report.given_up);
+    for report in nodes {
+        let id = report.id;
+        if members.get(id).is_none() || report.given_up {
             continue;
         }
-        if said.executed != history.executed() {
-            return Some(format!("node {id} has {}", said.executed));
+        if report.executed != history.executed() {
+            return Some(format!("node {id} has {}", report.executed));
         }
-        if *said.greeting != greeting {
-            let said = said.greeting;
-            return Some(format!("node {id} reports {said:?}, expected {greeting:?}"));
-        }
-        if all_are_there && said.cluster_version != Version::LAST.0 {
+        if *report.greeting != greeting {
+            let report = report.greeting;
             return Some(format!(
-                "node {id} is at cluster version {}",
-                said.cluster_version
+                "node {id} reports {report:?}, expected {greeting:?}"
             ));
         }
-        if all_are_there && !said.alerts.is_empty() {
-            return Some(format!("node {id} has alerts: {}", said.alerts.join("; ")));
+        if all_are_there && report.cluster_version != Version::LAST.0 {
+            return Some(format!(
+                "node {id} is at cluster version {}",
+                report.cluster_version
+            ));
         }
-        applied.push(said.applied);
+        if all_are_there && !report.alerts.is_empty() {
+            return Some(format!(
+                "node {id} has alerts: {}",
+                report.alerts.join("; ")
+            ));
+        }
+        applied.push(report.applied);
     }
+    let differ = applied.windows(2).any(|pair| pair[0] != pair[1]);
+    differ.then(|| format!("applied indexes are {applied:?}"))
+}
+
+pub fn replica_lag<'a>(
+    history: &OneHistory,
+    replicas: impl Iterator<Item = &'a mut Replica>,
+) -> Option<String> {
     let all = history.transactions().len();
     for replica in replicas {
         let (number, next) = (replica.number, replica.have.next(history));
@@ -94,6 +118,5 @@ pub fn lacks<'a>(
             return Some(text);
         }
     }
-    let differ = applied.windows(2).any(|pair| pair[0] != pair[1]);
-    differ.then(|| format!("applied indexes are {applied:?}"))
+    None
 }

@@ -7,14 +7,15 @@ use kingbus_base::types::{Index, NodeId};
 use kingbus_log::Recovered;
 
 use super::record::{Entry, Record, terms_of};
+use crate::engine::PerNode;
 
 /// Maps an entry's index and term to the nodes that have it on disk.
 pub(super) type Copies = BTreeMap<(u64, u64), Vec<NodeId>>;
 
 /// The logs of all nodes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Logs {
-    nodes: Vec<Log>,
+    nodes: PerNode<Log>,
     /// The terms of the committed entries.
     committed: Vec<u64>,
     /// The number of entries that overwrote others.
@@ -89,18 +90,6 @@ impl Log {
 }
 
 impl Logs {
-    /// Creates `nodes` empty logs.
-    pub(super) fn new(nodes: usize) -> Logs {
-        Logs {
-            nodes: (0..nodes).map(|_| Log::default()).collect(),
-            committed: Vec::new(),
-            overwritten: 0,
-            overwritten_early: 0,
-            came_back: 0,
-            interrupted: 0,
-        }
-    }
-
     /// Records that the next entry is committed.
     pub(super) fn committed(&mut self, term: u64) {
         self.committed.push(term);
@@ -177,7 +166,7 @@ impl Logs {
 
     /// Whether any other node has written this entry.
     pub(super) fn is_elsewhere(&self, node: usize, entry: Entry) -> bool {
-        let others = self.nodes.iter().enumerate().filter(|(n, _)| *n != node);
+        let others = self.nodes.iter().filter(|(n, _)| *n != node);
         let mut terms = others.map(|(_, log)| log.written.term_at(entry.index));
         terms.any(|term| term == Some(entry.term))
     }
@@ -185,7 +174,7 @@ impl Logs {
     /// Returns the durable entries that no node has applied, each with the nodes that have it.
     pub(super) fn durable_and_unapplied(&self) -> Copies {
         let first = self.committed.len() as u64 + 1;
-        let entries = self.nodes.iter().flat_map(|log| {
+        let entries = self.nodes.values().flat_map(|log| {
             let durable = (first..).map_while(|index| Some((index, log.durable.term_at(index)?)));
             durable.chain(log.emptied.range((first, 0)..).copied())
         });
@@ -199,7 +188,7 @@ impl Logs {
             let now = log.durable.term_at(index.0) == Some(term);
             now || log.emptied.contains(&(index.0, term))
         };
-        let nodes = self.nodes.iter().enumerate();
+        let nodes = self.nodes.iter();
         nodes
             .filter(|(_, log)| has(log))
             .map(|(node, _)| NodeId(node as u64 + 1))

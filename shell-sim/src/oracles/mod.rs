@@ -33,6 +33,7 @@ pub use self::archive::archive_loses_nothing::{
 pub use self::archive::archived_binlog_is_served::{check_replay_end, replay_failed};
 pub use self::archive::extracts_are_exact::extracts_are_exact;
 pub use self::configurations::{Configurations, text as members_text};
+pub use self::convergence::{NodeReport, membership_lag, node_lag, replica_lag, source_lag};
 pub use self::health::a_healthy_cluster_is_stable::Steady;
 pub use self::health::a_quorum_is_available::QuorumAvailability;
 pub use self::health::a_slow_link_only_slows_commits::SlowCommits;
@@ -111,6 +112,9 @@ pub use self::storage::lost_data_has_no_copy::lost_data_has_no_copy;
 pub use self::storage::repairs_are_paced::repairs_are_paced;
 pub use self::storage::write_sequence_numbers_increase::write_sequence_numbers_increase;
 
+/// The result of a check.
+pub type Verdict = Result<(), Violation>;
+
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
@@ -121,7 +125,7 @@ pub struct Violation {
 }
 
 impl Violation {
-    fn new(oracle: &'static str, text: impl Into<String>) -> Violation {
+    pub(crate) fn new(oracle: &'static str, text: impl Into<String>) -> Violation {
         Violation {
             oracle,
             text: text.into(),

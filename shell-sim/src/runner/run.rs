@@ -6,9 +6,9 @@ use std::sync::{Mutex, Once};
 
 use crate::engine::probe::Probes;
 use crate::engine::trace::{Print, Trace};
+use crate::engine::{Progress, World};
 use crate::models::bugs::ModelBug;
 use crate::schedule::Schedule;
-use crate::world::{Progress, World};
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -163,12 +163,7 @@ fn play(world: &mut World) -> Option<(FailureKind, String)> {
         match world.step() {
             Ok(Progress::Going) => {}
             Ok(Progress::Complete) => return None,
-            Ok(Progress::TooLate) => {
-                let text = world
-                    .lacks()
-                    .unwrap_or_else(|| "the cluster converged too late".to_owned());
-                return Some((FailureKind::Liveness, text));
-            }
+            Ok(Progress::TooLate(text)) => return Some((FailureKind::Liveness, text)),
             Err(violation) => return Some((FailureKind::Correctness, violation.to_string())),
         }
     }

@@ -83,7 +83,9 @@ struct Shrinking {
 impl Shrinking {
     /// Keeps a smaller schedule, if it fails in the same way.
     fn attempt(&mut self, schedule: Schedule) -> bool {
-        if self.best.runs >= RUNS_MAX || schedule == self.best.schedule || !schedule.keeps_quorum()
+        if self.best.runs >= RUNS_MAX
+            || schedule == self.best.schedule
+            || schedule.settings.contradiction().is_some()
         {
             return false;
         }
@@ -162,13 +164,11 @@ impl Shrinking {
     }
 
     fn setting(&self, name: &str) -> u64 {
-        let list = self.best.schedule.settings.list();
-        let found = list.iter().find(|setting| setting.0 == name);
-        found.expect("only settings that exist are asked for").1
+        self.best.schedule.settings.value(name)
     }
 
-    fn attempt_setting(&mut self, name: &str, value: u64) -> bool {
-        if Settings::beyond(name, value).is_some() {
+    fn attempt_setting(&mut self, name: &'static str, value: u64) -> bool {
+        if Settings::check(name, value).is_err() {
             return false;
         }
         let mut less = self.best.schedule.clone();
@@ -199,6 +199,7 @@ fn shorter(fault: &Fault) -> Option<Fault> {
     let mut less = fault.clone();
     match &mut less.what {
         What::Transaction { bytes } if *bytes > 1_000 => *bytes /= 2,
+        _ if less.until.is_some() => less.until = None,
         _ if less.for_ms > 1 => less.for_ms /= 2,
         _ => return None,
     }

@@ -1,12 +1,15 @@
 //! Defines the faults that a schedule can contain.
 
-use serde::{Deserialize, Serialize};
+use std::fmt;
 
 use super::hardware::Hardware;
-use super::{Misbehavior, Upstream};
+use super::syntax::{Syntax, SyntaxError, Words};
+use super::workload::WorkloadFault;
+use super::{Misbehavior, Upstream, syntax};
+use crate::engine::Channel;
 
 /// One scheduled fault.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// The start time in milliseconds since the start of the run.
     pub at_ms: u64,
@@ -14,20 +17,36 @@ pub struct Fault {
     pub for_ms: u64,
     /// The kind of fault and its parameters.
     pub what: What,
+    /// From `at_ms` on, the fault waits for this probe.
+    pub when: Option<&'static str>,
+    /// The fault ends early at this probe.
+    pub until: Option<&'static str>,
+    /// The ID of the stream that it strikes. Otherwise that is the one which hit the probe, or the default stream.
+    pub stream: Option<u64>,
 }
 
 impl Fault {
-    pub(super) fn new(at_ms: u64, for_ms: u64, what: What) -> Fault {
+    pub fn new(at_ms: u64, for_ms: u64, what: What) -> Fault {
         Fault {
             at_ms,
             for_ms,
             what,
+            when: None,
+            until: None,
+            stream: None,
+        }
+    }
+
+    pub fn when(self, probe: &'static str) -> Fault {
+        Fault {
+            when: Some(probe),
+            ..self
         }
     }
 }
 
 /// Selects a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// The node with this ID.
     Node(u64),
@@ -35,6 +54,8 @@ pub enum Target {
     Leader,
     /// The node after the leader, wrapping around.
     Follower,
+    /// The node on whose machine the awaited probe was hit.
+    Involved,
 }
 
 impl Target {
@@ -44,14 +65,14 @@ impl Target {
         let leader = leader.unwrap_or(0);
         match self {
             Target::Node(number) => (number.max(1) as usize - 1) % nodes,
-            Target::Leader => leader,
+            Target::Leader | Target::Involved => leader,
             Target::Follower => (leader + 1) % nodes,
         }
     }
 }
 
 /// The condition that triggers a fault once its time has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
     /// Immediately.
     Now,
@@ -67,7 +88,7 @@ pub enum Moment {
 }
 
 /// What a crash does to the index, which is never synced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexLoss {
     /// Neither the index nor the log is affected, because only the process died. All writes are
     /// present, whether durable or not.
@@ -81,7 +102,7 @@ pub enum IndexLoss {
 }
 
 /// The directions in which a node is isolated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sides {
     /// Incoming and outgoing traffic.
     Both,
@@ -103,7 +124,7 @@ impl Sides {
 }
 
 /// A membership change for one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// The node joins as a learner.
     Add,
@@ -117,62 +138,78 @@ pub enum Change {
     Remove,
 }
 
+/// The membership changes of one step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberChanges(pub Vec<(Change, Target)>);
+
+impl Syntax for MemberChanges {
+    fn parse(words: &mut Words<'_>) -> Result<MemberChanges, SyntaxError> {
+        let mut changes = Vec::new();
+        while changes.is_empty() || words.next_if_eq(&"and").is_some() {
+            changes.push((Change::parse(words)?, Target::parse(words)?));
+        }
+        Ok(MemberChanges(changes))
+    }
+}
+
+impl fmt::Display for MemberChanges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let changes = self
+            .0
+            .iter()
+            .map(|(change, target)| format!("{change} {target}"));
+        f.write_str(&Vec::from_iter(changes).join(" and "))
+    }
+}
+
 /// The kind of a fault, with its parameters.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
     /// A node crashes and restarts.
     Crash {
-        /// The affected node.
         target: Target,
-        /// The trigger condition.
         moment: Moment,
-        /// The effect on its index.
         index: IndexLoss,
     },
     /// All nodes crash simultaneously and restart.
     CrashAll {
-        /// The effect on their indexes.
         index: IndexLoss,
     },
     /// A node is suspended.
     Pause {
-        /// The affected node.
         target: Target,
     },
     /// A node is partitioned from the others.
     Isolate {
-        /// The affected node.
         target: Target,
-        /// The blocked directions.
         sides: Sides,
     },
     /// Traffic from one node to another is blocked.
     Cut {
-        /// The sender.
         from: Target,
-        /// The receiver.
         to: Target,
     },
     /// Every `fdatasync` of a node takes longer.
     SlowDisk {
-        /// The affected node.
         target: Target,
-        /// The added latency in milliseconds.
         by_ms: u64,
     },
     /// A node is restarted with a binary that supports versions up to `version`. It is downgraded
     /// only while another node still runs the older binary.
     Program {
-        /// The affected node.
         target: Target,
-        /// The highest supported version.
         version: u64,
     },
     /// A node's disk is full.
     FullDisk {
-        /// The affected node.
         target: Target,
     },
+    /// What a machine sends or receives on one channel is delayed, in order.
+    Hold {
+        channel: Channel,
+        target: Target,
+    },
+    Workload(WorkloadFault),
     /// Hardware fails.
     Hardware(Hardware),
     /// A component stays up but misbehaves.
@@ -181,19 +218,16 @@ pub enum What {
     SourceCrash,
     /// The connection to the source breaks.
     SourceCut {
-        /// The trigger condition.
         moment: Moment,
     },
     /// A node cannot reach the source.
     SourceWall {
-        /// The affected node.
         target: Target,
     },
     /// The source rotates its binlog.
     Rotate,
     /// The source commits a transaction of a given size.
     Transaction {
-        /// The approximate size.
         bytes: u64,
     },
     /// An event on the source's side.
@@ -203,7 +237,7 @@ pub enum What {
     /// An operator makes these membership changes in one step.
     Members {
         /// The changes, each for a different node.
-        changes: Vec<(Change, Target)>,
+        changes: MemberChanges,
     },
     /// An operator purges all but the source's newest files.
     Purge {
@@ -217,33 +251,26 @@ pub enum What {
         target: Target,
     },
     /// An operator transfers leadership.
-    #[serde(rename = "HandOver")]
     TransferLeadership,
     /// A replica's connection breaks.
     ReplicaCut {
-        /// The one-based replica number.
         replica: u64,
-        /// The trigger condition.
         moment: Moment,
     },
     /// A replica loses its connection without the node noticing, and reconnects to the same node.
     ReplicaLost {
-        /// The one-based replica number.
         replica: u64,
     },
     /// A replica is rebuilt with only the transactions that the store never had.
     ReplicaFresh {
-        /// The one-based replica number.
         replica: u64,
     },
     /// A replica is restored from a backup of itself that is missing some old transactions.
     ReplicaHole {
-        /// The one-based replica number.
         replica: u64,
     },
     /// A replica reads slowly.
     ReplicaSlow {
-        /// The one-based replica number.
         replica: u64,
         /// The delay for each piece of the stream, in milliseconds.
         by_ms: u64,
@@ -258,4 +285,77 @@ impl What {
             _ => IndexLoss::Kept,
         }
     }
+}
+
+syntax! {
+    What, "fault";
+    "crash" [target moment "index" index] => Crash { target, moment, index },
+    "crash-all" ["index" index] => CrashAll { index },
+    "pause" [target] => Pause { target },
+    "hold" [channel target] => Hold { channel, target },
+    "isolate" [target sides] => Isolate { target, sides },
+    "cut" [from "to" to] => Cut { from, to },
+    "slow-disk" [target "by" by_ms] => SlowDisk { target, by_ms },
+    "full-disk" [target] => FullDisk { target },
+    "program" [target "version" version] => Program { target, version },
+    "source-crash" [] => SourceCrash,
+    "source-cut" [moment] => SourceCut { moment },
+    "source-wall" [target] => SourceWall { target },
+    "rotate" [] => Rotate,
+    "transaction" [bytes] => Transaction { bytes },
+    "set-source" [] => SetSource,
+    "members" [changes] => Members { changes },
+    "purge" ["keep" keep] => Purge { keep },
+    "hand-over" [] => TransferLeadership,
+    "recover" [target] => Recover { target },
+    "replica-cut" [replica moment] => ReplicaCut { replica, moment },
+    "replica-lost" [replica] => ReplicaLost { replica },
+    "replica-fresh" [replica] => ReplicaFresh { replica },
+    "replica-hole" [replica] => ReplicaHole { replica },
+    "replica-slow" [replica "by" by_ms] => ReplicaSlow { replica, by_ms },
+    else Hardware(Hardware),
+    else Misbehavior(Misbehavior),
+    else Upstream(Upstream),
+    else Workload(WorkloadFault),
+}
+
+syntax! {
+    Target, "target";
+    "node" [id] => Node(id),
+    "leader" [] => Leader,
+    "follower" [] => Follower,
+    "involved" [] => Involved,
+}
+
+syntax! {
+    Moment, "moment";
+    "now" [] => Now,
+    "syncing" [] => Syncing,
+    "effects" [count] => Effects(count),
+    "inside" [] => Inside,
+    "starting" [] => Starting,
+}
+
+syntax! {
+    IndexLoss, "state of the index";
+    "all-kept" [] => AllKept,
+    "kept" [] => Kept,
+    "suffix" [] => Suffix,
+    "lost" [] => Lost,
+}
+
+syntax! {
+    Sides, "direction";
+    "both" [] => Both,
+    "in" [] => In,
+    "out" [] => Out,
+}
+
+syntax! {
+    Change, "membership change";
+    "add" [] => Add,
+    "add-voter" [] => AddVoter,
+    "promote" [] => Promote,
+    "demote" [] => Demote,
+    "remove" [] => Remove,
 }

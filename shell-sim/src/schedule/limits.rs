@@ -1,6 +1,8 @@
 //! Defines the valid range of each setting. Outside it a run would be meaningless or never end.
 
-use super::{Schedule, Settings};
+use super::Settings;
+use super::syntax::SyntaxError;
+use super::workload::Setting;
 
 /// The maximum number of nodes, including spares.
 pub const NODES_MAX: u64 = 7;
@@ -13,6 +15,7 @@ fn limits(name: &str) -> (u64, u64) {
     match name {
         "begin_now" | "rejoins" => (0, 1),
         "learners" | "spares" | "near" => (0, NODES_MAX),
+        "nodes" => (1, NODES_MAX),
         "replicas" => (0, 64),
         "segment_bytes" => (4 << 10, GIB),
         "drift_ppm" => (0, 500_000),
@@ -42,52 +45,50 @@ const ORDERED: [(&str, &str); 4] = [
 ];
 
 impl Settings {
-    /// Returns an error message if `value` is out of range for the setting `name`.
-    pub fn beyond(name: &str, value: u64) -> Option<String> {
-        let (least, most) = limits(name);
-        let inside = (least..=most).contains(&value);
-        (!inside).then(|| format!("{name} is {value}; it may be {least} to {most}"))
+    /// Returns `value` if it is in range for the setting `name`.
+    pub fn check(name: &'static str, value: u64) -> Result<u64, SyntaxError> {
+        let of_workload = Setting::all().find(|setting| setting.name == name);
+        let (min, max) = of_workload.map_or_else(|| limits(name), |setting| (0, setting.max));
+        if !(min..=max).contains(&value) {
+            return Err(SyntaxError::OutOfRange {
+                name,
+                value,
+                min,
+                max,
+            });
+        }
+        Ok(value)
     }
 
-    fn value(&self, name: &str) -> u64 {
+    pub fn value(&self, name: &str) -> u64 {
         let list = self.list();
         let found = list.iter().find(|(known, _)| *known == name);
         found.expect("only settings that exist are asked for").1
     }
-}
 
-impl Schedule {
-    /// Returns the names of two conflicting settings, if any, and an error message.
-    pub(super) fn contradiction(&self) -> Option<([&'static str; 2], String)> {
-        let value = |name| self.settings.value(name);
-        let wrong = ORDERED
+    /// Returns a setting that exceeds another one and must not, and that one.
+    pub fn contradiction(&self) -> Option<(&'static str, &'static str)> {
+        ORDERED
             .into_iter()
-            .find(|(less, more)| value(less) > value(more));
-        wrong.map(|(less, more)| {
-            let text = format!(
-                "{less} is {}, more than {more}, {}",
-                value(less),
-                value(more)
-            );
-            ([less, more], text)
-        })
+            .find(|(less, more)| self.value(less) > self.value(more))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::schedule::Schedule;
 
     #[test]
     fn default_and_generated_settings_are_in_range() {
         for schedule in (0..200).map(|seed| Schedule::generate(seed, None)) {
             for (name, value) in schedule.settings.list() {
-                assert_eq!(Settings::beyond(name, value), None);
+                assert_eq!(Settings::check(name, value), Ok(value));
             }
-            assert_eq!(schedule.contradiction(), None);
+            assert_eq!(schedule.settings.contradiction(), None);
         }
         for (name, value) in Settings::default().list() {
-            assert_eq!(Settings::beyond(name, value), None);
+            assert_eq!(Settings::check(name, value), Ok(value));
         }
     }
 }

@@ -18,12 +18,6 @@ impl Schedule {
         self.nodes + 1
     }
 
-    /// Returns the highest node ID that the run can use.
-    pub fn numbers(&self) -> u64 {
-        let rejoins = self.wipes() * self.settings.rejoins;
-        self.nodes + rejoins * self.rejoin_step()
-    }
-
     /// Returns the initial members.
     pub fn members(&self) -> Members {
         let inside = self.nodes - self.spares();

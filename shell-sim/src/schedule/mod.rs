@@ -4,10 +4,8 @@
 //! ([`generate`](Schedule::generate)) or parsed from text ([`parse`](Schedule::parse)), so a
 //! failure can be shrunk by removing parts of it.
 
-mod armed;
-mod budget;
 mod fault;
-mod generate;
+pub(crate) mod generate;
 mod hardware;
 mod limits;
 mod members;
@@ -15,13 +13,13 @@ mod misbehavior;
 mod node;
 mod settings;
 mod suggestions;
+mod syntax;
 mod text;
 mod upstream;
+mod workload;
 
-use serde::{Deserialize, Serialize};
-
-pub use armed::Armed;
-pub use fault::{Change, Fault, IndexLoss, Moment, Sides, Target, What};
+pub use fault::{Change, Fault, IndexLoss, MemberChanges, Moment, Sides, Target, What};
+pub use generate::Profile;
 pub use hardware::{BadReads, CorruptionKind, Hardware, Structure};
 pub use limits::NODES_MAX;
 pub use members::address;
@@ -29,11 +27,14 @@ pub use misbehavior::Misbehavior;
 pub use node::CLUSTER;
 pub use settings::Settings;
 pub use suggestions::unknown;
+pub(crate) use syntax::syntax;
+pub use syntax::{Syntax, SyntaxError, Words, expect_word, one_of};
 pub use text::TextError;
-pub use upstream::Upstream;
+pub use upstream::{OldSource, Upstream};
+pub use workload::{FaultSyntax, Setting, WorkloadFault};
 
 /// The faults and settings of one run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schedule {
     /// A short description.
     pub title: String,

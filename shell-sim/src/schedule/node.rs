@@ -8,7 +8,7 @@ use kingbus_log::members::Members;
 use kingbus_node::Config;
 use kingbus_node::config::{NodeOptions, SCRUB_S_DEFAULT};
 
-use super::{BadReads, Hardware, Schedule, What};
+use super::{BadReads, Hardware, Schedule, Settings, What};
 use crate::rng::Rng;
 
 /// The cluster's UUID.
@@ -18,8 +18,13 @@ impl Schedule {
     /// Returns the configuration for one start of a node (zero-based). A spare starts with no
     /// members.
     pub fn config(&self, node: usize, start: u64) -> Config {
-        let opening = &mut Rng::new(self.seed, "opening", (node as u64) << 32 | start);
-        let (id, settings) = (NodeId(node as u64 + 1), &self.settings);
+        self.config_with(self.seed, &self.settings, node, start)
+    }
+
+    /// Returns the configuration for a stream with its own seed and settings.
+    pub fn config_with(&self, seed: u64, settings: &Settings, node: usize, start: u64) -> Config {
+        let opening = &mut Rng::new(seed, "opening", (node as u64) << 32 | start);
+        let id = NodeId(node as u64 + 1);
         let founders = self.members();
         let members = match founders.get(id) {
             Some(_) => founders,
@@ -30,13 +35,13 @@ impl Schedule {
             members,
             cluster: CLUSTER,
             server_id: 33_070,
-            seed: self.seed,
+            seed,
             opening: opening.draw() as u32,
             segment_bytes: settings.segment_bytes,
             long_body_bytes: settings.long_body_bytes as usize,
             checkpoint_bytes: settings.checkpoint_bytes,
             recent_rows_max: settings.recent_rows_max as usize,
-            limits: self.limits(),
+            limits: settings.limits(),
             options: NodeOptions {
                 learner_bytes_s: settings.learner_kib_s << 10,
                 scrub_s: if self.faults.iter().any(|fault| corrupts_data(&fault.what)) {
@@ -54,13 +59,15 @@ impl Schedule {
             supported_version: Version::LAST,
         }
     }
+}
 
+impl Settings {
     /// Returns the retention limits in each node's configuration.
     pub fn limits(&self) -> Limits {
         Limits {
-            bytes: Some(self.settings.retain_bytes).filter(|bytes| *bytes > 0),
-            free_bytes: Some(self.settings.retain_free_bytes).filter(|bytes| *bytes > 0),
-            held_bytes: self.settings.retain_slack_bytes,
+            bytes: Some(self.retain_bytes).filter(|bytes| *bytes > 0),
+            free_bytes: Some(self.retain_free_bytes).filter(|bytes| *bytes > 0),
+            held_bytes: self.retain_slack_bytes,
             ..Limits::default()
         }
     }

@@ -1,34 +1,42 @@
 //! Defines the named numeric settings of a schedule: sizes, speeds and rates.
 
+use std::collections::BTreeMap;
+
 use kingbus_base::version::Version;
-use serde::{Deserialize, Serialize};
+
+use super::workload::Setting;
 
 macro_rules! settings {
     ($($(#[$doc:meta])* $name:ident = $default:expr,)*) => {
         /// Sizes, speeds and rates. Rates are in parts per million.
-        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-        #[serde(default, deny_unknown_fields)]
+        #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Settings {
             $($(#[$doc])* pub $name: u64,)*
+            /// The workloads' own settings that differ from their defaults.
+            pub of_workloads: BTreeMap<&'static str, u64>,
         }
 
         impl Default for Settings {
             fn default() -> Settings {
-                Settings { $($name: $default,)* }
+                Settings { $($name: $default,)* of_workloads: BTreeMap::new() }
             }
         }
 
         impl Settings {
             /// Returns every setting with its name.
             pub fn list(&self) -> Vec<(&'static str, u64)> {
-                vec![$((stringify!($name), self.$name),)*]
+                let others = Setting::all().map(|setting| (setting.name, setting.get(self)));
+                [$((stringify!($name), self.$name),)*].into_iter().chain(others).collect()
             }
 
             /// Changes a setting by name. Returns false if there is no such setting.
             pub fn set(&mut self, name: &str, value: u64) -> bool {
                 match name {
                     $(stringify!($name) => self.$name = value,)*
-                    _ => return false,
+                    _ => match Setting::all().find(|setting| setting.name == name) {
+                        Some(setting) => setting.set(self, value),
+                        None => return false,
+                    },
                 }
                 true
             }

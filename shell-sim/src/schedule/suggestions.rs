@@ -2,6 +2,8 @@
 
 /// The maximum number of suggestions.
 const NAMES_MAX: usize = 3;
+/// Without a similar name, up to this many are all listed.
+const LISTED_MAX: usize = 16;
 
 /// Builds the error message for an unknown name, with the closest of the `known` names.
 pub fn unknown(what: &str, name: &str, known: &[&str]) -> String {
@@ -17,6 +19,10 @@ pub fn unknown(what: &str, name: &str, known: &[&str]) -> String {
         .take(NAMES_MAX)
         .collect();
     match near[..] {
+        [] if known.len() <= LISTED_MAX => format!(
+            "there is no {what} '{name}'; expected one of: {}",
+            known.join(", ")
+        ),
         [] => format!("there is no {what} '{name}'"),
         _ => format!("there is no {what} '{name}'; near it: {}", near.join(", ")),
     }
@@ -49,7 +55,7 @@ mod tests {
             "there is no probe 'leader_chrashed'; near it: leader_crashed"
         );
         assert!(unknown("probe", "paused", &known).ends_with("near it: leader_paused"));
-        assert_eq!(unknown("probe", "zzz", &known), "there is no probe 'zzz'");
+        assert!(unknown("probe", "zzz", &known).ends_with("leader_paused, crash, rot"));
     }
 
     #[test]

@@ -61,6 +61,11 @@ impl Segments {
         self.cancel_lost_write();
     }
 
+    /// Whether durable data has been corrupted, or is about to be.
+    pub fn is_harmed(&self) -> bool {
+        self.has_overlays() || self.lose_next.is_some()
+    }
+
     /// Cancels a pending lost write, so that `fdatasync` persists every sector.
     pub fn cancel_lost_write(&mut self) {
         self.lose_next = None;

@@ -36,6 +36,8 @@ pub struct Link {
     pub in_parts: bool,
     /// An event was omitted or altered.
     pub is_garbled: bool,
+    /// Whether a read is scheduled.
+    pub is_reading: bool,
     /// Replaces `dump` when the full protocol is simulated.
     pub wire: Option<Box<Wire>>,
     dump: Option<Dump>,
@@ -100,6 +102,7 @@ impl Link {
             refused: false,
             in_parts: false,
             is_garbled: false,
+            is_reading: false,
             wire: None,
             dump: None,
         }

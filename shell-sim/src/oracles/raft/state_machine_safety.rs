@@ -5,6 +5,7 @@ use kingbus_base::checksum::crc32c;
 use kingbus_base::types::Index;
 use kingbus_log::state::index::{Content, Row};
 
+use crate::engine::PerNode;
 use crate::oracles::{Violation, number};
 
 /// The entries applied so far.
@@ -12,7 +13,7 @@ use crate::oracles::{Violation, number};
 pub struct StateMachineSafety {
     entries: Vec<Applied>,
     /// The next entry of each node.
-    next: Vec<u64>,
+    next: PerNode<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,11 +25,10 @@ struct Applied {
 }
 
 impl StateMachineSafety {
-    /// Creates the oracle for `nodes` nodes.
-    pub(crate) fn new(nodes: usize) -> StateMachineSafety {
+    pub(crate) fn new() -> StateMachineSafety {
         StateMachineSafety {
             entries: Vec::new(),
-            next: vec![1; nodes],
+            next: PerNode::new(|| 1),
         }
     }
 

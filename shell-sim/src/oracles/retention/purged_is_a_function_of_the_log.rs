@@ -9,6 +9,7 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::base::Base;
 use kingbus_log::state::index::Row;
 
+use crate::engine::PerNode;
 use crate::oracles::{OneHistory, StateMachineSafety, Violation};
 
 /// The purge history of the cluster.
@@ -16,7 +17,7 @@ use crate::oracles::{OneHistory, StateMachineSafety, Violation};
 pub struct Purges {
     /// Each purge entry with the first entry that it retained, both ascending.
     points: Vec<(Index, Index)>,
-    nodes: Vec<Node>,
+    nodes: PerNode<Node>,
 }
 
 #[derive(Clone, Debug)]
@@ -28,15 +29,14 @@ struct Node {
 }
 
 impl Purges {
-    /// Creates the oracle for `nodes` nodes.
-    pub(crate) fn new(nodes: usize) -> Purges {
-        let node = Node {
+    pub(crate) fn new() -> Purges {
+        let node = || Node {
             first: Index(1),
             restored: BTreeSet::new(),
         };
         Purges {
             points: Vec::new(),
-            nodes: vec![node; nodes],
+            nodes: PerNode::new(node),
         }
     }
 

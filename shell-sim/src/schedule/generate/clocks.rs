@@ -41,11 +41,7 @@ fn clock(rng: &mut Rng, nodes: u64, world: &Settings) -> Fault {
     } else {
         (rng.range(100, 4_000), Hardware::ClockStop { target })
     };
-    Fault {
-        at_ms,
-        for_ms,
-        what: What::Hardware(what),
-    }
+    Fault::new(at_ms, for_ms, What::Hardware(what))
 }
 
 /// Crashes a node, then crashes it again during startup. Often this is early enough that the node
@@ -64,14 +60,16 @@ fn start(rng: &mut Rng, nodes: u64, world: &Settings) -> Vec<Fault> {
         false => *rng.pick(&[Moment::Now, Moment::Syncing]),
     };
     let moments = std::iter::once(first).chain((0..times).map(|_| Moment::Starting));
-    let die = |(n, moment)| Fault {
-        at_ms: at_ms + n,
-        for_ms: rng.range(1, 400),
-        what: What::Crash {
-            target,
-            moment,
-            index,
-        },
+    let die = |(n, moment)| {
+        Fault::new(
+            at_ms + n,
+            rng.range(1, 400),
+            What::Crash {
+                target,
+                moment,
+                index,
+            },
+        )
     };
     (0..).zip(moments).map(die).collect()
 }

@@ -50,13 +50,13 @@ pub(super) fn only_stuck(seed: u64, settings: &mut Settings, faults: &mut Vec<Fa
     }
     let at_ms = rng.range(1_500, 4_000);
     faults.retain(|fault| fault.at_ms + fault.for_ms < at_ms);
-    faults.push(Fault {
+    faults.push(Fault::new(
         at_ms,
-        for_ms: STUCK_MS,
-        what: What::Hardware(Hardware::StuckDisk {
+        STUCK_MS,
+        What::Hardware(Hardware::StuckDisk {
             target: Target::Leader,
         }),
-    });
+    ));
     settings.faults_ms = at_ms + STUCK_MS;
 }
 
@@ -75,11 +75,7 @@ pub(super) fn stale_records(seed: u64, nodes: u64, settings: &mut Settings) -> V
     let node = Target::Node(rng.range(1, nodes));
     let at_ms = rng.range(1_500, 3_000);
     settings.faults_ms = settings.faults_ms.max(at_ms + STALE_RECORDS_MS);
-    let one = |after_ms, for_ms, what| Fault {
-        at_ms: at_ms + after_ms,
-        for_ms,
-        what,
-    };
+    let one = |after_ms, for_ms, what| Fault::new(at_ms + after_ms, for_ms, what);
     let die = |target| What::Crash {
         target,
         moment: Moment::Now,
@@ -114,7 +110,7 @@ pub(super) fn fault_matrix(seed: u64, nodes: u64, settings: &mut Settings) -> Ve
     let drawn = (0..rng.range(1, ROTS_MAX)).flat_map(|_| {
         let (target, structure, harm) = (
             Target::Node(rng.range(1, nodes)),
-            rng.pick(&Structure::ALL).0,
+            *rng.pick(&Structure::ALL),
             *rng.pick(&CorruptionKind::ALL),
         );
         let what = What::Hardware(Hardware::Rot {
@@ -122,11 +118,7 @@ pub(super) fn fault_matrix(seed: u64, nodes: u64, settings: &mut Settings) -> Ve
             structure,
             harm,
         });
-        let fault = Fault {
-            at_ms: rng.range(600, settings.faults_ms),
-            for_ms: 0,
-            what,
-        };
+        let fault = Fault::new(rng.range(600, settings.faults_ms), 0, what);
         match rng.chance(200_000) {
             true => then_crash(rng, fault, target),
             false => vec![fault],
@@ -169,11 +161,7 @@ fn fault(rng: &mut Rng, weights: &[u64], sick: Target, nodes: u64, world: &Setti
     let corrupt = if rng.chance(800_000) { sick } else { any };
     let lasts_ms = rng.range(100, 4_000);
     let count = *rng.pick(&[1, 1, 1, 3, 8, 40]);
-    let one = |for_ms, what| Fault {
-        at_ms,
-        for_ms,
-        what: What::Hardware(what),
-    };
+    let one = |for_ms, what| Fault::new(at_ms, for_ms, What::Hardware(what));
     match super::pick(rng, weights) {
         0 => {
             let harm = *rng.pick(&CorruptionKind::ALL);
@@ -207,15 +195,15 @@ fn fault(rng: &mut Rng, weights: &[u64], sick: Target, nodes: u64, world: &Setti
 /// Returns `fault`, in half of the cases followed by a crash that makes the node read its log.
 fn then_crash(rng: &mut Rng, fault: Fault, target: Target) -> Vec<Fault> {
     let index = *rng.pick(&[IndexLoss::Kept, IndexLoss::Suffix, IndexLoss::Lost]);
-    let crash = Fault {
-        at_ms: fault.at_ms + rng.range(1, 2_000),
-        for_ms: rng.range(1, 500),
-        what: What::Crash {
+    let crash = Fault::new(
+        fault.at_ms + rng.range(1, 2_000),
+        rng.range(1, 500),
+        What::Crash {
             target,
             moment: Moment::Now,
             index,
         },
-    };
+    );
     match rng.chance(500_000) {
         true => vec![fault, crash],
         false => vec![fault],

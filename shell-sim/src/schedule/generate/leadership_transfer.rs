@@ -19,21 +19,17 @@ pub(super) fn faults(seed: u64, settings: &Settings) -> Vec<Fault> {
     let stops = rng.range(0, 1_000_000);
     for _ in 0..rng.range(1, TRANSFERS_MAX) {
         let at_ms = rng.range(700, settings.faults_ms);
-        faults.push(Fault {
-            at_ms,
-            for_ms: 0,
-            what: What::TransferLeadership,
-        });
+        faults.push(Fault::new(at_ms, 0, What::TransferLeadership));
         if rng.chance(stops) {
-            faults.push(Fault {
-                at_ms: at_ms + rng.range(0, STOPPED_MS_MAX),
-                for_ms: rng.range(10, 2_000),
-                what: What::Crash {
+            faults.push(Fault::new(
+                at_ms + rng.range(0, STOPPED_MS_MAX),
+                rng.range(10, 2_000),
+                What::Crash {
                     target: Target::Leader,
                     moment: Moment::Now,
                     index: IndexLoss::Kept,
                 },
-            });
+            ));
         }
     }
     faults

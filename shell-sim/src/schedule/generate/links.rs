@@ -53,11 +53,7 @@ fn fault(rng: &mut Rng, kind: usize, nodes: u64, world: &Settings) -> Vec<Fault>
         (other, target)
     };
     let lasts_ms = rng.range(50, 3_000);
-    let one = |at_ms, for_ms, what| Fault {
-        at_ms,
-        for_ms,
-        what,
-    };
+    let one = Fault::new;
     match kind {
         0 | 1 => {
             let moment = *rng.pick(&[Moment::Inside, Moment::Inside, Moment::Now]);

@@ -2,6 +2,7 @@
 
 use super::super::{Change, Fault, IndexLoss, NODES_MAX, Settings, Target, What};
 use crate::rng::Rng;
+use crate::schedule::MemberChanges;
 
 /// The maximum number of membership change sequences per schedule.
 const SEQUENCES_MAX: u64 = 4;
@@ -48,12 +49,14 @@ pub(super) fn recoveries(seed: u64, nodes: u64, settings: &Settings) -> Vec<Faul
     if !rng.chance(if settings.spares > 0 { 150_000 } else { 10_000 }) {
         return Vec::new();
     }
-    let all = (0..*rng.pick(&[1, 1, 2])).map(|_| Fault {
-        at_ms: rng.range(1_500, settings.faults_ms),
-        for_ms: 0,
-        what: What::Recover {
-            target: super::target(rng, nodes),
-        },
+    let all = (0..*rng.pick(&[1, 1, 2])).map(|_| {
+        Fault::new(
+            rng.range(1_500, settings.faults_ms),
+            0,
+            What::Recover {
+                target: super::target(rng, nodes),
+            },
+        )
     });
     all.collect()
 }
@@ -72,12 +75,16 @@ fn missed(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let sleeper = stays % voters + 1;
     let come = nodes - settings.spares + 1..=nodes;
     let go = (1..=voters).filter(|node| *node != stays);
-    let fault = |at_ms, for_ms, what| Fault {
-        at_ms,
-        for_ms,
-        what,
+    let fault = Fault::new;
+    let members = |at_ms, changes| {
+        fault(
+            at_ms,
+            0,
+            What::Members {
+                changes: MemberChanges(changes),
+            },
+        )
     };
-    let members = |at_ms, changes| fault(at_ms, 0, What::Members { changes });
     let mut faults = Vec::new();
     for node in come.clone() {
         faults.push(members(at_ms, vec![(Change::Add, Target::Node(node))]));
@@ -133,10 +140,14 @@ pub(super) fn story(rng: &mut Rng, at_ms: u64, nodes: u64, settings: &Settings) 
             steps
         }
     };
-    let fault = |(number, changes)| Fault {
-        at_ms: at_ms + number as u64 * later,
-        for_ms: 0,
-        what: What::Members { changes },
+    let fault = |(number, changes)| {
+        Fault::new(
+            at_ms + number as u64 * later,
+            0,
+            What::Members {
+                changes: MemberChanges(changes),
+            },
+        )
     };
     steps.into_iter().enumerate().map(fault).collect()
 }

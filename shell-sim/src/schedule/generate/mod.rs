@@ -21,6 +21,9 @@ mod wipe;
 use super::{Fault, Hardware, IndexLoss, Moment, Schedule, Settings, Sides, Target, What};
 use crate::rng::Rng;
 
+/// Changes a generated schedule.
+pub type Profile = fn(&mut Schedule, &mut Rng);
+
 /// The maximum number of basic faults per schedule.
 const FAULTS_MAX: u64 = 24;
 
@@ -33,9 +36,18 @@ impl Schedule {
     /// `nodes`, it is always mixed.
     pub fn generate(seed: u64, nodes: Option<u64>) -> Schedule {
         let focused = nodes.is_none().then(|| Schedule::focused(seed));
-        focused
+        let mut schedule = focused
             .flatten()
-            .unwrap_or_else(|| Schedule::mixed(seed, nodes))
+            .unwrap_or_else(|| Schedule::mixed(seed, nodes));
+        if nodes.is_none() {
+            for (number, workload) in (0..).zip(crate::workloads::ALL) {
+                if let Some(extend) = workload.extend {
+                    extend(&mut schedule, &mut Rng::new(seed, "extension", number));
+                }
+            }
+        }
+        schedule.faults.sort_by_key(|fault| fault.at_ms);
+        schedule
     }
 
     /// Generates a schedule that mixes all kinds of faults. The seed chooses the number of nodes unless
@@ -82,7 +94,7 @@ impl Schedule {
         schedule.generate_upstream();
         schedule.generate_outage();
         schedule.generate_steady();
-        schedule.keep_quorum();
+
         schedule.generate_rejoin();
         archiver::settings(seed, &mut schedule.settings);
         schedule
@@ -293,11 +305,7 @@ fn fault(
             },
         ),
     };
-    vec![Fault {
-        at_ms,
-        for_ms,
-        what,
-    }]
+    vec![Fault::new(at_ms, for_ms, what)]
 }
 
 /// Crashes a node with a slow disk while it writes, and again soon after each restart, so that
@@ -305,26 +313,26 @@ fn fault(
 fn repeated_crashes(rng: &mut Rng, at_ms: u64, nodes: u64, index: IndexLoss) -> Vec<Fault> {
     let target = Target::Node(rng.range(1, nodes));
     let moment = Moment::Syncing;
-    let mut faults = vec![Fault {
+    let mut faults = vec![Fault::new(
         at_ms,
-        for_ms: 4_000,
-        what: What::SlowDisk {
+        4_000,
+        What::SlowDisk {
             target,
             by_ms: rng.range(1, 80),
         },
-    }];
+    )];
     let mut at_ms = at_ms + rng.range(0, 200);
     for _ in 0..rng.range(2, 6) {
         let for_ms = rng.range(1, 100);
-        faults.push(Fault {
+        faults.push(Fault::new(
             at_ms,
             for_ms,
-            what: What::Crash {
+            What::Crash {
                 target,
                 moment,
                 index,
             },
-        });
+        ));
         at_ms += for_ms + rng.range(1, 300);
     }
     faults
@@ -360,18 +368,7 @@ fn fault_mid_transaction(
     let huge = What::Transaction {
         bytes: rng.range(1_100_000, 2_400_000),
     };
-    vec![
-        Fault {
-            at_ms,
-            for_ms,
-            what,
-        },
-        Fault {
-            at_ms,
-            for_ms: 0,
-            what: huge,
-        },
-    ]
+    vec![Fault::new(at_ms, for_ms, what), Fault::new(at_ms, 0, huge)]
 }
 
 /// Picks an index by weight.

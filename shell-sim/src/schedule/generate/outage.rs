@@ -33,11 +33,7 @@ impl Schedule {
         let at_ms = rng.range(2_000, self.settings.faults_ms);
         self.settings.faults_ms += *rng.pick(&[15_000, 15_000, 15_000, 70_000]);
         let for_ms = self.settings.faults_ms - at_ms;
-        self.faults.push(Fault {
-            at_ms,
-            for_ms,
-            what,
-        });
+        self.faults.push(Fault::new(at_ms, for_ms, what));
         self.faults.sort_by_key(|fault| fault.at_ms);
     }
 }

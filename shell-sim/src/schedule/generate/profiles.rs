@@ -9,12 +9,9 @@ use kingbus_source::WHOLE_EVENT_BYTES_MAX;
 use super::{SOURCE_CUT, archiver, disk, members, misbehavior, target, upstream};
 use crate::rng::Rng;
 use crate::schedule::{
-    CorruptionKind, Fault, Hardware, IndexLoss, Misbehavior, Moment, Schedule, Sides, Structure,
-    Target, Upstream, What,
+    CorruptionKind, Fault, Hardware, IndexLoss, Misbehavior, Moment, Profile, Schedule, Sides,
+    Structure, Target, Upstream, What,
 };
-
-/// Turns the base schedule into a focused one.
-type Profile = fn(&mut Schedule, &mut Rng);
 
 /// The profiles, each with its percentage of the seeds. The other seeds get mixed schedules.
 const PROFILES: [(Profile, u64); 12] = [
@@ -39,9 +36,13 @@ impl Schedule {
     /// Returns the focused schedule of a seed, if it has one.
     pub(super) fn focused(seed: u64) -> Option<Schedule> {
         let rng = &mut Rng::new(seed, "profile", 0);
-        let mut weights = PROFILES.map(|(_, percent)| percent).to_vec();
+        let others = crate::workloads::ALL
+            .iter()
+            .filter_map(|workload| workload.profile);
+        let profiles = Vec::from_iter(PROFILES.into_iter().chain(others));
+        let mut weights = Vec::from_iter(profiles.iter().map(|(_, percent)| *percent));
         weights.push(100 - weights.iter().sum::<u64>());
-        let (profile, _) = PROFILES.get(rng.weighted(&weights))?;
+        let (profile, _) = profiles.get(rng.weighted(&weights))?;
         let mut schedule = base(seed, rng);
         profile(&mut schedule, rng);
         if rng.chance(400_000) {
@@ -49,12 +50,17 @@ impl Schedule {
             schedule.faults.extend(background.into_iter().take(3));
         }
         schedule.faults.sort_by_key(|fault| fault.at_ms);
-        schedule.keep_quorum();
+
         Some(schedule)
     }
 
     /// Adds the faults that `draw` returns for a point in time, about every `mean_ms`.
-    fn repeat(&mut self, rng: &mut Rng, mean_ms: u64, draw: impl Fn(&mut Rng, u64) -> Vec<Fault>) {
+    pub fn repeat(
+        &mut self,
+        rng: &mut Rng,
+        mean_ms: u64,
+        draw: impl Fn(&mut Rng, u64) -> Vec<Fault>,
+    ) {
         let mut at_ms = rng.range(1_500, 3_000);
         while at_ms < self.settings.faults_ms {
             self.faults.extend(draw(rng, at_ms));
@@ -279,7 +285,7 @@ fn repair(schedule: &mut Schedule, rng: &mut Rng) {
         let what = match rng.weighted(&[6, 1, 1, 1]) {
             0 => What::Hardware(Hardware::Rot {
                 target,
-                structure: rng.pick(&Structure::ALL).0,
+                structure: *rng.pick(&Structure::ALL),
                 harm: *rng.pick(&CorruptionKind::ALL),
             }),
             1 => What::ReplicaFresh { replica: 1 },

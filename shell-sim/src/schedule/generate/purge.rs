@@ -42,11 +42,7 @@ pub(super) fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
 }
 
 fn purge(rng: &mut Rng, at_ms: u64) -> Fault {
-    Fault {
-        at_ms,
-        for_ms: 0,
-        what: What::Purge { keep: rng.below(3) },
-    }
+    Fault::new(at_ms, 0, What::Purge { keep: rng.below(3) })
 }
 
 /// Purges entries that an unavailable node has not received. The node may also crash while it
@@ -67,17 +63,9 @@ fn behind(rng: &mut Rng, at_ms: u64, nodes: u64, faults: &mut Vec<Fault>) {
             sides: Sides::Both,
         },
     };
-    faults.push(Fault {
-        at_ms,
-        for_ms,
-        what,
-    });
+    faults.push(Fault::new(at_ms, for_ms, what));
     let late_ms = at_ms + for_ms;
-    faults.push(Fault {
-        at_ms: late_ms - for_ms / 4,
-        for_ms: 0,
-        what: What::Rotate,
-    });
+    faults.push(Fault::new(late_ms - for_ms / 4, 0, What::Rotate));
     let at_ms = late_ms - rng.range(1, for_ms / 4);
     faults.push(purge(rng, at_ms));
     if rng.chance(600_000) {
@@ -85,14 +73,14 @@ fn behind(rng: &mut Rng, at_ms: u64, nodes: u64, faults: &mut Vec<Fault>) {
             0 => Moment::Syncing,
             _ => Moment::Effects(rng.range(1, 30)),
         };
-        faults.push(Fault {
-            at_ms: late_ms + rng.range(0, 300),
-            for_ms: rng.range(1, 500),
-            what: What::Crash {
+        faults.push(Fault::new(
+            late_ms + rng.range(0, 300),
+            rng.range(1, 500),
+            What::Crash {
                 target,
                 moment,
                 index,
             },
-        });
+        ));
     }
 }

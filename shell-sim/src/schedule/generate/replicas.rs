@@ -14,12 +14,14 @@ pub(super) fn faults(seed: u64, settings: &Settings) -> Vec<Fault> {
         return Vec::new();
     }
     let holes = rng.range(1, HOLES_MAX);
-    let hole = |_| Fault {
-        at_ms: rng.range(settings.faults_ms / 3, settings.faults_ms),
-        for_ms: 0,
-        what: What::ReplicaHole {
-            replica: rng.range(1, settings.replicas.max(1)),
-        },
+    let hole = |_| {
+        Fault::new(
+            rng.range(settings.faults_ms / 3, settings.faults_ms),
+            0,
+            What::ReplicaHole {
+                replica: rng.range(1, settings.replicas.max(1)),
+            },
+        )
     };
     (0..holes).map(hole).collect()
 }

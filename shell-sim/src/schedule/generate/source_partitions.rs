@@ -10,15 +10,17 @@ pub(super) fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     if !rng.chance(150_000) {
         return Vec::new();
     }
-    let mut wall = |_| Fault {
-        at_ms: rng.range(500, settings.faults_ms),
-        for_ms: rng.range(500, 8_000),
-        what: What::SourceWall {
-            target: match rng.chance(700_000) {
-                true => Target::Leader,
-                false => Target::Node(rng.range(1, nodes)),
+    let mut wall = |_| {
+        Fault::new(
+            rng.range(500, settings.faults_ms),
+            rng.range(500, 8_000),
+            What::SourceWall {
+                target: match rng.chance(700_000) {
+                    true => Target::Leader,
+                    false => Target::Node(rng.range(1, nodes)),
+                },
             },
-        },
+        )
     };
     (0..2).map(&mut wall).collect()
 }

@@ -54,23 +54,20 @@ impl Schedule {
         // Only a semi-sync source gets acknowledgements.
         self.settings.clients = self.settings.clients.max(1);
         self.settings.faults_ms = SLOW_AT_MS + 1_000 + 2 * bytes / kib_s;
-        self.faults.push(Fault {
-            at_ms: SLOW_AT_MS,
-            for_ms: 0,
-            what: What::Transaction { bytes },
-        });
+        self.faults
+            .push(Fault::new(SLOW_AT_MS, 0, What::Transaction { bytes }));
     }
 
     fn slow_disk(&mut self, rng: &mut Rng) {
         self.settings.faults_ms = 12_000;
         self.settings.commit_us = *rng.pick(&[8_000, 60_000]);
-        self.faults.push(Fault {
-            at_ms: SLOW_AT_MS,
-            for_ms: self.settings.faults_ms - SLOW_AT_MS,
-            what: What::SlowDisk {
+        self.faults.push(Fault::new(
+            SLOW_AT_MS,
+            self.settings.faults_ms - SLOW_AT_MS,
+            What::SlowDisk {
                 target: *rng.pick(&[Target::Leader, Target::Leader, Target::Follower]),
                 by_ms: *rng.pick(&[20, 100, 400, 1_000]),
             },
-        });
+        ));
     }
 }

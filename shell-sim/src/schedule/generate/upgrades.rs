@@ -17,11 +17,11 @@ pub(super) fn faults(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Faul
     settings.older = rng.range(1, nodes);
     let mut faults = Vec::new();
     for target in (1..=settings.older).map(Target::Node) {
-        let fault = Fault {
-            at_ms: rng.range(300, settings.faults_ms),
-            for_ms: rng.range(5, 1_500),
-            what: What::Program { target, version: 2 },
-        };
+        let fault = Fault::new(
+            rng.range(300, settings.faults_ms),
+            rng.range(5, 1_500),
+            What::Program { target, version: 2 },
+        );
         if rng.chance(UPGRADED_PPM) {
             faults.push(fault);
         }

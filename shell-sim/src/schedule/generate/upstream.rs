@@ -2,7 +2,7 @@
 //! so that it does not affect the rest of the schedule.
 
 use crate::rng::Rng;
-use crate::schedule::{Fault, IndexLoss, Schedule, Settings, Upstream, What};
+use crate::schedule::{Fault, IndexLoss, OldSource, Schedule, Settings, Upstream, What};
 
 /// The maximum number of such events per schedule.
 const UPSTREAM_EVENTS_MAX: u64 = 6;
@@ -63,18 +63,14 @@ pub(super) fn rewrite(rng: &mut Rng, at_ms: u64) -> Vec<Fault> {
             gtids: rng.range(1, 9),
         },
     };
-    let mut faults = vec![Fault {
-        at_ms,
-        for_ms: lasts,
-        what: What::Upstream(what),
-    }];
+    let mut faults = vec![Fault::new(at_ms, lasts, What::Upstream(what))];
     if rng.chance(400_000) {
         let index = IndexLoss::Kept;
-        faults.push(Fault {
-            at_ms: at_ms - rng.range(1, 500),
-            for_ms: lasts + rng.range(1, 3_000),
-            what: What::CrashAll { index },
-        });
+        faults.push(Fault::new(
+            at_ms - rng.range(1, 500),
+            lasts + rng.range(1, 3_000),
+            What::CrashAll { index },
+        ));
     }
     faults
 }
@@ -82,11 +78,7 @@ pub(super) fn rewrite(rng: &mut Rng, at_ms: u64) -> Vec<Fault> {
 pub(super) fn upstream_event(rng: &mut Rng, kind: usize, at_ms: u64, replicas: u64) -> Vec<Fault> {
     let lasts = rng.range(1, 1_500);
     let lag = *rng.pick(&[0, 0, 1, 2, 5, 20]);
-    let at = |at_ms: u64, for_ms: u64, what: What| Fault {
-        at_ms,
-        for_ms,
-        what,
-    };
+    let at = Fault::new;
     let upstream = |what: Upstream, for_ms| vec![at(at_ms, for_ms, What::Upstream(what))];
     match kind {
         0 | 1 => promoted(rng, at_ms, lag),
@@ -125,22 +117,22 @@ pub(super) fn upstream_event(rng: &mut Rng, kind: usize, at_ms: u64, replicas: u
 /// Promotes a replica of the source. Sometimes it later catches up, or the old source returns.
 pub(super) fn promoted(rng: &mut Rng, at_ms: u64, lag: u64) -> Vec<Fault> {
     let errant = *rng.pick(&[0, 0, 1, 3]);
-    let dead = rng.chance(700_000);
-    let fault = |at_ms, what| Fault {
-        at_ms,
-        for_ms: 0,
-        what: What::Upstream(what),
+    let old = if rng.chance(700_000) {
+        OldSource::Dead
+    } else {
+        OldSource::Alive
     };
-    let mut faults = vec![fault(at_ms, Upstream::Promote { lag, errant, dead })];
+    let fault = |at_ms, what| Fault::new(at_ms, 0, What::Upstream(what));
+    let mut faults = vec![fault(at_ms, Upstream::Promote { lag, errant, old })];
     if rng.chance(400_000) {
         // Data from the old source is still in flight when the new one is configured.
-        faults.push(Fault {
-            at_ms: at_ms - rng.range(1, 60),
-            for_ms: 0,
-            what: What::Transaction {
+        faults.push(Fault::new(
+            at_ms - rng.range(1, 60),
+            0,
+            What::Transaction {
                 bytes: rng.range(1_000, 3_000_000),
             },
-        });
+        ));
     }
     let later_ms = at_ms + rng.range(100, 3_000);
     match rng.below(4) {
@@ -154,11 +146,7 @@ pub(super) fn promoted(rng: &mut Rng, at_ms: u64, lag: u64) -> Vec<Fault> {
 /// While all nodes are down, the source commits, rotates and purges.
 fn purged_meanwhile(rng: &mut Rng, at_ms: u64, lasts: u64) -> Vec<Fault> {
     let index = *rng.pick(&[IndexLoss::Kept, IndexLoss::Suffix]);
-    let fault = |at_ms, for_ms, what| Fault {
-        at_ms,
-        for_ms,
-        what,
-    };
+    let fault = Fault::new;
     let (crashed, purge) = (What::CrashAll { index }, Upstream::Purge { keep: 1 });
     vec![
         fault(at_ms, 500 + lasts, crashed),

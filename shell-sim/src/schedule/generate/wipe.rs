@@ -37,23 +37,20 @@ impl Schedule {
     /// Lets wiped nodes rejoin. Some lose the new disk too, during the rejoin or soon after.
     pub(super) fn generate_rejoin(&mut self) {
         let rng = &mut Rng::new(self.seed, "rejoin", 0);
-        if self.wipes() == 0 || !rng.chance(REJOINS_PPM) {
+        let first = self.faults.iter().find_map(|fault| match fault.what {
+            What::Hardware(Hardware::Wipe { target }) => Some((fault.at_ms + fault.for_ms, target)),
+            _ => None,
+        });
+        let Some((restart_ms, own)) = first.filter(|_| rng.chance(REJOINS_PPM)) else {
             return;
-        }
+        };
         self.settings.rejoins = 1;
         // A node is declared unreachable after a few seconds. Time the next fault to hit its
         // rejoin.
         let later_ms = rng.range(4_000, 12_000);
-        let is_wipe = |fault: &&Fault| matches!(fault.what, What::Hardware(Hardware::Wipe { .. }));
-        let first = self
-            .faults
-            .iter()
-            .find(is_wipe)
-            .expect("there is one")
-            .clone();
-        let at_ms = first.at_ms + first.for_ms + later_ms;
+        let at_ms = restart_ms + later_ms;
         self.settings.faults_ms = self.settings.faults_ms.max(at_ms + 1);
-        let own = first.what.corruptions().expect("it loses a disk");
+
         let what = What::Crash {
             target: *rng.pick(&[own, own, Target::Leader]),
             moment: Moment::Now,
@@ -62,11 +59,7 @@ impl Schedule {
         let for_ms = rng.range(1, 1_500);
         self.faults.push(match own {
             Target::Node(_) if rng.chance(AGAIN_PPM) => wipe(at_ms, for_ms, own),
-            Target::Node(_) | Target::Leader | Target::Follower => Fault {
-                at_ms,
-                for_ms,
-                what,
-            },
+            _ => Fault::new(at_ms, for_ms, what),
         });
         self.faults.sort_by_key(|fault| fault.at_ms);
     }
@@ -74,11 +67,7 @@ impl Schedule {
 
 fn wipe(at_ms: u64, for_ms: u64, target: Target) -> Fault {
     let what = What::Hardware(Hardware::Wipe { target });
-    Fault {
-        at_ms,
-        for_ms,
-        what,
-    }
+    Fault::new(at_ms, for_ms, what)
 }
 
 /// Partitions some nodes so that they lag. One of the remaining nodes is wiped and the rest crash.
@@ -91,11 +80,7 @@ fn wipe_with_lagging_nodes(rng: &mut Rng, voters: u64) -> Vec<Fault> {
     let lost_ms = deaf_ms + lasts_ms - rng.range(1, 700);
     let first = rng.below(voters);
     let node = |number| Target::Node((first + number) % voters + 1);
-    let fault = |at_ms, for_ms, what| Fault {
-        at_ms,
-        for_ms,
-        what,
-    };
+    let fault = Fault::new;
     let lagging = voters / 2;
     let mut faults = Vec::new();
     for target in (0..lagging).map(node) {

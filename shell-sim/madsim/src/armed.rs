@@ -1,6 +1,6 @@
 //! Tracks a node's armed crashes, which wait for a trigger condition.
 
-use super::{Fault, Moment, What};
+use kingbus_sim::schedule::{Fault, Moment, What};
 
 /// The armed crashes, identified by their indexes in the schedule.
 #[derive(Debug, Default)]
