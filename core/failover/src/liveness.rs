@@ -26,6 +26,9 @@ pub const GAP_SEMI_SYNC_MS_MAX: u64 = 60_000;
 /// After a suspension, the stream and the queued health reports describe the past for this long.
 const DISTRUST_MS: u64 = 12_000;
 
+/// The wall clock is read in whole seconds.
+const CLOCK_RESOLUTION_MS: u64 = 1_000;
+
 /// What this node knows about the life of one source. Followers keep it too, for when they lead.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Liveness {
@@ -44,6 +47,11 @@ pub(crate) struct Liveness {
     clock: Option<(u64, Tick)>,
     /// When this node last found that it had been suspended.
     resumed_at: Option<Tick>,
+    /// The length of the recent suspensions that were each short enough to be tolerated. No tick has
+    /// counted them, so they are added to a gap that follows.
+    suspended_ms: u64,
+    /// When the first of them ended.
+    suspended_at: Tick,
 }
 
 impl Liveness {
@@ -64,7 +72,7 @@ impl Liveness {
     /// Updates the state on the leader.
     pub(crate) fn watch(&mut self, view: &View<'_>) {
         self.follow(view);
-        if view.ms_since(self.watched_at) > gap_ms_max(view) {
+        if view.ms_since(self.watched_at) + self.suspended_ms > gap_ms_max(view) {
             self.current_at = None;
         }
         self.watched_at = view.now;
@@ -86,11 +94,22 @@ impl Liveness {
             (self.source, self.current_at, self.alive_at) = (view.source(), None, Tick(0));
         }
         self.is_fenced &= view.intents.source.waits_forever;
+        // A leader that resumes may have lost its quorum, so its first ticks do not end the gap.
+        if self.watched_at > self.suspended_at.after_ms(DISTRUST_MS) {
+            self.suspended_ms = 0;
+        }
         let clock = view.unix_s.map(|unix_s| (unix_s, view.now));
         if let (Some((before_s, at)), Some((now_s, _))) = (self.clock, clock) {
             let ticked_ms = (view.now.0 - at.0) * TICK_MS;
-            if now_s.saturating_sub(before_s).saturating_mul(1_000) > ticked_ms + gap_ms_max(view) {
+            let elapsed_ms = now_s.saturating_sub(before_s).saturating_mul(1_000);
+            let missed_ms = elapsed_ms.saturating_sub(ticked_ms);
+            if missed_ms > gap_ms_max(view) {
                 (self.current_at, self.resumed_at) = (None, Some(view.now));
+            } else if missed_ms > CLOCK_RESOLUTION_MS {
+                if self.suspended_ms == 0 {
+                    self.suspended_at = view.now;
+                }
+                self.suspended_ms += missed_ms - CLOCK_RESOLUTION_MS;
             }
         }
         self.clock = clock;
