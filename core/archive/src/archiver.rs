@@ -6,7 +6,7 @@
 
 use kingbus_base::backoff::Backoff;
 
-use super::{Contents, LogState, ObjectName, Round};
+use super::{Contents, LogState, ObjectKind, ObjectName, Round};
 
 /// Delay after a failed round. It doubles up to the limit while an upload keeps failing, since each
 /// attempt transfers the file again.
@@ -85,6 +85,7 @@ impl Archiver {
 
     /// Records that a round ran to its end.
     pub fn complete(&mut self, round: Round) {
+        assert!(round.log.is_leader, "only the leader runs a round");
         if round.includes_open_file {
             self.flushed = Some((round.started_ms, round.log.executed.count()));
         }
@@ -134,7 +135,7 @@ impl Archiver {
         (keep_s, unix_s): (Option<u64>, u64),
         now_ms: u64,
     ) -> Vec<ObjectName> {
-        match (cleanup, keep_s) {
+        let names = match (cleanup, keep_s) {
             _ if now_ms < self.deletes_from_ms[cleanup as usize] => Vec::new(),
             (Cleanup::Superseded, _) => contents.garbage(),
             (Cleanup::Expired, None) => Vec::new(),
@@ -143,12 +144,46 @@ impl Archiver {
                 let range = expired.first().zip(expired.last());
                 range.map_or_else(Vec::new, |(from, to)| contents.objects_through(from, to))
             }
+        };
+        for name in &names {
+            assert_deletable(name, cleanup, contents, log);
         }
+        names
     }
 
     /// Records that the storage refused a delete.
     pub fn delete_failed(&mut self, cleanup: Cleanup, now_ms: u64) {
         self.deletes_from_ms[cleanup as usize] = now_ms + DELETE_RETRY_MS;
+    }
+}
+
+fn assert_deletable(name: &ObjectName, cleanup: Cleanup, contents: &Contents, log: &LogState) {
+    assert!(
+        contents.object(name).is_some(),
+        "only a listed object is deleted: {name}"
+    );
+    match cleanup {
+        Cleanup::Expired => assert!(
+            log.start.starts_after(&name.file),
+            "a file that the nodes still have does not expire: {name}"
+        ),
+        Cleanup::Superseded => {
+            assert!(
+                !matches!(
+                    name.kind,
+                    ObjectKind::Manifest | ObjectKind::Plain | ObjectKind::Encrypted
+                ),
+                "a closed file is never superseded: {name}"
+            );
+            let manifest = contents.all().get(&name.file);
+            let is_in_use = manifest.is_some_and(|manifest| {
+                manifest.object() == *name || manifest.objects().any(|(object, _)| object == *name)
+            });
+            assert!(
+                !is_in_use,
+                "a file's current manifest and its objects are kept: {name}"
+            );
+        }
     }
 }
 

@@ -131,6 +131,7 @@ impl Round {
                         (!self.log.is_archived(contents, file, number)).then_some(Transfer::New)
                     }
                 };
+                assert_transfer(contents, file, transfer);
                 // In a run of files that are already archived, only the last moves the position.
                 let ends_run =
                     contents.intact(&next.file.name).is_none() || files.last() == Some(next);
@@ -200,6 +201,23 @@ impl OpenStep<'_> {
             (parts, new_bytes) = (earlier, new_bytes + last.bytes);
         }
         parts
+    }
+}
+
+fn assert_transfer(contents: &Contents, file: &ListedFile, transfer: Option<Transfer>) {
+    let name = &file.file.name;
+    let stored = contents.intact(name);
+    if transfer.is_some() {
+        assert!(
+            stored.is_none(),
+            "an intact file is never overwritten: {name}"
+        );
+    } else {
+        let is_complete = stored.is_some_and(|stored| stored.gtids.contains_set(&file.gtids));
+        assert!(
+            is_complete || contents.is_cold(name),
+            "the pin passes a file only if its transactions are archived: {name}"
+        );
     }
 }
 

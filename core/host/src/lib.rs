@@ -8,6 +8,7 @@
 
 mod balance;
 mod copy;
+mod invariants;
 mod overview;
 mod placement;
 mod reconcile;

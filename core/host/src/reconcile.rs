@@ -10,6 +10,7 @@ use kingbus_log::state::streams::{Addresses, Placement, RegistryChange, Stream, 
 
 use crate::balance::Balancer;
 use crate::copy::{CopyId, CopyState};
+use crate::invariants::assert_action;
 use crate::shares::{Share, Shares};
 use crate::view::{Endpoints, Report, Saved, View};
 
@@ -120,6 +121,10 @@ impl Host {
 
     pub fn adopt(&mut self, saved: Saved) {
         let (old, new) = (self.view.registry(), &saved.registry);
+        assert!(
+            new.version >= old.version,
+            "the saved registry is never replaced by an older one"
+        );
         // A stream that has changed need not wait for its next step.
         self.due_ms.retain(|paced, _| {
             let (Paced::Change(id) | Paced::Place(id)) = paced else {
@@ -197,6 +202,9 @@ impl Host {
         round
             .actions
             .extend(offer.map(|(id, to)| Action::OfferLeadership(id, to)));
+        for action in &round.actions {
+            assert_action(&self.view, now, action);
+        }
         round.actions
     }
 }

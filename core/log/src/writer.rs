@@ -401,6 +401,10 @@ impl Writer {
             if first > seq {
                 break;
             }
+            assert!(
+                self.durable <= end && end <= self.end,
+                "the durable part of a segment grows, and stays within what was written"
+            );
             self.durable = end;
             self.disk_is_kept = true;
             self.in_flight.pop_front();

@@ -136,6 +136,10 @@ impl<'a> Restore<'a> {
     /// Removes the channel and verifies the result. Returns the number of applied transactions.
     pub fn finish(mut self) -> Result<u64, RestoreError> {
         self.clean_up()?;
+        assert!(
+            self.changed.is_empty(),
+            "a finished restore has reset every variable that it changed"
+        );
         let executed = &self.server.seen.executed;
         if *executed != self.expected {
             return Err(RestoreError::MissedTarget {

@@ -138,6 +138,14 @@ impl<'a> Server<'a> {
         account: &StoreAccount,
     ) -> Result<(), RestoreError> {
         assert!(self.is_locked, "{action} without the lock");
+        let is_own = match action {
+            Action::Connect(name) | Action::Start(name, _) => name.is_empty(),
+            Action::Stop(name, _) | Action::Remove(name) => {
+                self.channel().is_some_and(|channel| channel.name == *name)
+            }
+            _ => false,
+        };
+        assert!(is_own, "a restore changes only its own channel: {action}");
         let statements = action.statements(self.seen.dialect(), account);
         statements
             .iter()

@@ -172,6 +172,10 @@ impl Conversation {
 
     /// Returns what to do next.
     pub fn advance(&mut self) -> Next {
+        assert!(
+            !matches!(self.current, Some(Step::Permit)),
+            "a change waits for the answer to its permit request"
+        );
         while let Ok(seen) = &self.seen
             && let Some(step) = self.steps.pop_front()
         {
@@ -227,6 +231,11 @@ impl Conversation {
 
     /// Handles the answer to [`Next::AwaitPermit`].
     pub fn permit(&mut self, is_granted: bool) {
+        let step = self.current.take();
+        assert!(
+            matches!(step, Some(Step::Permit)),
+            "a permit is requested before it is answered"
+        );
         if !is_granted {
             self.error = Some(ChangeError::Skipped);
         }

@@ -5,6 +5,7 @@
 
 mod drift;
 mod fence;
+mod invariants;
 mod observe;
 mod operation;
 mod promotion;
@@ -155,6 +156,7 @@ impl<'a> Planner<'a> {
         }
         // A change of the source also changes the intents, and these would overwrite the result.
         if let Some(definition) = self.next_source.take() {
+            self.assert_new_source(&definition.server());
             self.propose(Proposal::Source(Box::new(definition)));
         } else if let Some(next) = self.next.take().filter(|next| next != intents) {
             self.propose(Proposal::Intents(Box::new(next)));
@@ -238,6 +240,7 @@ impl<'a> Planner<'a> {
 
     /// Runs a hook if it is due, and returns the result of its latest run.
     fn hook(&mut self, hook: Hook) -> Option<Result<(), String>> {
+        self.assert_hook(&hook);
         self.wants_hook = true;
         match &self.state.hook {
             Some(runs) if runs.hook == hook => {}
@@ -280,12 +283,6 @@ impl<'a> Planner<'a> {
         actions: Vec<Action>,
         needs_lock: bool,
     ) {
-        let is_source = Some(server) == self.view.source().as_ref();
-        let may_unfence = is_source && self.view.intents.promotion.is_some();
-        assert!(
-            may_unfence || !actions.contains(&Action::Unfence),
-            "{server} is not being promoted"
-        );
         let Some(watch) = self.watch(server).filter(|watch| watch.running.is_none()) else {
             return;
         };
@@ -311,6 +308,7 @@ impl<'a> Planner<'a> {
             actions,
             needs_lock,
         };
+        self.assert_change(server, seen, &change);
         self.visit(server, Some(change));
     }
 
@@ -322,6 +320,10 @@ impl<'a> Planner<'a> {
         ) else {
             return;
         };
+        assert!(
+            watch.running.is_none(),
+            "a server has at most one task: {server}"
+        );
         self.state.last_task += 1;
         let number = self.state.last_task;
         watch.running = Some(Running {

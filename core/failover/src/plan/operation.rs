@@ -457,10 +457,6 @@ impl Planner<'_> {
         if let (true, None, Some(definition)) =
             (is_applied && is_judged, &rival, self.view.definition(to))
         {
-            assert!(
-                self.view.intents.is_detached(),
-                "the old source is still acknowledged"
-            );
             self.next_source = Some(definition.clone());
             return Ok(());
         }

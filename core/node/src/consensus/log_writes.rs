@@ -98,6 +98,11 @@ impl ReplicationHandler<'_> {
     /// the same record that the start of the change is committed, and never again holds an election
     /// under the earlier configuration (raft-rs activates a configuration when it is applied).
     pub(super) fn write(&mut self, hard: Option<HardState>, entries: &[Entry]) {
+        let applied = self.node.applied.index.0;
+        assert!(
+            entries.first().is_none_or(|first| first.index > applied),
+            "an applied entry is never overwritten"
+        );
         let commit = match injected(Bug::CommitWrittenLate) {
             true => self.node.applied.index,
             false => Index(self.consensus.raft.raft.raft_log.committed),
@@ -114,6 +119,10 @@ impl ReplicationHandler<'_> {
             let meta = meta.expect("an entry is checked before Raft sees it");
             self.consensus.raft.mut_store().append(meta);
         }
+        assert!(
+            commit <= self.consensus.log().last(),
+            "the recorded commit index lies within the written log"
+        );
         self.out.extend(effects.into_iter().map(Effect::Disk));
     }
 

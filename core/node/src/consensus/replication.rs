@@ -240,6 +240,10 @@ impl ReplicationHandler<'_> {
             vote: hs.vote,
         });
         let hard = hard.or(ends_joint.then(|| self.consensus.hard_state()));
+        assert!(
+            hard.is_none_or(|hard| hard.term >= self.replication.hard.term),
+            "the persisted term never decreases"
+        );
         // Raft also produces a hard state for a new commit index, but no message has to wait for
         // that.
         let has_new_term =
@@ -326,6 +330,11 @@ impl ReplicationHandler<'_> {
             .take_committed_entries()
             .last()
             .map(|last| Index(last.index));
+        let log = &self.consensus.raft.raft.raft_log;
+        assert!(
+            committed.is_none_or(|last| last.0 <= log.committed.min(log.persisted)),
+            "an entry is applied only once it is committed and durable on this node"
+        );
         self.consensus.raft.advance_append_async(ready);
         Submitted {
             has_written,
@@ -358,6 +367,10 @@ impl ReplicationHandler<'_> {
                 .pending
                 .pop_front()
                 .expect("there is a front");
+            assert!(
+                self.replication.writer.is_durable(pending.seq),
+                "a write is reported to Raft and to peers only once it is durable"
+            );
             self.consensus.raft.on_persist_ready(pending.ready);
             if let Some(index) = pending.snapshot {
                 self.consensus.raft.advance_apply_to(index);

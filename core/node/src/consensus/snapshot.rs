@@ -67,6 +67,14 @@ impl ReplicationHandler<'_> {
     pub(super) fn restore(&mut self, snapshot: &Snapshot, entries_len: u64) -> Base {
         let base = Base::decode(&snapshot.data, self.node.config.supported_version);
         let base = base.expect("checked before Raft saw it");
+        assert!(
+            base.applied.index >= self.node.applied.index,
+            "a snapshot never undoes an applied entry"
+        );
+        assert!(
+            self.replication.writer.sealed(),
+            "a snapshot starts a new segment"
+        );
         let start = SegmentStart {
             hard: self.consensus.hard_state(),
             // Only the record that moves the start of the log may raise the commit index. If that

@@ -49,6 +49,10 @@ impl IngestHandler<'_> {
         self.ingest.proposed.pop_front();
         match &meta.row.content {
             Content::Chunk(chunk) if term == meta.row.term && !chunk.void => {
+                assert!(
+                    index <= self.consensus.commit(),
+                    "only a committed chunk is acknowledged"
+                );
                 let epoch = self.ingest.epoch;
                 self.out
                     .push_back(Effect::Source(SourceEffect::Committed { epoch, seq }));

@@ -52,6 +52,11 @@ impl IngestHandler<'_> {
             if index > commit || !self.apply_to_copy(index) {
                 break;
             }
+            let accepted = self.ingest.ahead.as_ref().unwrap_or(&self.node.applied);
+            assert!(
+                index <= accepted.index,
+                "a chunk is acknowledged only once the state machine has accepted it"
+            );
             self.ingest.proposed.pop_front();
             let epoch = self.ingest.epoch;
             self.out

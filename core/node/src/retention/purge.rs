@@ -168,6 +168,15 @@ impl PurgeHandler<'_> {
                 below,
                 located,
             } if due <= seq => {
+                let writer = self.replication.writer();
+                assert!(
+                    writer.is_durable(due) && below <= writer.begins(),
+                    "entries are deleted only once the log's new start is durable"
+                );
+                assert!(
+                    below <= self.node.applied.first(),
+                    "only entries that the cluster has purged are deleted"
+                );
                 self.purge.stage = Stage::Idle;
                 self.purge.done = self.purge.done.max(located);
                 self.delete_rows(below);
