@@ -83,6 +83,26 @@ fn failover_happens_as_soon_as_it_is_safe() {
 }
 
 #[test]
+fn documented_losses_get_their_own_excuse() {
+    for (scenario, excuse) in [
+        (
+            "xa-is-prepared-on-a-partitioned-read-only-source",
+            "XaBeforeContact",
+        ),
+        (
+            "forgotten-fence-is-restored-before-the-promotion",
+            "ForgottenFence",
+        ),
+        (
+            "forced-switchover-while-a-former-source-rejects-logins",
+            "NoFence",
+        ),
+    ] {
+        assert!(!times_ms(scenario, excuse).is_empty(), "{scenario}");
+    }
+}
+
+#[test]
 fn attached_source_moves_once_when_its_node_dies() {
     let pointed = times_ms("attached-source-loses-its-node", "point channel");
     assert!(

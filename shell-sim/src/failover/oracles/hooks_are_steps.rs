@@ -21,6 +21,9 @@ pub(super) struct Runs {
 impl World {
     pub(in crate::failover) fn judge_hook(&mut self, hook: &Hook) {
         let run = (hook.operation, self.server_at(&hook.to.host));
+        if hook.event == HookEvent::Before {
+            self.oracles.servers[self.oracles.primary].operation_started();
+        }
         let runs = &mut self.oracles.hooks;
         match hook.event {
             HookEvent::Before => drop(runs.allowed.insert(run)),

@@ -1,6 +1,7 @@
 //! Checks the guarantees of failover (docs/internals/failover.md) against the model servers and the
 //! applications. What the nodes have logged or believe is never evidence.
 
+mod excuses;
 mod failover_converges;
 mod hooks_are_steps;
 mod no_errant_transaction_spreads;
@@ -73,6 +74,7 @@ impl World {
     pub(super) fn judge_tick(&mut self) {
         self.watch_exposure();
         self.watch_blindness();
+        self.watch_witnesses();
         self.watch_stalls();
         self.watch_convergence();
     }
@@ -139,6 +141,10 @@ impl World {
         let has_rival = |quirk| server == 0 && quirk == Quirk::Direct { is_semi_sync: true };
         self.plan.semi_sync_ms >= Some(FOREVER_MS)
             && !self.plan.servers.iter().any(|one| has_rival(one.quirk))
+    }
+
+    fn has_semi_sync_fence(&self, server: usize) -> bool {
+        self.must_wait(server) && self.can_persist(server)
     }
 
     fn can_persist(&self, server: usize) -> bool {

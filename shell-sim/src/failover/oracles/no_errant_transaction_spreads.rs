@@ -9,8 +9,13 @@ const ORACLE: &str = "no_errant_transaction_spreads";
 impl World {
     pub(super) fn no_errant_server_is_promoted(&mut self, promoted: usize) {
         let history = self.machines[self.oracles.primary].server.logged();
-        let errant = self.machines[promoted].server.logged().minus(history);
-        if !errant.is_empty() && !self.oracles.servers[promoted].has_forgotten {
+        let logged = self.machines[promoted].server.logged();
+        // Once it is fenced again, kingbus has seen these transactions.
+        let unseen = self.oracles.servers[promoted]
+            .forgotten_fence
+            .current(logged);
+        let errant = logged.minus(history).minus(&unseen);
+        if !errant.is_empty() {
             self.fail(
                 ORACLE,
                 format!(

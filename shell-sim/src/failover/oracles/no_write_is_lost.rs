@@ -5,12 +5,17 @@
 //! also be lost if MySQL 5.7 took it after it had forgotten its fence. Only the operator may discard a
 //! write that a direct replica still has.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 
 use kingbus_base::types::TICK_MS;
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 
+use super::excuses::Excuse;
+use super::one_server_is_writable::NOTICE_MS;
 use super::{World, name};
+use crate::failover::world::KINGBUS;
+use crate::models::server::Slots;
 
 const ORACLE: &str = "no_write_is_lost";
 
@@ -32,6 +37,8 @@ pub(super) struct Writes {
     blind_ms: u64,
     unwatched_ms: u64,
     received: Vec<GtidSet>,
+    /// For how long the leader could see each server connected to the primary, until it changed the source.
+    connected_ms: BTreeMap<usize, u64>,
 }
 
 impl Writes {
@@ -83,6 +90,29 @@ impl World {
         }
     }
 
+    /// A replica that is still connected shows that the primary may be alive, unless that is stalled.
+    pub(super) fn watch_witnesses(&mut self) {
+        if self.oracles.followed != self.oracles.primary {
+            return;
+        }
+        let source = &self.machines[self.oracles.primary].server;
+        for (server, machine) in self.machines.iter().enumerate() {
+            let model = &machine.server;
+            let mut channels = model.channels.iter();
+            let is_connected = channels
+                .any(|channel| channel.is_connected && channel.source_uuid == Some(source.uuid()));
+            let is_observable = self.oracles.servers[server].is_noticed()
+                && matches!(model.slots, Slots::Free)
+                && model.accounts[KINGBUS].failed_logins == 0;
+            let connected_ms = &mut self.oracles.writes.connected_ms;
+            if is_connected && is_observable && !source.is_disk_full {
+                *connected_ms.entry(server).or_default() += TICK_MS;
+            } else {
+                connected_ms.remove(&server);
+            }
+        }
+    }
+
     /// Remembers what each server has received when the cluster turns to another source. A source
     /// without a fence can still deliver more after that.
     pub(in crate::failover) fn judge_connection(&mut self, server: usize) {
@@ -118,37 +148,74 @@ impl World {
                 ),
             );
         }
-        let mut lost = writes
-            .unstored
-            .iter()
-            .filter(|(gtid, _)| !model.executed().contains(gtid));
-        let Some(&(gtid, at_ms)) = lost.next() else {
-            return;
-        };
-        if let Some(holder) = self
-            .surviving_copy(gtid)
-            .filter(|_| !self.oracles.is_forced)
-        {
-            let text = format!(
-                "{} is promoted without {gtid}, which {} has",
-                name(promoted),
-                name(holder)
-            );
-            return self.fail(ORACLE, text);
+        let mut lost = writes.unstored.clone();
+        lost.retain(|(gtid, _)| !model.executed().contains(gtid));
+        for (gtid, at_ms) in lost {
+            match self.excuse_for_loss(gtid) {
+                Ok(excuse) => self.excuse(gtid, excuse),
+                Err(obstacle) => {
+                    let text = format!(
+                        "{} is promoted without {gtid}, acknowledged at {at_ms}: {obstacle}",
+                        name(promoted)
+                    );
+                    return self.fail(ORACLE, text);
+                }
+            }
         }
-        let (blind_ms, unwatched_ms) = (writes.blind_ms, writes.unwatched_ms);
-        let old = &self.oracles.servers[self.oracles.primary];
-        let was_current =
-            old.was_unreachable && blind_ms <= BLIND_MS_MAX && unwatched_ms <= UNWATCHED_MS_MAX;
-        if was_current || old.has_forgotten || self.oracles.is_forced {
-            self.oracles.counts.excused_writes += 1 + lost.count() as u64;
-            return;
+    }
+
+    fn excuse_for_loss(&self, gtid: Gtid) -> Result<Excuse, Obstacle> {
+        let primary = self.oracles.primary;
+        let model = &self.machines[primary].server;
+        let exposure = &self.oracles.servers[primary];
+        let writes = &self.oracles.writes;
+        if self.has_semi_sync_fence(primary) {
+            return Err(Obstacle::SemiSync);
         }
-        let text = format!(
-            "{} is promoted without {gtid}, acknowledged at {at_ms}. The cluster lagged for {blind_ms} ms \
-             with a leader that reached the source, and {unwatched_ms} ms without",
-            name(promoted)
-        );
-        self.fail(ORACLE, text);
+        if self.oracles.is_forced && !model.is_up() {
+            return Ok(Excuse::Forced);
+        }
+        if let Some(holder) = self.surviving_copy(gtid) {
+            return Err(Obstacle::SurvivingCopy(holder));
+        }
+        if exposure.forgotten_fence.all(model.logged()).contains(&gtid) {
+            return Ok(Excuse::ForgottenFence);
+        }
+        if !exposure.was_unreachable {
+            return Err(Obstacle::Reachable);
+        }
+        if let Some((witness, _)) = writes.connected_ms.iter().find(|(_, ms)| **ms > NOTICE_MS) {
+            return Err(Obstacle::Witness(*witness));
+        }
+        if writes.blind_ms > BLIND_MS_MAX {
+            return Err(Obstacle::Lag(writes.blind_ms));
+        }
+        if writes.unwatched_ms > UNWATCHED_MS_MAX {
+            return Err(Obstacle::Unwatched(writes.unwatched_ms));
+        }
+        Ok(Excuse::AsynchronousLag)
+    }
+}
+
+/// Why the loss of a write has no excuse.
+enum Obstacle {
+    SemiSync,
+    SurvivingCopy(usize),
+    Reachable,
+    Witness(usize),
+    Lag(u64),
+    Unwatched(u64),
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Obstacle::SemiSync => write!(f, "its commit had to wait for kingbus"),
+            Obstacle::SurvivingCopy(holder) => write!(f, "{} has it", name(*holder)),
+            Obstacle::Reachable => write!(f, "the source was never unreachable"),
+            Obstacle::Witness(server) => write!(f, "{} was still connected", name(*server)),
+            Obstacle::Lag(ms) => write!(f, "a leader that reached the source lagged for {ms} ms"),
+            Obstacle::Unwatched(ms) => write!(f, "no leader watched the source for {ms} ms"),
+        }
     }
 }

@@ -1,23 +1,27 @@
 //! Guarantee 1: a server becomes writable only when every other is fenced, and no other server
 //! acknowledges a write afterwards.
 //!
-//! Two cases are excused, each only until the server can be made read-only:
+//! Two cases excuse the transactions that a server commits until it can be made read-only:
 //!
 //! * The fence `none`: no node on the leader's side could reach the old source, there is no `fence`
 //!   hook, and semi-sync does not hold its commits through a restart.
 //! * MySQL 5.7 cannot persist `read_only`, so a fenced server whose option file does not set it comes
 //!   back writable.
+//!
+//! Under the fence `none`, XA also passes `read_only` until kingbus reaches the server. `--force` does not
+//! wait for a server with that fence.
 
 use kingbus_api::failover::Step;
 use kingbus_base::types::TICK_MS;
-use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::gtid::Gtid;
 
+use super::excuses::{Excuse, Unfenced};
 use super::{Quirk, World, name};
 
 const ORACLE: &str = "one_server_is_writable";
 
 /// A server that answers again is noticed within this time, which is one check that hangs.
-const NOTICE_MS: u64 = 6_000;
+pub(super) const NOTICE_MS: u64 = 6_000;
 
 /// Without faults, a former source is made read-only within this time.
 const FENCE_MS: u64 = 15_000;
@@ -35,12 +39,15 @@ pub(super) struct Exposure {
     was_full: bool,
     /// Whether it is unreachable now.
     pub(super) is_unreachable: bool,
-    /// Whether it has forgotten its fence in a restart.
-    pub(super) has_forgotten: bool,
-    has_no_fence: bool,
+    /// The value of `was_unreachable` when the latest operation to replace it started.
+    was_given_up: bool,
+    /// Whether it was replaced under the fence `none` while read-only, and has not been reached since.
+    may_commit_xa: bool,
+    /// What it has committed after it forgot its fence in a restart.
+    pub(super) forgotten_fence: Unfenced,
+    /// What it has committed under the fence `none`.
+    no_fence: Unfenced,
     was_read_only: bool,
-    /// What it had committed when an excuse ended. Those acknowledgements may still be in flight.
-    committed_unfenced: GtidSet,
     /// For how long the leader has been able to get an answer from it.
     answering_ms: u64,
     /// For how long it has been writable beside the primary without any fault.
@@ -52,8 +59,13 @@ impl Exposure {
         self.answering_ms > NOTICE_MS
     }
 
+    pub(super) fn operation_started(&mut self) {
+        self.was_given_up = self.was_unreachable;
+    }
+
     pub(super) fn delivered(&mut self) {
-        (self.was_unreachable, self.has_forgotten) = (self.is_unreachable, false);
+        self.was_unreachable = self.is_unreachable;
+        self.forgotten_fence = Unfenced::default();
         self.was_full = false;
     }
 }
@@ -74,8 +86,8 @@ impl World {
             let is_fenceable = (self.plan.has_recommended || !model.is_writing())
                 && self.plan.servers[server].quirk != Quirk::Unprivileged;
             let exposure = &self.oracles.servers[server];
-            let is_fenced =
-                (exposure.has_no_fence || exposure.has_forgotten) && self.is_fenced(server);
+            let is_fenced = (exposure.no_fence.is_open() || exposure.forgotten_fence.is_open())
+                && self.is_fenced(server);
             let exposure = &mut self.oracles.servers[server];
             exposure.is_unreachable = is_unreachable && leader.is_some();
             exposure.was_unreachable |= exposure.is_unreachable;
@@ -91,8 +103,11 @@ impl World {
                 exposure.was_read_only
             };
             if is_fenced && is_up {
-                (exposure.has_no_fence, exposure.has_forgotten) = (false, false);
-                exposure.committed_unfenced = model.executed().clone();
+                exposure.no_fence.close(model.executed());
+                exposure.forgotten_fence.close(model.executed());
+            }
+            if exposure.is_noticed() {
+                exposure.may_commit_xa = false;
             }
             let is_exposed = is_calm && is_fenceable && is_writable && server != primary;
             exposure.writable_ms = if is_exposed {
@@ -127,8 +142,10 @@ impl World {
         let (is_primary, can_persist) = (server == self.oracles.primary, self.can_persist(server));
         self.oracles.has_restarted |= is_primary;
         let exposure = &mut self.oracles.servers[server];
-        exposure.has_forgotten |=
-            !can_persist && exposure.was_read_only && self.machines[server].server.is_writable();
+        let model = &self.machines[server].server;
+        if !can_persist && exposure.was_read_only && model.is_writable() {
+            exposure.forgotten_fence.open(model.logged());
+        }
     }
 
     /// Whether a server is read-only or down, and if it can persist that, stays so after a restart.
@@ -142,13 +159,19 @@ impl World {
     pub(super) fn one_server_is_writable(&mut self, promoted: usize) {
         for server in (0..self.machines.len()).filter(|server| *server != promoted) {
             let exposure = &self.oracles.servers[server];
-            if self.is_fenced(server)
-                || exposure.has_forgotten
-                || exposure.has_no_fence && exposure.answering_ms <= NOTICE_MS
+            let has_semi_sync_fence = self.has_semi_sync_fence(server);
+            if self.is_fenced(server) {
+                if server == self.oracles.primary && !has_semi_sync_fence && !self.plan.hooks.fences
+                {
+                    self.oracles.servers[server].may_commit_xa = exposure.was_given_up;
+                }
+                continue;
+            }
+            let must_be_fenced = exposure.is_noticed() && !self.oracles.is_forced;
+            if exposure.forgotten_fence.is_open() || exposure.no_fence.is_open() && !must_be_fenced
             {
                 continue;
             }
-            let has_semi_sync_fence = self.must_wait(server) && self.can_persist(server);
             let wrong = match exposure.was_unreachable {
                 false if exposure.was_full && has_semi_sync_fence && !self.plan.hooks.fences => {
                     continue;
@@ -158,7 +181,7 @@ impl World {
                 true if has_semi_sync_fence => continue,
                 true if exposure.answering_ms > NOTICE_MS => "it is reachable again",
                 true => {
-                    self.oracles.servers[server].has_no_fence = true;
+                    self.oracles.servers[server].no_fence.open(&self.stored);
                     continue;
                 }
             };
@@ -176,19 +199,20 @@ impl World {
         if self.machines[primary].server.logged().contains(&gtid) {
             return;
         }
-        match exposure.has_no_fence
-            || exposure.has_forgotten
-            || exposure.committed_unfenced.contains(&gtid)
-        {
-            true => self.oracles.counts.excused_writes += 1,
-            false => self.fail(
-                ORACLE,
-                format!(
-                    "{} acknowledges {gtid} while {} is the primary",
-                    name(server),
-                    name(primary)
-                ),
-            ),
+        let model = &self.machines[server].server;
+        if exposure.no_fence.all(model.logged()).contains(&gtid) {
+            self.excuse(gtid, Excuse::NoFence);
+        } else if exposure.forgotten_fence.all(model.logged()).contains(&gtid) {
+            self.excuse(gtid, Excuse::ForgottenFence);
+        } else if exposure.may_commit_xa && !model.is_writable() {
+            self.excuse(gtid, Excuse::XaBeforeContact);
+        } else {
+            let text = format!(
+                "{} acknowledges {gtid} while {} is the primary",
+                name(server),
+                name(primary)
+            );
+            self.fail(ORACLE, text);
         }
     }
 
