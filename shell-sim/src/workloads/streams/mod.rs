@@ -1,0 +1,64 @@
+//! Named streams: a real host on each machine, and an operator who creates, moves and deletes streams.
+//!
+//! Each stream gets its own source, workloads and oracles, with the settings of the default one.
+
+mod copies;
+mod faults;
+mod generate;
+mod hosts;
+mod operator;
+
+use kingbus_base::types::StreamId;
+
+use self::faults::StreamFault;
+use super::Registration;
+use crate::engine::probe::Rate;
+use crate::engine::{Env, SimulatedStream};
+use crate::schedule::{FaultSyntax, Setting};
+
+/// 1: the machines run named streams.
+const STREAMS: Setting = Setting {
+    name: "streams",
+    default: 0,
+    max: 1,
+};
+
+pub const WORKLOAD: Registration = Registration {
+    settings: &[STREAMS],
+    faults: Some(FaultSyntax::of::<StreamFault>()),
+    probes: &[
+        ("copy_closed", Rate::Step),
+        ("copy_corrupted", Rate::Expected),
+        ("copy_deleted", Rate::Step),
+        ("copy_deletion_begun", Rate::Step),
+        ("copy_lost", Rate::Expected),
+        ("copy_opened", Rate::Step),
+        ("copy_rebuilt_after_an_alert", Rate::Expected),
+        ("healthy_stream_checked", Rate::Expected),
+        ("leadership_offered", Rate::Expected),
+        ("placement_passed", Rate::Step),
+        ("registry_change_proposed", Rate::Step),
+        ("registry_changed", Rate::Step),
+        ("registry_saved", Rate::Step),
+        ("stream_deleted", Rate::Expected),
+        ("stream_moved", Rate::Expected),
+    ],
+    profile: Some((generate::profile, 9)),
+    ..Registration::new(start)
+};
+
+fn start(env: &mut Env<'_>) {
+    if STREAMS.get(env.settings) == 0 {
+        return;
+    }
+    if env.stream.id == StreamId::DEFAULT {
+        env.add_workload(hosts::Hosts::new(env.seed));
+        env.add_workload(operator::StreamOperator::new(env.seed));
+    }
+    env.add_workload(copies::Copies::new(env));
+}
+
+/// Returns a named stream, if any of its copies has been opened.
+fn simulated<'a>(env: &'a Env<'_>, id: StreamId) -> Option<&'a SimulatedStream> {
+    env.other_streams().find(|stream| stream.facts.id == id)
+}

@@ -1,0 +1,218 @@
+//! Plays the operator who changes streams through random nodes and follows their alerts.
+
+use kingbus_base::types::NodeId;
+use kingbus_host::NodeChoice;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::streams::{Registry, RegistryChange, Stream, StreamChange};
+use kingbus_node::io::AdminInput;
+
+use super::copies::Copies;
+use super::faults::StreamFault;
+use super::hosts::Hosts;
+use super::simulated;
+use crate::engine::trace::Note;
+use crate::engine::{AppliedEntry, Env, Workload, node_id, refusal};
+use crate::models::operator::server;
+use crate::oracles::Verdict;
+use crate::oracles::streams::streams_follow_requests::{StreamRequests, check_founded};
+use crate::rng::Rng;
+use crate::schedule::{Hardware, What};
+
+/// The interval at which the operator looks at the alerts.
+const ALERTS_US: u64 = 4_000_000;
+
+pub(super) struct StreamOperator {
+    /// The registry after the latest entry that any node has applied.
+    registry: Registry,
+    requests: StreamRequests,
+    rng: Rng,
+}
+
+impl Workload for StreamOperator {
+    /// These faults would need the operator to move or rebuild every stream first.
+    fn admits(&self, _: &Env<'_>, what: &What) -> bool {
+        !matches!(
+            what,
+            What::Members { .. }
+                | What::Recover { .. }
+                | What::Program { .. }
+                | What::Hardware(Hardware::Wipe { .. })
+        )
+    }
+
+    fn on_applied(&mut self, env: &mut Env<'_>, entry: &AppliedEntry<'_>) -> Verdict {
+        let Some(Command::Registry { change, .. }) =
+            entry.command.as_ref().filter(|_| entry.is_first)
+        else {
+            return Ok(());
+        };
+        env.probes.hit("registry_changed");
+        self.registry.apply(change);
+        let RegistryChange::Stream(id, _, change) = &**change else {
+            return Ok(());
+        };
+        let is_progress = matches!(change, StreamChange::Progress { .. });
+        if let Some(stream) = simulated(env, *id) {
+            if is_progress {
+                check_founded(stream)?;
+            } else {
+                env.in_stream(*id, |env| env.call(Copies::disturb));
+            }
+        }
+        let is_placed = self
+            .registry
+            .streams
+            .get(id)
+            .is_some_and(|stream| stream.reached_version > 1);
+        env.probes.hit_if(is_placed && is_progress, "stream_moved");
+        env.probes
+            .hit_if(*change == StreamChange::Delete, "stream_deleted");
+        self.update_streams(env)
+    }
+
+    fn before_poll(&mut self, env: &mut Env<'_>) -> Verdict {
+        if !env.now_us.is_multiple_of(ALERTS_US) {
+            return Ok(());
+        }
+        let mut rebuilds = false;
+        self.plan(env, |env, view| {
+            view.alerts()
+                .into_iter()
+                .find_map(|(stream, alert)| match &*alert.name {
+                    "over-quota" => view.plan_change(stream?, quota(None)).ok(),
+                    "disk-damaged" if !env.timeline.is_healed() => view
+                        .plan_rebuild(stream?, NodeId(alert.node?))
+                        .inspect(|_| rebuilds = true)
+                        .ok(),
+                    _ => None,
+                })
+        });
+        env.probes.hit_if(rebuilds, "copy_rebuilt_after_an_alert");
+        Ok(())
+    }
+
+    fn pending(&mut self, env: &mut Env<'_>) -> Option<String> {
+        let hosts = env.workload::<Hosts>()?;
+        let is_stale = |machine: &usize| {
+            hosts
+                .view(*machine)
+                .is_none_or(|view| view.registry().streams != self.registry.streams)
+        };
+        if let Some(machine) = (0..env.machines.len())
+            .filter(|machine| env.takes_part(*machine))
+            .find(is_stale)
+        {
+            return Some(format!("host {} has an old registry", machine + 1));
+        }
+        self.requests.pending(
+            &self.registry,
+            &Vec::from_iter(env.other_streams()),
+            env.machines.len(),
+        )
+    }
+}
+
+impl StreamOperator {
+    pub(super) fn new(seed: u64) -> StreamOperator {
+        StreamOperator {
+            registry: Registry::default(),
+            requests: StreamRequests::default(),
+            rng: Rng::new(seed, "stream operator", 0),
+        }
+    }
+
+    /// Tells the engine what the registry says of each stream.
+    pub(super) fn update_streams(&mut self, env: &mut Env<'_>) -> Verdict {
+        for id in Vec::from_iter(env.other_streams().map(|stream| stream.facts.id)) {
+            let is_in_place = self.registry.streams.get(&id).map(Stream::is_in_place);
+            env.in_stream(id, move |env| {
+                env.stream.is_deleted = is_in_place.is_none();
+                env.stream.is_changing_members = is_in_place != Some(true);
+                Ok(())
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) fn change(&mut self, env: &mut Env<'_>, change: StreamFault) {
+        let count = env.machines.len() as u64;
+        let on = |copies: u64, first: u64| NodeChoice {
+            nodes: Some(
+                (0..copies.min(count))
+                    .map(|at| NodeId((first % count + at + count - 1) % count + 1))
+                    .collect(),
+            ),
+            copies: None,
+        };
+        self.plan(env, |env, view| match change {
+            StreamFault::Create {
+                name,
+                copies,
+                first,
+            } => {
+                let source = Some(Box::new(server("1".to_owned(), env.settings)));
+                view.plan_create(
+                    Stream {
+                        name: name.to_string(),
+                        source,
+                        ..Stream::default()
+                    },
+                    &on(copies, first),
+                )
+                .ok()
+            }
+            StreamFault::Move {
+                name,
+                copies,
+                first,
+            } => view.plan_move(&name.to_string(), &on(copies, first)).ok(),
+            StreamFault::Delete(name) => view
+                .plan_change(&name.to_string(), StreamChange::Delete)
+                .ok(),
+            StreamFault::Quota(name) => view.plan_change(&name.to_string(), quota(Some(1))).ok(),
+            StreamFault::Drain(target) => view.plan_drain(node_id(env.resolve(target)), true).ok(),
+            StreamFault::Partition | StreamFault::LoseCopy(_) | StreamFault::CorruptCopy(_) => None,
+        });
+    }
+
+    /// Plans a change on a random node's view, and requests it there.
+    fn plan(
+        &mut self,
+        env: &mut Env<'_>,
+        plan: impl FnOnce(&Env<'_>, &kingbus_host::View) -> Option<RegistryChange>,
+    ) {
+        let machine = self.rng.below(env.machines.len() as u64) as usize;
+        let view = env
+            .workload::<Hosts>()
+            .and_then(|hosts| hosts.view(machine));
+        let Some(change) = view.and_then(|view| plan(env, view)) else {
+            return;
+        };
+        let number = self.requests.sent(change.clone());
+        let request = |token| AdminInput::ChangeRegistry {
+            token,
+            change: Box::new(change),
+        };
+        env.request(
+            env.node_on(machine),
+            0,
+            request,
+            move |this: &mut Self, env, reply| {
+                let done = refusal(&reply).is_none();
+                env.note(Note::Operator {
+                    node: node_id(machine).0,
+                    done,
+                });
+                this.requests.answered(number, done);
+                Ok(())
+            },
+        );
+    }
+}
+
+fn quota(bytes: Option<u64>) -> StreamChange {
+    StreamChange::Set {
+        port: None,
+        quota_bytes: Some(bytes),
+    }
+}
