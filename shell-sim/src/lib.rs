@@ -14,7 +14,7 @@ pub mod models;
 pub mod oracles;
 pub mod runner;
 pub mod schedule;
-pub mod streams;
+
 pub mod workloads;
 
 pub use kingbus_fixtures::rng;

@@ -105,15 +105,7 @@ enum Command {
         #[arg(long)]
         json: Option<PathBuf>,
     },
-    /// Runs seeds of the simulation of many streams. A single seed also prints its events.
-    Streams {
-        /// The seeds, as FIRST..END.
-        #[arg(long, value_parser = seeds)]
-        seeds: Range<u64>,
-        /// Number of threads.
-        #[arg(long, default_value_t = 1)]
-        jobs: usize,
-    },
+
     /// Runs seeds of the simulation of a MariaDB source. A single seed also prints its events.
     Mariadb {
         /// The seeds, as FIRST..END.
@@ -267,12 +259,7 @@ fn main() -> ExitCode {
                 Plan::generate(seed.unwrap_or_default())
             })))
         }
-        Command::Streams { seeds, jobs } => Ok(soak_lockstep(
-            "streams",
-            kingbus_sim::streams::run,
-            seeds,
-            jobs.max(1),
-        )),
+
         Command::Mariadb { seeds, jobs } => Ok(soak_lockstep(
             "mariadb",
             kingbus_sim::mariadb::run,

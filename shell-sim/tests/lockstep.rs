@@ -3,10 +3,7 @@
 use std::collections::BTreeSet;
 
 use kingbus_sim::lockstep::Outcome;
-use kingbus_sim::{mariadb, streams};
-
-/// A corrupt copy, and a leader that joined afterwards.
-const UNREPORTED_CORRUPTION: u64 = 700_504;
+use kingbus_sim::mariadb;
 
 /// Of at most 200 runs.
 const EXCUSED_MAX: u32 = 12;
@@ -27,15 +24,6 @@ fn faults_of(run: fn(u64) -> Outcome, seeds: impl Iterator<Item = u64>) -> Strin
     }
     assert!(excused <= EXCUSED_MAX, "{excused} runs are excused");
     Vec::from_iter(faults).join(", ")
-}
-
-#[test]
-fn streams_survive_every_fault() {
-    assert_eq!(
-        faults_of(streams::run, (0..120).chain([UNREPORTED_CORRUPTION])),
-        "close, commit, corruption, delete, election, joint membership, lost directory, membership, \
-         no quorum, open, partition, place, propose, quota, registry without quorum, save, stuck disk"
-    );
 }
 
 #[test]

@@ -12,7 +12,13 @@ pub(super) fn is_admissible(env: &Env<'_>, what: &What) -> bool {
     let is_default = env.stream.id == StreamId::DEFAULT;
     match what {
         What::Hardware(Hardware::Corrupt { target, .. } | Hardware::LoseWrite { target, .. }) => {
-            env.may_lose_data(env.resolve(*target))
+            // Unlike a wipe, corruption is repaired, so one of two voters may have it.
+            let voters = env.oracles.members.last().voters().count();
+            let harmed = env.nodes.iter().filter(|(node, member)| {
+                *node == env.resolve(*target)
+                    || !member.is_absent && (member.wiped || member.disk.segments.is_harmed())
+            });
+            2 * harmed.count() <= voters
         }
         // A cluster that is not bootstrapped has nothing to lose, and would be bootstrapped again.
         What::Hardware(Hardware::Wipe { target }) => {

@@ -124,13 +124,16 @@ fn strike(env: &mut Env<'_>, fault: &Fault) -> Verdict {
     if env.timeline.is_healed() {
         return Ok(());
     }
-    if !is_admissible(env, &fault.what) {
+    let mut is_admitted = is_admissible(env, &fault.what);
+    env.notify_all(|workload, env| is_admitted &= workload.admits(env, &fault.what))?;
+    if !is_admitted {
         env.probes.hit("fault_not_admitted");
         env.note(Note::Fault(format!("not admitted: {fault}")));
         return Ok(());
     }
     env.note(Note::Fault(fault.to_string()));
     env.timeline.struck_us = env.now_us;
+    env.timeline.has_shared_fault |= machine_faults::is_shared(&fault.what);
     env.timeline.disturbed_us = env.now_us;
     machine_faults::strike(env, fault)?;
     env.call_all(|workload, env| workload.strike(env, fault))?;

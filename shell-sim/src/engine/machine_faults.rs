@@ -85,6 +85,24 @@ pub(super) fn strike(env: &mut Env<'_>, fault: &Fault) -> Verdict {
     Ok(())
 }
 
+/// Whether a fault reaches all streams on a machine.
+pub(super) fn is_shared(what: &What) -> bool {
+    match what {
+        What::Hardware(hardware) => matches!(
+            hardware,
+            Hardware::Disconnect { .. } | Hardware::ClockJump { .. } | Hardware::ClockStop { .. }
+        ),
+        What::Crash { .. }
+        | What::CrashAll { .. }
+        | What::Pause { .. }
+        | What::Hold { .. }
+        | What::Isolate { .. }
+        | What::Cut { .. }
+        | What::SourceWall { .. } => true,
+        _ => false,
+    }
+}
+
 fn strike_hardware(env: &mut Env<'_>, hardware: Hardware, fault: &Fault) -> Verdict {
     let mut rng = Rng::new(env.seed, "hardware", fault.at_ms);
     let node = env.resolve(hardware.target());

@@ -23,7 +23,6 @@ const EXPECTED: &[&str] = &[
     "acknowledgement_never_arrived",
     "all_voters_replaced",
     "append_rejected",
-    "archive_asked",
     "archive_away",
     "archive_file_expired",
     "archive_gap_reported",
@@ -32,24 +31,18 @@ const EXPECTED: &[&str] = &[
     "archive_object_corrupted",
     "archive_object_lost",
     "archive_object_truncated",
-    "archive_part_added",
-    "archive_position_rewound",
     "archive_refused",
     "archive_repaired",
     "archive_replayed",
     "archive_reply_lost",
     "archive_stopped_a_purge",
     "archive_upload_garbled",
-    "archive_verified",
-    "binlog_file_begun",
     "bytes_of_the_source_lost",
     "came_to_rest",
     "change_of_members_refused",
-    "checkpoint_made",
     "clients_wait",
     "connection_died",
     "connection_died_inside_a_frame",
-    "consumer_resumed",
     "crash",
     "crash_at_first_effects",
     "crash_before_the_first_segment_was_durable",
@@ -91,17 +84,14 @@ const EXPECTED: &[&str] = &[
     "gtids_never_sent",
     "handed_over",
     "held_messages_released",
-    "hole_jumped_over",
     "hole_jumped_over_into_another_file",
     "impostor",
     "index_given_up",
     "index_lost",
     "index_made_anew_from_a_base",
     "index_made_anew_while_running",
-    "index_made_in_parts",
     "index_was_behind_the_log",
     "input_of_an_old_connection",
-    "joint_entered",
     "joint_left_by_another_leader",
     "leader_clock_jumped",
     "leader_clock_stopped",
@@ -110,10 +100,8 @@ const EXPECTED: &[&str] = &[
     "leader_died_owing_acknowledgements",
     "leader_disk_full",
     "leader_disk_stuck",
-    "leader_elected",
     "leader_elected_again",
     "leader_found_damage",
-    "leader_handed_over",
     "leader_leaves",
     "leader_paused",
     "leaders_disk_emptied",
@@ -123,7 +111,6 @@ const EXPECTED: &[&str] = &[
     "led_by_who_reaches_the_source",
     "left_unsynced",
     "log_lost_its_end",
-    "log_tail_replaced",
     "log_tail_replaced_before_it_was_durable",
     "login_refused_by_the_source",
     "lone_voter_got_company",
@@ -132,23 +119,17 @@ const EXPECTED: &[&str] = &[
     "loss_noticed",
     "majority_goes_on_without_the_rest",
     "majority_lost",
-    "member_added",
     "member_demoted",
-    "member_promoted",
-    "member_removed",
     "message_doubled",
     "message_lost",
     "message_to_a_dead_node",
     "missing_noticed_in_the_file",
     "nobody_runs",
     "node_far_behind",
-    "node_renumbered",
     "non_blocking_dump_ended",
     "operator_refused",
     "outside_node_asks_for_votes",
     "outside_node_is_told",
-    "part_applied",
-    "patched_with_a_copy",
     "patched_without_a_copy",
     "position_refused",
     "pre_vote_refused",
@@ -159,13 +140,11 @@ const EXPECTED: &[&str] = &[
     "purge_checked_against_pins",
     "purge_done",
     "purge_waits_for_a_reader",
-    "purged",
     "purged_after_the_grace",
     "purged_by_age",
     "read_from_a_position",
     "recovered",
     "recovery_interrupted",
-    "refusal_logged",
     "removed_node_deleted",
     "replica_came_again",
     "replica_credit_used_up",
@@ -174,7 +153,6 @@ const EXPECTED: &[&str] = &[
     "replica_left_inside_a_transaction",
     "replica_refused",
     "replica_refused_by_a_purge",
-    "replica_resumed",
     "replica_resumed_by_position",
     "replica_sent_away",
     "replica_sent_away_by_a_purge",
@@ -186,16 +164,12 @@ const EXPECTED: &[&str] = &[
     "rot",
     "rotated_while_nobody_reads",
     "rows_read",
-    "segment_deleted",
     "segment_discarded",
-    "segment_made",
     "semi_sync_again",
     "semi_sync_given_up",
     "silent_node_found",
     "silent_source_noticed",
     "snapshot_interrupted",
-    "snapshot_restored",
-    "snapshot_sent",
     "source_acknowledged_to_itself",
     "source_answered_late",
     "source_caught_up",
@@ -204,7 +178,6 @@ const EXPECTED: &[&str] = &[
     "source_not_read",
     "source_not_there",
     "source_owns_what_waits",
-    "source_promoted",
     "source_purged",
     "source_purged_set",
     "source_purged_what_is_needed",
@@ -216,7 +189,6 @@ const EXPECTED: &[&str] = &[
     "source_reset_under_a_dump",
     "source_restored_from_a_copy",
     "source_resumed",
-    "source_switched",
     "source_switched_to_lower_file_numbers",
     "started_behind_a_seal",
     "started_far_ahead_of_the_index",
@@ -237,12 +209,50 @@ const EXPECTED: &[&str] = &[
     "unreadable_for_a_peer",
     "unreadable_for_a_replica",
     "unsynced_writes_lost",
-    "version_raised",
     "vote_refused",
     "woken_with_a_backlog",
     "write_lost",
     "write_misdirected",
     "write_waits_for_space",
+];
+
+/// The steps of the protocols.
+const STEPS: &[&str] = &[
+    "archive_asked",
+    "archive_listed",
+    "archive_part_added",
+    "archive_position_rewound",
+    "archive_verification_asked",
+    "archive_verified",
+    "binlog_file_begun",
+    "checkpoint_made",
+    "consumer_resumed",
+    "dump_requested",
+    "hole_jumped_over",
+    "index_made_in_parts",
+    "joint_entered",
+    "leader_elected",
+    "leader_handed_over",
+    "log_tail_replaced",
+    "member_added",
+    "member_promoted",
+    "member_removed",
+    "node_renumbered",
+    "part_applied",
+    "patched_with_a_copy",
+    "purge_requested",
+    "purged",
+    "refusal_logged",
+    "replica_resumed",
+    "segment_deleted",
+    "segment_made",
+    "snapshot_restored",
+    "snapshot_sent",
+    "source_connecting",
+    "source_promoted",
+    "source_switched",
+    "version_raised",
+    "vote_granted",
 ];
 
 /// Situations that only a scenario or an occasional seed reaches.
@@ -268,6 +278,8 @@ const RARER: &[&str] = &[
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rate {
     Expected,
+    /// It is expected, and generated faults often wait for it.
+    Step,
     Rare,
     /// The run passes only because of a documented limit, as this share of the seeds may, in parts per million.
     /// A higher rate means that the limit has widened, or that the excuse hides a bug.
@@ -291,6 +303,7 @@ pub fn all() -> impl Iterator<Item = (&'static str, Rate)> {
     let rare = RARER.iter().copied().chain(Kind::ALL.map(Kind::name));
     expected
         .map(|name| (name, Rate::Expected))
+        .chain(STEPS.iter().map(|name| (*name, Rate::Step)))
         .chain(rare.map(|name| (name, Rate::Rare)))
         .chain(EXCUSES.map(|(name, ppm)| (name, Rate::Excuse(ppm))))
         .chain(
@@ -305,9 +318,15 @@ pub fn known() -> impl Iterator<Item = &'static str> {
     all().map(|(name, _)| name)
 }
 
-pub fn expected() -> impl Iterator<Item = &'static str> {
+pub fn steps() -> impl Iterator<Item = &'static str> {
     all()
-        .filter(|(_, rate)| *rate == Rate::Expected)
+        .filter(|(_, rate)| *rate == Rate::Step)
+        .map(|(name, _)| name)
+}
+
+fn expected() -> impl Iterator<Item = &'static str> {
+    all()
+        .filter(|(_, rate)| matches!(rate, Rate::Expected | Rate::Step))
         .map(|(name, _)| name)
 }
 
@@ -334,7 +353,7 @@ pub fn is_known(name: &str) -> bool {
 pub struct Probes {
     counts: BTreeMap<&'static str, u64>,
     /// The machine that is acting.
-    pub(super) machine: usize,
+    pub machine: usize,
     /// The probes that faults wait for, and those of them that were just hit, each with its machine.
     pub(super) awaited: Vec<&'static str>,
     pub(super) reached: Vec<(&'static str, usize)>,

@@ -7,6 +7,8 @@ pub struct Timeline {
     pub advanced_us: u64,
     /// A fault started.
     pub struck_us: u64,
+    /// Whether a fault has struck something that the streams share.
+    pub has_shared_fault: bool,
     /// A fault started or ended, or a node started or stopped.
     pub disturbed_us: u64,
     /// Until this time, a node's reports may not reach the leader or may be ignored.

@@ -47,7 +47,7 @@ pub(super) fn poll(env: &mut Env<'_>) -> Result<Option<String>, Violation> {
     }
     env.call_all(|workload, env| workload.after_poll(env))?;
     let mut pending = None;
-    if env.timeline.is_healed() {
+    if env.timeline.is_healed() && !env.stream.is_deleted {
         env.notify_all(|workload, env| pending = pending.take().or_else(|| workload.pending(env)))?;
     }
     Ok(pending.map(|text| match env.stream.id {

@@ -10,11 +10,16 @@ use kingbus_node::io::{Effect, Input};
 use super::env::Env;
 use super::queue::Task;
 use crate::oracles::Verdict;
-use crate::schedule::Fault;
+use crate::schedule::{Fault, What};
 
 /// A component with private state. It is never re-entered: what it sends takes effect after it returns.
 #[allow(unused_variables)]
 pub trait Workload: Any {
+    /// Whether kingbus promises to survive this fault in the current state. Otherwise it does not strike.
+    fn admits(&self, env: &Env<'_>, what: &What) -> bool {
+        true
+    }
+
     /// A fault strikes. A workload ignores the faults that are not its own.
     fn strike(&mut self, env: &mut Env<'_>, fault: &Fault) -> Verdict {
         Ok(())

@@ -63,7 +63,7 @@ pub struct StreamFacts {
     pub elected_us: u64,
     /// The number of active faults that drop all of its messages.
     pub partitions: u32,
-    /// A deleted stream is no longer polled, and need not converge.
+    /// A deleted stream need not converge.
     pub is_deleted: bool,
     /// Whether the operator has membership changes to make.
     pub is_changing_members: bool,
@@ -184,7 +184,7 @@ impl World {
     /// Polls all streams, and decides whether the run is over.
     fn poll(&mut self) -> Result<Progress, Violation> {
         let mut pending = None;
-        for stream in self.live_streams() {
+        for stream in 0..self.streams.len() {
             pending = pending.or(self.enter(stream, watch::poll)?);
         }
         let Some(healed_us) = self.timeline.healed_us else {
@@ -199,19 +199,13 @@ impl World {
             });
         }
         self.timeline.converged_us.get_or_insert(self.now_us);
-        for stream in self.live_streams() {
+        for stream in 0..self.streams.len() {
             if !self.enter(stream, watch::may_end)? {
                 return Ok(Progress::Going);
             }
         }
         self.trace.note(self.now_us, Note::Complete);
         Ok(Progress::Complete)
-    }
-
-    fn live_streams(&self) -> Vec<usize> {
-        (0..self.streams.len())
-            .filter(|at| !self.streams[*at].facts.is_deleted)
-            .collect()
     }
 
     /// Whether the convergence deadline has passed. With a rate limit, a backlog may take any

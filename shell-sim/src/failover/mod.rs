@@ -14,7 +14,7 @@ use std::sync::Mutex;
 
 use self::plan::Plan;
 use self::world::World;
-pub(crate) use self::world::binlog::Binlog;
+
 use crate::runner::run::{Failure, FailureKind, guarded};
 
 /// What happened in one or more runs.

@@ -19,6 +19,7 @@ pub(crate) mod readers;
 mod record;
 pub(crate) mod retention;
 pub mod storage;
+pub(crate) mod streams;
 
 use std::fmt;
 

@@ -10,6 +10,7 @@ pub(crate) mod repair;
 pub(crate) mod replicas;
 pub(crate) mod retention;
 pub(crate) mod source;
+pub(crate) mod streams;
 
 use crate::engine::Env;
 use crate::engine::probe::Rate;
@@ -27,6 +28,7 @@ pub const ALL: &[Registration] = &[
     dba::WORKLOAD,
     retention::WORKLOAD,
     health::WORKLOAD,
+    streams::WORKLOAD,
 ];
 
 /// What a workload adds to the simulator. The settings and faults that madsim shares are in [`crate::schedule`] instead.

@@ -10,7 +10,7 @@ use kingbus_node::io::{DiskInput, Input};
 use super::step;
 use crate::engine::shell::process;
 use crate::engine::trace::Note;
-use crate::engine::{Channel, Env, ProcessId, node_id};
+use crate::engine::{Env, ProcessId, node_id};
 use crate::models::bugs::ModelBug;
 use crate::models::disk::open::Opened;
 use crate::oracles::{

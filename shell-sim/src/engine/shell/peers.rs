@@ -127,6 +127,7 @@ fn check_message(env: &mut Env<'_>, node: usize, envelope: &Envelope) -> Verdict
             }
         }
         MessageType::MsgRequestVoteResponse if !message.reject => {
+            env.probes.hit("vote_granted");
             env.oracles.votes.votes(node, term, message.to)?;
             check_vote(env, node, term, message.to)?;
         }

@@ -17,7 +17,9 @@ pub(super) fn settings(seed: u64, settings: &mut Settings) {
     enable(rng, settings);
 }
 
-pub(super) fn enable(rng: &mut Rng, settings: &mut Settings) {
+pub(crate) fn enable(rng: &mut Rng, settings: &mut Settings) {
+    settings.admin = 0;
+    settings.archive = 0;
     settings.archiver_ms = *rng.pick(&[500, 1_000, 3_000]);
     settings.requires_archive = u64::from(rng.chance(700_000));
     settings.archive_fault_ppm = *rng.pick(&[0, 2_000, 10_000, 50_000]);

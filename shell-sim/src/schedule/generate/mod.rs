@@ -1,7 +1,7 @@
 //! Generates a schedule from a seed. Uses swarm testing: the probability of each feature is itself
 //! random, and often 0, so that seeds differ in kind and not only in detail.
 
-mod archiver;
+pub(crate) mod archiver;
 mod clocks;
 mod disk;
 mod leadership_transfer;
@@ -9,6 +9,7 @@ mod links;
 mod members;
 mod misbehavior;
 mod outage;
+mod overlaps;
 mod profiles;
 mod purge;
 mod replicas;
@@ -45,6 +46,7 @@ impl Schedule {
                     extend(&mut schedule, &mut Rng::new(seed, "extension", number));
                 }
             }
+            overlaps::extend(&mut schedule, &mut Rng::new(seed, "overlaps", 0));
         }
         schedule.faults.sort_by_key(|fault| fault.at_ms);
         schedule
@@ -57,7 +59,7 @@ impl Schedule {
         lighten(seed, &mut settings);
         purge::settings(seed, &mut settings);
         let nodes = nodes.unwrap_or_else(|| members::nodes(seed, &mut settings));
-        let mut faults = faults(seed, nodes, &settings);
+        let mut faults = basic_faults(seed, nodes, &settings);
         faults.extend(members::faults(seed, nodes, &settings));
         faults.extend(members::recoveries(seed, nodes, &settings));
         disk::settings(seed, &mut settings);
@@ -210,7 +212,7 @@ impl Weights {
     }
 }
 
-fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
+pub(crate) fn basic_faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "weights", 0);
     let weights = Weights::draw(rng);
     let most = rng.range(0, FAULTS_MAX);
@@ -384,7 +386,7 @@ fn pick(rng: &mut Rng, weights: &[u64]) -> usize {
 }
 
 /// Picks a random target.
-fn target(rng: &mut Rng, nodes: u64) -> Target {
+pub(crate) fn target(rng: &mut Rng, nodes: u64) -> Target {
     match rng.below(3) {
         0 => Target::Leader,
         1 => Target::Follower,

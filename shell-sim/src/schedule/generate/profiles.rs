@@ -46,7 +46,7 @@ impl Schedule {
         let mut schedule = base(seed, rng);
         profile(&mut schedule, rng);
         if rng.chance(400_000) {
-            let background = super::faults(seed, schedule.nodes, &schedule.settings);
+            let background = super::basic_faults(seed, schedule.nodes, &schedule.settings);
             schedule.faults.extend(background.into_iter().take(3));
         }
         schedule.faults.sort_by_key(|fault| fault.at_ms);
@@ -105,7 +105,7 @@ fn purge(rng: &mut Rng, at_ms: u64) -> Fault {
 }
 
 /// Ends the leader's term in one of the ways that it can end.
-fn leader_change(rng: &mut Rng, at_ms: u64) -> Fault {
+pub(super) fn leader_change(rng: &mut Rng, at_ms: u64) -> Fault {
     let (target, sides) = (
         Target::Leader,
         *rng.pick(&[Sides::Both, Sides::In, Sides::Out]),
@@ -353,7 +353,8 @@ fn snapshots(schedule: &mut Schedule, rng: &mut Rng) {
 fn archive(schedule: &mut Schedule, rng: &mut Rng) {
     let settings = &mut schedule.settings;
     archiver::enable(rng, settings);
-    (settings.admin, settings.archive, settings.gap_ppm) = (0, 0, 0);
+    settings.gap_ppm = 0;
+    settings.wrong_clock = rng.below(12);
     settings.requires_archive = rng.below(2);
     // Commit times are then out of order.
     settings.overtake_ppm = 300_000 * rng.below(2);

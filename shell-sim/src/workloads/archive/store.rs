@@ -80,8 +80,9 @@ impl Workload for Store {
         read_archive(env, &self.bucket, status)
     }
 
-    fn on_effect(&mut self, _: &mut Env<'_>, _: usize, effect: &Effect) -> Verdict {
+    fn on_effect(&mut self, env: &mut Env<'_>, _: usize, effect: &Effect) -> Verdict {
         if let Effect::Admin(AdminEffect::VerifyArchive { before }) = effect {
+            env.probes.hit("archive_verification_asked");
             self.verified_before = self.verified_before.max(*before);
         }
         Ok(())
@@ -143,6 +144,8 @@ impl Store {
         if self.fails(env, "archive_refused") {
             return Ok(Err(ArchiverError::Throttled));
         }
+        env.probes
+            .hit_if(matches!(request, Request::List), "archive_listed");
         let reply = match request {
             Request::List => Ok(Response::Listed(Arc::new(self.bucket.list(unreadable)))),
             Request::PutData(name, body) => {

@@ -163,6 +163,8 @@ fn request_purge(env: &mut Env<'_>, keep: u64) {
     let forwards = env.is_awake(other) && env.nodes[other].reported.cluster_version > 1;
     let node = if forwards { other } else { leader };
     if env.is_awake(node) {
+        env.probes.machine = env.machine_of(leader);
+        env.probes.hit("purge_requested");
         let request = |token| AdminInput::Purge { token, to };
         env.request(node, 0, request, move |_: &mut Retention, env, reply| {
             purge_answered(env, node, refusal(&reply));

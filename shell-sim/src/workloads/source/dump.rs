@@ -31,6 +31,7 @@ pub(super) fn dump_source(
     (executed, doubtful): (GtidSet, GtidSet),
     stored: Option<StoredFile>,
 ) -> Verdict {
+    env.probes.hit("dump_requested");
     let is_busy = source_misbehaves(env, Misbehavior::RefuseDumps);
     let member = &mut env.nodes[node];
 

@@ -37,6 +37,7 @@ pub fn open_link(env: &mut Env<'_>, node: usize, epoch: Epoch, source: u64) -> V
     if !env.oracles.members.is_alone(node) {
         only_the_leader_replicates(node, env.oracles.elections.leader(), leads_us)?;
     }
+    env.probes.hit("source_connecting");
     env.nodes[node].link = Some(Link::new(epoch, source));
     env.note(Note::Connect {
         node: node_id(node).0,

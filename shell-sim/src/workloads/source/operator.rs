@@ -1,6 +1,7 @@
 //! Plays the operator who configures the source, and retries until that has succeeded.
 
 use kingbus_api::status::Status;
+use kingbus_base::types::StreamId;
 use kingbus_node::io::AdminInput;
 
 use crate::engine::trace::Note;
@@ -49,7 +50,12 @@ impl Workload for SourceOperator {
 
 impl SourceOperator {
     pub(super) fn start(env: &mut Env<'_>) {
-        env.add_workload(SourceOperator::default());
+        let mut operator = SourceOperator::default();
+        // A named stream is created with its source.
+        operator
+            .setup
+            .answered(0, env.stream.id != StreamId::DEFAULT);
+        env.add_workload(operator);
         env.after(FIRST_ATTEMPT_US, SourceOperator::retry);
     }
 

@@ -1,0 +1,141 @@
+//! Checks that what an operator was told about a stream comes about, and that leaders end up balanced
+//! (docs/internals/streams.md).
+
+use std::collections::BTreeSet;
+
+use kingbus_base::types::{Index, StreamId};
+use kingbus_log::members::configured;
+use kingbus_log::state::streams::{Registry, RegistryChange, StreamChange};
+
+use crate::engine::{SimulatedStream, node_id};
+use crate::oracles::{Verdict, Violation};
+
+/// The operator's requests, oldest first, each with whether it was confirmed.
+#[derive(Default)]
+pub struct StreamRequests(Vec<(RegistryChange, bool)>);
+
+/// Checks a stream at the moment when the registry drops its initial source.
+pub fn check_founded(stream: &SimulatedStream) -> Verdict {
+    if stream
+        .oracles
+        .commands
+        .behind(Index(u64::MAX))
+        .source
+        .is_some()
+    {
+        return Ok(());
+    }
+    let text = format!("stream {} has lost its initial source", stream.facts.id);
+    Err(Violation::new("streams_follow_requests", text))
+}
+
+impl StreamRequests {
+    /// Records a request, and returns its number.
+    pub fn sent(&mut self, change: RegistryChange) -> usize {
+        self.0.push((change, false));
+        self.0.len() - 1
+    }
+
+    pub fn answered(&mut self, number: usize, is_confirmed: bool) {
+        self.0[number].1 = is_confirmed;
+    }
+
+    /// Describes a stream that is not as the operator wants it.
+    pub fn pending(
+        &self,
+        registry: &Registry,
+        streams: &[&SimulatedStream],
+        machines: usize,
+    ) -> Option<String> {
+        let created = self
+            .0
+            .iter()
+            .filter(|request| matches!(request, (RegistryChange::Create(_), true)));
+        if created.count() as u64 > registry.last_id.0 {
+            return Some("a stream was not created".to_owned());
+        }
+        (1..=registry.last_id.0).map(StreamId).find_map(|id| {
+            let problem = self.problem(id, registry, streams, machines)?;
+            Some(format!("stream {id} {problem}"))
+        })
+    }
+
+    fn problem(
+        &self,
+        id: StreamId,
+        registry: &Registry,
+        streams: &[&SimulatedStream],
+        machines: usize,
+    ) -> Option<&'static str> {
+        let requests = self
+            .0
+            .iter()
+            .filter_map(|(change, is_confirmed)| match change {
+                RegistryChange::Stream(of, _, change) if *of == id => Some((change, *is_confirmed)),
+                _ => None,
+            });
+        let deletions = requests
+            .clone()
+            .filter(|(change, _)| **change == StreamChange::Delete);
+        let deletion = deletions.map(|(_, is_confirmed)| is_confirmed).max();
+        let simulated = streams.iter().find(|stream| stream.facts.id == id);
+        let present = simulated
+            .into_iter()
+            .flat_map(|stream| stream.nodes.iter())
+            .filter(|(_, member)| !member.is_absent);
+        let copies = BTreeSet::from_iter(present.map(|(node, _)| node_id(node)));
+        let Some(stream) = registry.streams.get(&id) else {
+            return first(&[
+                (deletion.is_none(), "has vanished"),
+                (!copies.is_empty(), "still has a copy"),
+            ]);
+        };
+        let Some(simulated) = simulated.filter(|_| stream.is_in_place()) else {
+            return Some("is not in place");
+        };
+        let nodes = BTreeSet::from_iter(copies.iter().copied().map(configured));
+        let mut moves = requests.filter(|(change, _)| matches!(change, StreamChange::Move { .. }));
+        let is_elsewhere = matches!(moves.next_back(), Some((StreamChange::Move { nodes: wanted, .. }, true)) if !wanted.keys().eq(&nodes));
+        let leader = |stream: &SimulatedStream| {
+            stream
+                .oracles
+                .elections
+                .leader()
+                .map(|node| configured(node_id(node)))
+        };
+        let led_by = |node| {
+            streams
+                .iter()
+                .filter(|stream| !stream.facts.is_deleted && leader(stream) == node)
+                .count()
+        };
+        let is_unbalanced = nodes.len() > 1
+            && nodes
+                .difference(&registry.drained)
+                .any(|node| led_by(Some(*node)) + 2 <= led_by(leader(simulated)));
+        first(&[
+            (deletion == Some(true), "was not deleted"),
+            (nodes != stream.nodes(), "has misplaced copies"),
+            (
+                !simulated.oracles.members.last().voters().eq(copies),
+                "has voters that do not match its copies",
+            ),
+            (
+                !nodes.is_disjoint(&registry.drained)
+                    && nodes.len() + registry.drained.len() <= machines,
+                "is on a drained node",
+            ),
+            (
+                is_elsewhere && registry.drained.is_empty(),
+                "is not where it was moved",
+            ),
+            (is_unbalanced, "has a leader with too many streams"),
+        ])
+    }
+}
+
+fn first(problems: &[(bool, &'static str)]) -> Option<&'static str> {
+    problems
+        .iter()
+        .find_map(|(is_there, text)| is_there.then_some(*text))
+}
