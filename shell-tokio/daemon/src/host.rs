@@ -280,9 +280,13 @@ impl HostDriver {
                 .stop(Stop::Released),
             Action::Delete(copy) => {
                 let (data, doomed) = (self.config.data.clone(), copy.clone());
-                let task = tokio::task::spawn_blocking(move || Ok(copies::delete(&data, &doomed)?));
-                self.slots
-                    .insert(copy, Slot::Deleting(AbortOnDropHandle::new(task)));
+                let deleted = os::blocking(move || copies::delete(&data, &doomed));
+                let task = child(async {
+                    Ok(deleted
+                        .await
+                        .ok_or_else(|| anyhow!("see the server log above"))??)
+                });
+                self.slots.insert(copy, Slot::Deleting(task));
             }
             Action::Change(change) => {
                 let node = self.default().expect("it was observed").clone();

@@ -66,7 +66,7 @@ impl WebhookClient {
         for &(name, value) in headers {
             request = request.header(name, value);
         }
-        Ok(request.send().await?)
+        Ok(os::send_http(request).await?)
     }
 }
 
@@ -77,7 +77,7 @@ impl Options {
         let without_ca = || builder().tls_certs_only([]).build();
         match &self.ca {
             Some(ca) => builder().tls_certs_only(ca.clone()).build(),
-            None if is_https => builder().build(),
+            None if is_https => os::https_client(builder()),
             None if self.follows_redirects => builder().build().or_else(|_| without_ca()),
             None => without_ca(),
         }

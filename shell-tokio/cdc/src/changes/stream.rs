@@ -119,6 +119,7 @@ impl Stream {
     pub(super) async fn run(mut self, dump: LocalDump) {
         let to = self.to.clone();
         let ended = tokio::select! {
+            biased;
             ended = self.lines(dump) => ended,
             () = to.closed() => return,
         };

@@ -15,6 +15,8 @@ pub mod timestamp;
 mod real;
 #[cfg(feature = "simulated")]
 mod simulated;
+#[cfg(feature = "simulated")]
+mod simulated_file;
 
 use tokio::sync::oneshot;
 

@@ -2,7 +2,8 @@
 
 use std::cell::Cell;
 pub use std::fs::{
-    DirBuilder, File, OpenOptions, create_dir_all, read_dir, read_to_string, remove_file, rename,
+    DirBuilder, File, OpenOptions, create_dir_all, read_dir, read_to_string, remove_dir_all,
+    remove_file, rename,
 };
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -34,6 +35,16 @@ const TIME_SLICE: Duration = Duration::from_micros(500);
 /// Locks the file exclusively. Fails with `WouldBlock` if another process holds the lock.
 pub fn lock(file: &File) -> io::Result<()> {
     Ok(file.try_lock()?)
+}
+
+/// Builds a client that trusts the system's CA certificates.
+pub fn https_client(builder: reqwest::ClientBuilder) -> reqwest::Result<reqwest::Client> {
+    builder.build()
+}
+
+/// Sends an HTTP request.
+pub async fn send_http(request: reqwest::RequestBuilder) -> reqwest::Result<reqwest::Response> {
+    request.send().await
 }
 
 /// Syncs a directory.

@@ -1,6 +1,6 @@
 //! Implements the OS abstraction for a turmoil host. All hosts in a simulation share one thread.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -16,13 +16,15 @@ use rand::distr::{Distribution, StandardUniform};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;
+use tracing::Instrument as _;
 pub use turmoil::fs::shim::std::fs::{
-    DirBuilder, File, OpenOptions, create_dir_all, read_dir, read_to_string, remove_file, rename,
+    DirBuilder, create_dir_all, read_dir, read_to_string, remove_file, rename,
 };
 pub use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 pub use turmoil::net::{TcpListener, TcpStream};
 
 use super::Thread;
+pub use super::simulated_file::{File, OpenOptions, open_paths};
 
 thread_local! {
     static STATE: RefCell<State> = RefCell::new(State {
@@ -36,6 +38,8 @@ thread_local! {
 thread_local! {
     /// The object store that replaces every bucket.
     pub static OBJECT_STORE: RefCell<Option<Arc<dyn ObjectStore>>> = const { RefCell::new(None) };
+    /// Whether the next HTTPS client finds CA certificates. They are gone again afterwards.
+    pub static HAS_CA_CERTIFICATES: Cell<bool> = const { Cell::new(false) };
 }
 
 struct State {
@@ -93,6 +97,30 @@ async fn disk() {
 /// Does nothing, because each host runs one process at a time.
 pub fn lock(_file: &File) -> io::Result<()> {
     Ok(())
+}
+
+/// Fails unless [`HAS_CA_CERTIFICATES`] is set.
+pub fn https_client(builder: reqwest::ClientBuilder) -> reqwest::Result<reqwest::Client> {
+    if !HAS_CA_CERTIFICATES.take() {
+        // A `reqwest::Error` has no constructor.
+        return builder.user_agent("\n").build();
+    }
+    builder.tls_certs_only([]).build()
+}
+
+/// Responds with 503 within a second, because every simulated webhook is down.
+pub async fn send_http(_request: reqwest::RequestBuilder) -> reqwest::Result<reqwest::Response> {
+    tokio::time::sleep(Duration::from_millis(random::<u64>() % 1_000)).await;
+    let mut response = axum::http::Response::new("");
+    *response.status_mut() = reqwest::StatusCode::SERVICE_UNAVAILABLE;
+    Ok(response.into())
+}
+
+/// Removes a directory, including the real files of an index in it.
+pub fn remove_dir_all(directory: &Path) -> io::Result<()> {
+    // There may be no index.
+    let _ = std::fs::remove_dir_all(directory);
+    turmoil::fs::shim::std::fs::remove_dir_all(directory)
 }
 
 /// Syncs a directory.
@@ -314,6 +342,7 @@ impl Pool {
 /// Starts a task in place of a thread. Its disk waits take simulated time without blocking.
 pub fn spawn(_name: &str, run: impl Future<Output = ()> + Send + 'static) -> Thread {
     let (alive, ended) = oneshot::channel();
+    let run = run.in_current_span();
     tokio::spawn(async move {
         let _alive: oneshot::Sender<()> = alive;
         run.await;

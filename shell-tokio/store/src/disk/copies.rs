@@ -54,7 +54,7 @@ pub fn create(directory: &Path) -> Result<(), DiskError> {
 
 pub fn delete(data: &Path, copy: &CopyId) -> Result<(), DiskError> {
     let directory = copy_directory(data, copy);
-    match std::fs::remove_dir_all(&directory) {
+    match os::remove_dir_all(&directory) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(DiskError::Delete {
             path: directory.to_path_buf(),
             error,
