@@ -65,9 +65,7 @@ fn main() -> ExitCode {
     };
     match command {
         Command::Run { seed, calm, log } => {
-            if log {
-                kingbus_daemon::logging::start(&kingbus_platform::config::Log::default());
-            }
+            kingbus_sim_shell::closed_streams::install_subscriber(log);
             let plan = plan(seed);
             let outcome = play(if calm { plan.calm() } else { plan });
             for line in &outcome.lines {

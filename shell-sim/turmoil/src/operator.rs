@@ -12,23 +12,20 @@ use turmoil::net::TcpStream;
 
 use super::plan::{NODES, SOURCE_HOST, node_host};
 use super::world::World;
-use super::{node, source};
+use super::{node, source, streams};
 
 /// The pause between polling rounds.
-const PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 
 /// If a node does not answer within this time, the next one is asked.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the operator's host.
-pub(crate) async fn run(world: World) -> turmoil::Result {
-    let body = json!({
-        "host": SOURCE_HOST,
-        "port": source::PORT,
-        "user": server::USER,
-        "password": server::PASSWORD,
-        "start": "earliest",
-    });
+pub(crate) async fn run(world: World, named_streams: Vec<World>) -> turmoil::Result {
+    for (stream, plan) in named_streams.into_iter().zip(&world.state().plan.streams) {
+        tokio::task::spawn_local(streams::operate(stream, plan.clone()));
+    }
+    let body = source_settings(&world);
     let mut named = false;
     let mut rng = Rng::new(world.state().plan.seed, "ring2 operator", 0);
     loop {
@@ -37,15 +34,7 @@ pub(crate) async fn run(world: World) -> turmoil::Result {
                 world.note(format!("operator: node {number} accepts the source"));
                 named = true;
             }
-            if let Ok((200, status)) = ask(number, "GET /status", "").await {
-                match serde_json::from_slice::<Status>(&status) {
-                    Ok(status) => world.state().status(number, status),
-                    Err(error) => {
-                        let text = format!("node {number}: {error}");
-                        world.state().fail("the_status_can_be_read", text);
-                    }
-                }
-            }
+            poll_status(&world, number, "GET /status").await;
         }
         let purge = world.state().next_purge(&mut rng);
         if let Some(to) = purge {
@@ -61,8 +50,30 @@ pub(crate) async fn run(world: World) -> turmoil::Result {
     }
 }
 
+pub(crate) fn source_settings(world: &World) -> serde_json::Value {
+    json!({
+        "host": SOURCE_HOST,
+        "port": source::port(world),
+        "user": server::USER,
+        "password": server::PASSWORD,
+        "start": "earliest",
+    })
+}
+
+pub(crate) async fn poll_status(world: &World, number: usize, request: &str) {
+    if let Ok((200, status)) = ask(number, request, "").await {
+        match serde_json::from_slice::<Status>(&status) {
+            Ok(status) => world.state().status(number, status),
+            Err(error) => {
+                let text = format!("node {number}: {error}");
+                world.state().fail("the_status_can_be_read", text);
+            }
+        }
+    }
+}
+
 /// Sends an HTTP request to a node. Returns the status code and body.
-async fn ask(number: usize, what: &str, body: &str) -> io::Result<(u16, Vec<u8>)> {
+pub(crate) async fn ask(number: usize, what: &str, body: &str) -> io::Result<(u16, Vec<u8>)> {
     let answer = timeout(ANSWER_TIMEOUT, exchange(number, what, body)).await;
     answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

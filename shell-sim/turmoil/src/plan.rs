@@ -7,6 +7,8 @@ use kingbus_platform::os::Disk;
 use kingbus_sim::rng::Rng;
 use kingbus_sim::schedule::Settings;
 
+use super::streams::StreamPlan;
+
 /// The number of nodes.
 pub const NODES: usize = 3;
 /// The number of replicas.
@@ -40,6 +42,8 @@ pub struct Plan {
     pub faults: Vec<(u64, Fault)>,
     /// With `None` there is no archive and nothing is purged.
     pub archive: Option<ArchivePlan>,
+    /// The streams besides the default one.
+    pub streams: Vec<StreamPlan>,
 }
 
 /// The behavior of the archive.
@@ -192,6 +196,7 @@ impl Plan {
             heal_ms,
             faults,
             archive: None,
+            streams: StreamPlan::draw_all(seed, heal_ms),
         }
     }
 
@@ -199,6 +204,8 @@ impl Plan {
     /// scratch.
     pub fn with_archive(mut self) -> Plan {
         let mut rng = Rng::new(self.seed, "ring2 archive", 0);
+        // The object store models a single archive.
+        self.streams.clear();
         self.settings.rotate_ppm = self.settings.commit_us * 2;
         self.archive = Some(ArchivePlan {
             fault_ppm: *rng.pick(&[0, 10_000, 30_000, 100_000]),

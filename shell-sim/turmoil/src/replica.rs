@@ -2,6 +2,7 @@
 
 use std::io;
 
+use kingbus_api::streams::login_name;
 use kingbus_protocol::auth::{self, Plugin};
 use kingbus_sim::models::protocol::client::{dump_command, response};
 use kingbus_sim::oracles::{ReplicaProgress, ReplicaStream};
@@ -43,7 +44,8 @@ pub(crate) async fn run(world: World, number: usize) -> turmoil::Result {
 async fn follow(world: &World, number: usize, node: usize, rng: &mut Rng) -> io::Result<String> {
     let connect = TcpStream::connect((node_host(node), node::REPLICA_PORT));
     let (mut from, mut to) = split(timeout(SILENCE_MAX, connect).await??);
-    if let Some(refused) = log_in(&mut from, &mut to).await? {
+    let user = login_name(node::USER, &world.state().name);
+    if let Some(refused) = log_in(&user, &mut from, &mut to).await? {
         return Ok(refused);
     }
     let (statements, dump, mut stream) = requests(&world.state(), number);
@@ -71,7 +73,11 @@ async fn follow(world: &World, number: usize, node: usize, rng: &mut Rng) -> io:
 }
 
 /// Logs in. Returns the error text if the login is refused.
-async fn log_in<R, W>(from: &mut Reading<R>, to: &mut Writing<W>) -> io::Result<Option<String>>
+async fn log_in<R, W>(
+    user: &str,
+    from: &mut Reading<R>,
+    to: &mut Writing<W>,
+) -> io::Result<Option<String>>
 where
     R: tokio::io::AsyncRead + Unpin,
     W: tokio::io::AsyncWrite + Unpin,
@@ -80,12 +86,7 @@ where
     if let Some(refused) = error(&greeting) {
         return Ok(Some(refused));
     }
-    let response = response(
-        &greeting,
-        (node::USER, node::PASSWORD),
-        Plugin::CachingSha2,
-        0,
-    );
+    let response = response(&greeting, (user, node::PASSWORD), Plugin::CachingSha2, 0);
     let response = response.ok_or(io::ErrorKind::InvalidData)?;
     to.seq = seq;
     to.say(&[&response]).await?;

@@ -3,18 +3,21 @@
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
-use std::rc::Rc;
 use std::sync::{Arc, Once};
 use std::time::{Duration, UNIX_EPOCH};
 
+use futures_util::TryFutureExt as _;
+use futures_util::future::try_join_all;
 use kingbus_sim::oracles::Violation;
+use tokio::task::spawn_local;
 
+use super::idle_logs::IdleLogs;
 use super::plan::{
     Fault, Host, IMPOSTOR_HOST, NODES, OPERATOR_HOST, Plan, REPLICAS, SOURCE_HOST, STOPPED_MS_MAX,
     node_host, replica_host,
 };
 use super::world::World;
-use super::{impostor, node, operator, replica, source};
+use super::{closed_streams, impostor, node, operator, replica, source};
 
 /// The simulation time step.
 const STEP: Duration = Duration::from_millis(1);
@@ -57,6 +60,7 @@ fn watch_panics() {
 /// Executes a plan. `directory` holds the nodes' indexes, and its name does not affect the run.
 pub fn run(plan: Plan, directory: &Path) -> Outcome {
     watch_panics();
+    closed_streams::install_subscriber(false);
     kingbus_platform::os::begin(plan.seed, plan.disk);
     let mut stage = Simulation::new(plan, directory);
     while !stage.step() {}
@@ -72,6 +76,10 @@ pub fn run(plan: Plan, directory: &Path) -> Outcome {
 struct Simulation<'a> {
     sim: turmoil::Sim<'a>,
     world: World,
+    /// The default stream, and then the named ones.
+    streams: Vec<World>,
+    /// Set once the cluster has converged.
+    idle_logs: Option<IdleLogs>,
     directory: &'a Path,
     /// Pending faults with their times in milliseconds, latest first.
     faults: Vec<(u64, Fault)>,
@@ -107,26 +115,13 @@ impl<'a> Simulation<'a> {
         let mut sim = builder.build();
         let world = World::new(plan.clone());
         kingbus_platform::os::OBJECT_STORE.set(Some(Arc::new(world.state().storage.clone())));
-        let lives = Rc::new(Cell::new(0));
-        let shared = world.clone();
-        sim.host(SOURCE_HOST, move || {
-            lives.set(lives.get() + 1);
-            source::run(shared.clone(), lives.get())
-        });
-        for number in 1..=NODES {
-            let (data, shared) = (directory.join(node_host(number)), world.clone());
-            sim.host(node_host(number), move || {
-                node::run(shared.clone(), number, data.clone())
-            });
-        }
-        for number in 1..=REPLICAS {
-            let shared = world.clone();
-            sim.host(replica_host(number), move || {
-                replica::run(shared.clone(), number)
-            });
-        }
-        let shared = world.clone();
-        sim.host(OPERATOR_HOST, move || operator::run(shared.clone()));
+        let mut streams = vec![world.clone()];
+        streams.extend(
+            plan.streams
+                .iter()
+                .map(|stream| world.named_stream(stream.source)),
+        );
+        add_hosts(&mut sim, &streams, directory);
         let data = directory.join(IMPOSTOR_HOST);
         sim.host(IMPOSTOR_HOST, move || impostor::run(data.clone()));
         let mut faults = plan.faults;
@@ -134,6 +129,8 @@ impl<'a> Simulation<'a> {
         Simulation {
             sim,
             world,
+            streams,
+            idle_logs: None,
             directory,
             faults,
             undo: Vec::new(),
@@ -145,7 +142,9 @@ impl<'a> Simulation<'a> {
     /// Advances by one millisecond. Returns whether the run is over.
     fn step(&mut self) -> bool {
         let now_ms = self.sim.elapsed().as_millis() as u64;
-        self.world.state().now_ms = now_ms;
+        for stream in &self.streams {
+            stream.state().now_ms = now_ms;
+        }
         self.undo(now_ms);
         while let Some((_, fault)) = self.faults.pop_if(|(at_ms, _)| *at_ms <= now_ms) {
             self.begin(fault, now_ms);
@@ -160,26 +159,37 @@ impl<'a> Simulation<'a> {
                 self.end(node);
             }
         }
+        let is_finished = self.healed && self.is_finished(now_ms);
         let state = &mut *self.world.state();
+        for stream in &self.streams[1..] {
+            state.poll_stream(&mut stream.state());
+        }
         state.poll_storage();
         if let Some(panic) = PANIC.take() {
             state.fail("nothing_panics", panic);
         } else if let Some(error) = ended {
             state.fail("nodes_run_until_they_are_told", error);
         }
-        if self.healed && state.violation.is_none() {
-            match state.missing() {
-                None => {
-                    state.note("the cluster has converged".to_owned());
-                    return true;
-                }
-                Some(missing) if now_ms > self.heal_ms + SETTLE_MS_MAX => {
+        is_finished || state.violation.is_some()
+    }
+
+    /// Whether all streams have converged and then, if there are named ones, have been idle.
+    fn is_finished(&mut self, now_ms: u64) -> bool {
+        if let Some(idle_logs) = &mut self.idle_logs {
+            return idle_logs.check(&self.streams, now_ms);
+        }
+        for stream in &self.streams {
+            let state = &mut *stream.state();
+            if let Some(missing) = state.missing() {
+                if now_ms > self.heal_ms + SETTLE_MS_MAX {
                     state.fail("liveness", missing);
                 }
-                Some(_) => {}
+                return false;
             }
         }
-        state.violation.is_some()
+        self.world.note("the cluster has converged".to_owned());
+        self.idle_logs = Some(IdleLogs::new(&self.streams, now_ms));
+        self.streams.len() == 1
     }
 
     fn begin(&mut self, fault: Fault, now_ms: u64) {
@@ -222,7 +232,9 @@ impl<'a> Simulation<'a> {
                 (ms, Undo::Speed(a, b))
             }
             Fault::SourceCrash { ms } => {
-                self.world.state().source.up = false;
+                for stream in &self.streams {
+                    stream.state().source.up = false;
+                }
                 self.sim.crash(SOURCE_HOST);
                 (ms, Undo::StartSource)
             }
@@ -314,9 +326,10 @@ impl<'a> Simulation<'a> {
 
     fn start_source(&mut self) {
         if !self.sim.is_host_running(SOURCE_HOST) {
-            let state = &mut *self.world.state();
-            state.source.restart();
-            state.note("source: starts".to_owned());
+            for stream in &self.streams {
+                stream.state().source.restart();
+            }
+            self.world.note("source: starts".to_owned());
             self.sim.bounce(SOURCE_HOST);
         }
     }
@@ -337,6 +350,48 @@ impl<'a> Simulation<'a> {
             });
         }
         self.healed = true;
-        self.world.state().healed();
+        for stream in &self.streams {
+            stream.state().healed();
+        }
     }
+}
+
+/// Adds the hosts that all streams share.
+fn add_hosts(sim: &mut turmoil::Sim<'_>, streams: &[World], directory: &Path) {
+    let lives = Cell::new(0);
+    let all = streams.to_vec();
+    sim.host(SOURCE_HOST, move || {
+        lives.set(lives.get() + 1);
+        let sources = all
+            .iter()
+            .map(|stream| source::run(stream.clone(), lives.get()));
+        try_join_all(sources).map_ok(drop)
+    });
+    for number in 1..=NODES {
+        let data = directory.join(node_host(number));
+        let all = streams.to_vec();
+        sim.host(node_host(number), move || {
+            let node = node::run(all[0].clone(), number, data.clone());
+            let oracle = closed_streams::watch(all[1..].to_vec(), number, data.clone());
+            async {
+                spawn_local(oracle);
+                node.await
+            }
+        });
+    }
+    for number in 1..=REPLICAS {
+        let mut all = streams.to_vec();
+        all.retain(|stream| number <= stream.state().replicas.len());
+        sim.host(replica_host(number), move || {
+            try_join_all(
+                all.iter()
+                    .map(|stream| replica::run(stream.clone(), number)),
+            )
+            .map_ok(drop)
+        });
+    }
+    let all = streams.to_vec();
+    sim.host(OPERATOR_HOST, move || {
+        operator::run(all[0].clone(), all[1..].to_vec())
+    });
 }

@@ -14,11 +14,14 @@ use turmoil::net::{TcpListener, TcpStream};
 use super::wire::{Reading, Writing, split};
 use super::world::World;
 
-pub(crate) const PORT: u16 = 3306;
+/// All sources share a host, and so its faults.
+pub(crate) fn port(world: &World) -> u16 {
+    3305 + world.state().source.number as u16
+}
 
-/// Runs the source's host until it crashes.
+/// Runs a source until its host crashes.
 pub(crate) async fn run(world: World, life: u64) -> turmoil::Result {
-    let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
+    let listener = TcpListener::bind(("0.0.0.0", port(&world))).await?;
     spawn_local(commit(world.clone(), life));
     loop {
         let (stream, from) = listener.accept().await?;

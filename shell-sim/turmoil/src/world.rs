@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use kingbus_api::states::{DiskState, NodeRole};
 use kingbus_api::status::Status;
+use kingbus_api::streams::DEFAULT;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::chunk::{Chunk, Part};
 use kingbus_sim::models::replica::Replica;
@@ -15,8 +16,10 @@ use kingbus_sim::oracles::{OneHistory, Violation};
 use kingbus_sim::rng::{Rng, mix};
 use tokio::sync::Notify;
 
+use super::impostor;
 use super::plan::{NODES, Plan, REPLICAS, node_host};
-use super::{NOTHING_IS_LOST, Storage, impostor};
+use super::storage::{NOTHING_IS_LOST, Storage};
+use super::streams::Placement;
 
 /// Within this time a deposed leader notices and stops contacting the source.
 const DEPOSED_MS_MAX: u64 = 3_000;
@@ -28,8 +31,10 @@ const LAST_COMMITS: u64 = 5;
 #[derive(Clone)]
 pub(crate) struct World(Rc<RefCell<State>>);
 
-/// The shared state of a simulation.
+/// The shared state of one stream. That of the default stream also has the trace and the processes.
 pub(crate) struct State {
+    pub(crate) name: String,
+    pub(crate) placement: Placement,
     pub(crate) plan: Plan,
     pub(crate) source: Source,
     /// Everything that the source committed, which is what replicas may receive.
@@ -48,13 +53,14 @@ pub(crate) struct State {
     pub(crate) lines: Vec<String>,
     pub(crate) hash: u64,
     /// For each node, the transactions whose last chunk has been durable, even if it was
-    /// overwritten later.
-    durable: Vec<GtidSet>,
+    /// overwritten later. All streams share it.
+    durable: Rc<RefCell<Vec<GtidSet>>>,
     /// The time of each acknowledgement, and the number of transactions that it covers.
     acknowledged: Vec<(u64, usize)>,
     /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
-    terms: [u64; NODES],
+    /// The term of each member. A new copy of a stream is a new member.
+    terms: BTreeMap<u64, u64>,
     /// The shutdown signal of each running node.
     pub(crate) stops: Vec<Option<Rc<Notify>>>,
     /// When each node that is still running was asked to stop.
@@ -73,6 +79,8 @@ impl World {
         let replica = |number| Replica::new(seed, number, settings, &source);
         let replicas = (1..=REPLICAS as u64).map(replica).collect();
         World(Rc::new(RefCell::new(State {
+            name: DEFAULT.to_owned(),
+            placement: Placement::everywhere(),
             storage: Storage::new(seed, plan.archive.unwrap_or_default()),
             reads_once_more: plan.archive.is_some(),
             plan,
@@ -86,14 +94,30 @@ impl World {
             violation: None,
             lines: Vec::new(),
             hash: 0,
-            durable: vec![GtidSet::new(); NODES],
+            durable: Rc::new(RefCell::new(vec![GtidSet::new(); NODES])),
             acknowledged: Vec::new(),
             leaders: BTreeMap::new(),
-            terms: [0; NODES],
+            terms: BTreeMap::new(),
             stops: vec![None; NODES],
             told: vec![None; NODES],
             stopped: vec![false; NODES],
         })))
+    }
+
+    /// Creates the state of a named stream, with one replica and the source with this number.
+    pub(crate) fn named_stream(&self, number: u64) -> World {
+        let mut plan = self.state().plan.clone();
+        plan.seed = mix(plan.seed) ^ number;
+        // An initial history would have the UUID of the first source.
+        plan.settings.history = 0;
+        plan.settings.replica_holes = 0;
+        let stream = World::new(plan);
+        let mut state = stream.state();
+        state.name = format!("shard{number}");
+        state.source.number = number;
+        state.replicas.truncate(1);
+        state.durable = self.state().durable.clone();
+        stream.clone()
     }
 
     /// Borrows the state. Do not hold the borrow across an await.
@@ -108,11 +132,24 @@ impl World {
 
 impl State {
     pub(crate) fn note(&mut self, line: String) {
+        if self.name != DEFAULT {
+            return self.lines.push(format!("{}: {line}", self.name));
+        }
         let line = format!("{:>6} {line}", self.now_ms);
         self.hash = line
             .bytes()
             .fold(self.hash, |hash, byte| mix(hash ^ u64::from(byte)));
         self.lines.push(line);
+    }
+
+    /// Takes over the events and the violation of a named stream.
+    pub(crate) fn poll_stream(&mut self, stream: &mut State) {
+        for line in stream.lines.drain(..) {
+            self.note(line);
+        }
+        if self.violation.is_none() {
+            self.violation = stream.violation.take();
+        }
     }
 
     /// Records a violation. Only the first one is reported.
@@ -180,7 +217,7 @@ impl State {
             };
             if matches!(chunk.part, Part::Whole | Part::Last) {
                 for transaction in &chunk.transactions {
-                    self.durable[node - 1].add(transaction.gtid);
+                    self.durable.borrow_mut()[node - 1].add(transaction.gtid);
                 }
             }
         }
@@ -189,12 +226,9 @@ impl State {
     /// Checks promise 1: a transaction is durable on a quorum when it is acknowledged.
     fn is_on_a_quorum(&mut self, transaction: usize) {
         let gtid = self.source.transactions()[transaction].gtid();
-        let copies = self.durable.iter().zip(1..);
-        let copies = copies
-            .filter(|(set, _)| set.contains(&gtid))
-            .map(|(_, node)| node);
+        let copies = (1..=NODES).filter(|node| self.durable.borrow()[node - 1].contains(&gtid));
         let copies: Vec<usize> = copies.collect();
-        if copies.len() * 2 <= NODES {
+        if copies.len() * 2 <= self.placement.copies_min {
             let text = format!(
                 "transaction {transaction}, {gtid}, is acknowledged, and durable only on {copies:?}"
             );
@@ -279,7 +313,7 @@ impl State {
             );
             return self.fail("no_damage_is_seen_where_there_is_none", text);
         }
-        if status.term < self.terms[node - 1] {
+        if self.terms.insert(status.node, status.term) > Some(status.term) {
             let text = format!("node {node} goes back to term {}", status.term);
             self.fail("terms_only_grow", text);
         }
@@ -287,7 +321,6 @@ impl State {
             let text = format!("node {node} is in the term of an impostor");
             self.fail("what_a_node_says_counts_for_it_alone", text);
         }
-        self.terms[node - 1] = status.term;
         if status.role == NodeRole::Leader {
             let first = *self.leaders.entry(status.term).or_insert(status.node);
             if first != status.node {
@@ -300,6 +333,12 @@ impl State {
 
     /// Describes the first thing that has not converged after healing.
     pub(crate) fn missing(&mut self) -> Option<String> {
+        if !self.placement.is_settled() {
+            return Some(format!("the copies are not in place: {:?}", self.placement));
+        }
+        if self.placement.nodes.is_empty() {
+            return None;
+        }
         self.history.follow(&self.source);
         let all = self.source.transactions().len();
         if self.commits_left != Some(0) {
@@ -323,8 +362,8 @@ impl State {
                 ));
             }
         }
-        for (status, number) in self.nodes.iter().zip(1..) {
-            match status {
+        for number in &self.placement.nodes {
+            match &self.nodes[number - 1] {
                 None => return Some(format!("node {number} does not answer")),
                 Some(status) if status.executed.count() < all as u64 => {
                     return Some(format!(
@@ -341,6 +380,6 @@ impl State {
         }
         let mut known = self.nodes.iter().flatten();
         let named = known.any(|status| status.impostor.is_some());
-        (!named).then(|| "no node reports an identity mismatch".to_owned())
+        (!named && self.name == DEFAULT).then(|| "no node reports an identity mismatch".to_owned())
     }
 }

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use kingbus_base::types::SegmentId;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_sim_shell::plan::{ArchivePlan, Plan};
+use kingbus_sim_shell::streams::StreamPlan;
 use kingbus_sim_shell::{Outcome, run};
 use kingbus_store::disk::Files;
 use kingbus_store::disk::open::{OpenError, log_directory, open};
@@ -77,10 +78,31 @@ fn seeds_10_to_20_hold() {
             ("fault: hold", 1),
             ("fault: slow", 1),
             ("has stopped", 1),
+            ("/move: 200", 1),
+            ("DELETE /v1/streams/shard2: 200", 1),
+            ("shard2: replica 1: has", 10),
             ("asks for all but a7a7", 10),
             ("leaves node", 50),
         ],
     );
+}
+
+#[test]
+fn streams_with_failing_sinks_move_and_become_idle_deterministically() {
+    let mut plan = Plan::new(15).calm();
+    plan.heal_ms = 5_000;
+    let stream = |source, created_ms, scheme| StreamPlan {
+        source,
+        placements: vec![(created_ms, [1].into()), (3_500, [2].into())],
+        sink_scheme: Some(scheme),
+    };
+    plan.streams = vec![stream(2, 0, "http"), stream(3, 2_000, "https")];
+    let outcome = play(plan.clone());
+    holds(plan.seed, &outcome);
+    for idle in outcome.lines.iter().rev().take(2) {
+        assert!(idle.contains("sink error: Some"), "{idle}");
+    }
+    assert_eq!(play(plan).hash, outcome.hash);
 }
 
 #[test]
@@ -125,6 +147,7 @@ fn disks_that_lie_are_caught() {
     let lies = |seed| {
         let mut plan = Plan::new(seed);
         plan.disk.lies = true;
+        plan.streams.clear();
         play(plan).violation
     };
     let found: Vec<_> = (0..12).filter_map(lies).map(|found| found.oracle).collect();
