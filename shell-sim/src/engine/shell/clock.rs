@@ -39,15 +39,15 @@ pub fn advance_clock(env: &mut Env<'_>, process: ProcessId) -> Verdict {
     (0..ticker.take(state.now_ms).count).try_for_each(|_| tick(env, process))
 }
 
-/// Delivers the ticks that were postponed.
-pub(super) fn before_input(env: &mut Env<'_>, process: ProcessId, input: &Input) -> Verdict {
+/// Delivers the ticks that were postponed, as must happen before any other input.
+pub fn catch_up(env: &mut Env<'_>, process: ProcessId) -> Verdict {
     let runs = env.runs(process);
     let state = &mut env.nodes[process.node].process;
     let Some(ticker) = state.ticker.as_mut().filter(|_| runs) else {
         return Ok(());
     };
     let ticks = ticker.take(state.now_ms);
-    ticker.observe(input);
+
     ticker.plan();
     (0..ticks.count).try_for_each(|_| tick(env, process))
 }

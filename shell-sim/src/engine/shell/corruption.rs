@@ -7,6 +7,7 @@ use kingbus_base::types::{Slice, Span};
 use kingbus_log::{RECORD_HEADER_LEN, RecordHeader, record_start};
 use kingbus_node::io::{DiskInput, Input};
 
+use super::clock::catch_up;
 use super::step;
 use crate::engine::shell::process;
 use crate::engine::trace::Note;
@@ -51,6 +52,7 @@ pub(super) fn read_body(
             // The node hears of it after its current effects.
             let process = env.process(node);
             env.in_stream(env.stream.id, move |env| {
+                catch_up(env, process)?;
                 if env.runs(process) {
                     body_unreadable(env, node, span, text)
                 } else {

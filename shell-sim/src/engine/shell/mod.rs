@@ -33,7 +33,7 @@ const BOUNDS_INPUTS: u64 = 16;
 pub fn step(env: &mut Env<'_>, process: ProcessId, input: Input) -> Verdict {
     let node = process.node;
     if !matches!(input, Input::Tick) {
-        clock::before_input(env, process, &input)?;
+        clock::catch_up(env, process)?;
     }
     if !env.runs(process) {
         return Ok(());
@@ -72,6 +72,9 @@ fn observe(env: &mut Env<'_>, node: usize, input: &Input) -> Verdict {
         recorded.input(node, input);
     }
     let process = &mut env.nodes[node].process;
+    if let Some(ticker) = &mut process.ticker {
+        ticker.observe(input);
+    }
     if peers::confirms_leadership(input) {
         process.confirmed_us.get_or_insert(env.now_us);
     }

@@ -186,10 +186,10 @@ impl Segments {
         {
             return bytes;
         }
-        let mut bytes = Vec::from(bytes);
-        bytes.resize(len as usize, 0);
-        self.overlay(segment, offset, &mut bytes);
-        bytes.into()
+        let mut padded = vec![0; len as usize];
+        padded[..bytes.len()].copy_from_slice(&bytes);
+        self.overlay(segment, offset, &mut padded);
+        padded.into()
     }
 
     /// Lists the files with their lengths, in ascending order.

@@ -127,7 +127,7 @@ impl TransactionWriter {
             let now = left.min(event_len);
             let value_len = now.saturating_sub(ROW_HEAD.len() + 4);
             let mut row = [ROW_HEAD, &(value_len as u32).to_le_bytes()].concat();
-            row.resize(row.len() + value_len, self.fill);
+            row.append(&mut vec![self.fill; value_len]);
             self.put(kind::TABLE_MAP, TABLE_MAP);
             self.put(kind::WRITE_ROWS, &row);
             left -= now;

@@ -8,6 +8,7 @@ use kingbus_node::io::{AdminInput, DiskInput, Effect, Event, Input};
 use super::faults::StreamFault;
 use super::hosts::Hosts;
 use super::operator::StreamOperator;
+use crate::engine::shell::clock::catch_up;
 use crate::engine::shell::process;
 use crate::engine::{Env, SimulatedNode, SimulatedStream, Workload};
 use crate::oracles::Verdict;
@@ -135,7 +136,11 @@ impl Workload for Copies {
             Some(StreamFault::CorruptCopy(target)) => {
                 let node = env.resolve(target);
                 env.probes.hit("copy_corrupted");
-                env.nodes[node].corrupt = true;
+                env.defer(move |env| {
+                    catch_up(env, env.process(node))?;
+                    env.nodes[node].corrupt = env.nodes[node].is_running();
+                    Ok(())
+                });
                 env.tell(
                     node,
                     Input::Disk(DiskInput::Corrupt {

@@ -150,11 +150,13 @@ impl StreamOperator {
                 copies,
                 first,
             } => {
-                let source = Some(Box::new(server("1".to_owned(), env.settings)));
+                let mut source = Box::new(server("1".to_owned(), env.settings));
+                // Two streams must not have the same source.
+                source.port += 1 + name as u16;
                 view.plan_create(
                     Stream {
                         name: name.to_string(),
-                        source,
+                        source: Some(source),
                         ..Stream::default()
                     },
                     &on(copies, first),
