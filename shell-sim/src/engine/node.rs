@@ -99,6 +99,8 @@ pub struct Process {
     pub requests: Requests,
     /// When it last received a message from another node, or started.
     pub heard_us: u64,
+    /// When it last received a message that was out of date after a long delay.
+    pub heard_late_us: u64,
     /// When another node confirmed its leadership, if its clock has not ticked since.
     pub confirmed_us: Option<u64>,
     /// The term and the tick of its last heartbeat.

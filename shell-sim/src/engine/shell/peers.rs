@@ -23,6 +23,8 @@ use crate::oracles::{
 
 /// A sender notices a broken connection within this time.
 const UNNOTICED_US_MAX: u64 = 3_000_000;
+/// A message in the tail of the latencies that takes longer than this disturbs the cluster.
+const LATE_US: u64 = 200_000;
 
 pub(super) fn send(env: &mut Env<'_>, process: ProcessId, envelope: Envelope) -> Verdict {
     check_message(env, process.node, &envelope)?;
@@ -77,6 +79,10 @@ fn transmit(env: &mut Env<'_>, from: usize, envelope: Envelope) -> Delivery {
     }
     if let Delivery::Arrives(at_us, connection, again_us) = delivery {
         env.probes.hit_if(again_us.is_some(), "message_doubled");
+        let is_late = env.settings.tail_ppm > 0 && at_us > env.now_us + LATE_US;
+        if is_late {
+            env.timeline.mark_unreliable(at_us);
+        }
         for (at_us, is_copy) in again_us
             .map(|us| (us, true))
             .into_iter()
@@ -84,6 +90,9 @@ fn transmit(env: &mut Env<'_>, from: usize, envelope: Envelope) -> Delivery {
         {
             let frame = frame.clone();
             let task = Box::new(move |env: &mut Env<'_>| {
+                if is_late {
+                    env.nodes[to].process.heard_late_us = env.now_us;
+                }
                 receive(env, from, to, frame, connection, is_copy)
             });
             env.queue

@@ -38,6 +38,8 @@ pub struct Link {
     pub is_garbled: bool,
     /// Whether a read is scheduled.
     pub is_reading: bool,
+    /// Whether its bytes have been held up since the last read, so that it may time out.
+    pub is_held: bool,
     /// Replaces `dump` when the full protocol is simulated.
     pub wire: Option<Box<Wire>>,
     dump: Option<Dump>,
@@ -103,6 +105,7 @@ impl Link {
             in_parts: false,
             is_garbled: false,
             is_reading: false,
+            is_held: false,
             wire: None,
             dump: None,
         }

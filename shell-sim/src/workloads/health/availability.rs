@@ -88,7 +88,9 @@ impl Availability {
         let settings = env.settings;
         let serves = member.process.serves && has_clock && !alone && settings.serves_alone == 0;
         // After a long delay, the leader's commit index is itself out of date when it arrives.
-        let must_be_current = serves && !member.reported.leads && settings.tail_ppm == 0;
+        let must_be_current = serves
+            && !member.reported.leads
+            && member.process.heard_late_us + WATCH_US < env.now_us;
         let indexes = (
             Index(member.reported.applied),
             env.oracles.state.last().unwrap_or_default().0,
@@ -171,7 +173,8 @@ fn healthy_quorum(env: &Env<'_>) -> Option<Vec<usize>> {
             && (known.is_empty() || known.is_quorum(&ids))
     };
     let settings = env.settings;
-    let carries = !env.is_lossy() && settings.tail_ppm == 0;
+    let carries = !env.is_lossy()
+        && (settings.tail_ppm == 0 || env.timeline.unreliable_us + WATCH_US < env.now_us);
     let has_quorum = members.have_begun() && members.last().is_quorum(&ids);
     let catches_up = settings.read_us_max / settings.read_rows_max.max(1) <= ROW_US_MAX;
     (carries && catches_up && has_quorum && nodes.iter().all(is_healthy)).then_some(nodes)

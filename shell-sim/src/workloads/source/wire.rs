@@ -37,6 +37,7 @@ pub(super) fn step_session(
 
 /// Advances the session's clock, which triggers heartbeats and the idle timeout.
 pub(super) fn watch_session(env: &mut Env<'_>, node: usize) -> Verdict {
+    let is_held = env.machine(node).blocks(Channel::FromSource);
     let Some(link) = &mut env.nodes[node].link else {
         return Ok(());
     };
@@ -45,8 +46,9 @@ pub(super) fn watch_session(env: &mut Env<'_>, node: usize) -> Verdict {
     };
     wire.tick(WATCH_US / 1_000, env.sources.history(link.history))
         .map_err(the_source_is_understood)?;
+    link.is_held |= is_held;
     read_soon(env, node);
-    if !env.machine(node).blocks(Channel::FromSource) {
+    if !is_held {
         env.defer(move |env| drain_session(env, node));
     }
     Ok(())
@@ -64,7 +66,10 @@ pub(super) fn drain_session(env: &mut Env<'_>, node: usize) -> Verdict {
         }
         let epoch = link.epoch;
         match wire.outputs.pop_front() {
-            None => break,
+            None => {
+                link.is_held = false;
+                break;
+            }
             Some(Output::Begun) => {
                 link.begun = true;
                 shell::step(env, process, Input::Source(SourceInput::Begun { epoch }))?;
@@ -75,7 +80,7 @@ pub(super) fn drain_session(env: &mut Env<'_>, node: usize) -> Verdict {
                 Input::Source(SourceInput::Waits { epoch, waits }),
             )?,
             Some(Output::Chunk { seq, body }) => give_chunk(env, node, seq, body)?,
-            Some(Output::Failed(failure)) if link.broken || link.refused => {
+            Some(Output::Failed(failure)) if link.broken || link.refused || link.is_held => {
                 env.probes.hit_if(link.broken, "silent_source_noticed");
                 fail_after(env, node, epoch, 0, failure);
             }

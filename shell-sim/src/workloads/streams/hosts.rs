@@ -7,6 +7,7 @@ use kingbus_host::{Action, CopyId, CopyState, Host, Observation, ROUND_MS, Repor
 use kingbus_node::io::{AdminEffect, AdminInput, DiskInput, Effect, Event, Input};
 
 use super::copies::{create_stream, open_copy};
+use super::operator::StreamOperator;
 use super::simulated;
 use crate::engine::shell::process;
 use crate::engine::trace::Note;
@@ -236,6 +237,8 @@ impl Hosts {
         match action {
             Action::Open(copy, founders) => {
                 if self.names.insert(copy.stream, copy.name).is_none() {
+                    let operator = env.workload::<StreamOperator>().expect("it is enabled");
+                    let founders = operator.founders(copy.stream).clone();
                     create_stream(env, copy.stream, &founders);
                 }
                 env.in_stream(copy.stream, move |env| {

@@ -1,9 +1,11 @@
 //! Plays the operator who changes streams through random nodes and follows their alerts.
 
-use kingbus_base::types::NodeId;
+use std::collections::BTreeMap;
+
+use kingbus_base::types::{NodeId, StreamId};
 use kingbus_host::NodeChoice;
 use kingbus_log::state::catalog::Command;
-use kingbus_log::state::streams::{Registry, RegistryChange, Stream, StreamChange};
+use kingbus_log::state::streams::{Addresses, Registry, RegistryChange, Stream, StreamChange};
 use kingbus_node::io::AdminInput;
 
 use super::copies::Copies;
@@ -24,6 +26,7 @@ const ALERTS_US: u64 = 4_000_000;
 pub(super) struct StreamOperator {
     /// The registry after the latest entry that any node has applied.
     registry: Registry,
+    founders: BTreeMap<StreamId, Addresses>,
     requests: StreamRequests,
     rng: Rng,
 }
@@ -48,6 +51,12 @@ impl Workload for StreamOperator {
         };
         env.probes.hit("registry_changed");
         self.registry.apply(change);
+        self.founders.extend(
+            self.registry
+                .streams
+                .iter()
+                .map(|(id, stream)| (*id, stream.founders.clone())),
+        );
         let RegistryChange::Stream(id, _, change) = &**change else {
             return Ok(());
         };
@@ -116,9 +125,15 @@ impl StreamOperator {
     pub(super) fn new(seed: u64) -> StreamOperator {
         StreamOperator {
             registry: Registry::default(),
+            founders: BTreeMap::new(),
             requests: StreamRequests::default(),
             rng: Rng::new(seed, "stream operator", 0),
         }
+    }
+
+    /// Returns the initial members of a stream, even if it has been deleted.
+    pub(super) fn founders(&self, id: StreamId) -> &Addresses {
+        &self.founders[&id]
     }
 
     /// Tells the engine what the registry says of each stream.
