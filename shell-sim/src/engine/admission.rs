@@ -5,7 +5,9 @@
 use kingbus_base::types::{NodeId, StreamId};
 
 use super::env::Env;
-use super::node::{node_id, node_index};
+use super::node::{SimulatedNode, node_id, node_index};
+use super::per_node::PerNode;
+use crate::oracles::Oracles;
 use crate::schedule::{Hardware, What};
 
 pub(super) fn is_admissible(env: &Env<'_>, what: &What) -> bool {
@@ -25,7 +27,7 @@ pub(super) fn is_admissible(env: &Env<'_>, what: &What) -> bool {
             is_default
                 && env.oracles.members.have_begun()
                 && !env.stream.is_changing_members
-                && env.may_lose_data(env.resolve(*target))
+                && may_lose_data(env.nodes, env.oracles, env.resolve(*target))
         }
         // Only the registry changes the members of a named stream.
         What::Members { .. } => is_default && !env.nodes.values().any(|member| member.wiped),
@@ -41,19 +43,18 @@ pub(super) fn is_admissible(env: &Env<'_>, what: &What) -> bool {
     }
 }
 
-impl Env<'_> {
-    /// Whether the voters that have all their data would still be a quorum without this node.
-    pub fn may_lose_data(&self, node: usize) -> bool {
-        let members = self.oracles.members.last();
-        let is_intact = |id: &NodeId| {
-            let member = &self.nodes[node_index(*id)];
-            *id != node_id(node)
-                && !member.wiped
-                && !member.is_absent
-                && !member.disk.segments.is_harmed()
-        };
-        members.is_quorum(&Vec::from_iter(
-            members.iter().map(|member| member.id).filter(is_intact),
-        ))
-    }
+/// Whether the voters that have all their data would still be a quorum without this node.
+pub fn may_lose_data(nodes: &PerNode<SimulatedNode>, oracles: &Oracles, node: usize) -> bool {
+    let members = oracles.members.last();
+    let is_intact = |id: &NodeId| {
+        let member = &nodes[node_index(*id)];
+        *id != node_id(node)
+            && !member.wiped
+            && !member.corrupt
+            && !member.is_absent
+            && !member.disk.segments.is_harmed()
+    };
+    members.is_quorum(&Vec::from_iter(
+        members.iter().map(|member| member.id).filter(is_intact),
+    ))
 }

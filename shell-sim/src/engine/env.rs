@@ -1,10 +1,11 @@
 //! What an event sees of the world: the shared machines and network, and one stream.
 
 use kingbus_base::types::StreamId;
+use kingbus_log::members::configured;
 
 use super::faults::Faults;
 use super::machine::Machine;
-use super::node::{ProcessId, SimulatedNode, node_id};
+use super::node::{ProcessId, SimulatedNode, node_id, node_index};
 use super::per_node::PerNode;
 use super::probe::Probes;
 use super::queue::Queue;
@@ -64,13 +65,19 @@ impl Env<'_> {
         self.trace.note(self.now_us, note);
     }
 
+    /// Records that the run passes only because of a documented limit, and what that covers.
+    pub fn excuse(&mut self, probe: &'static str, covered: impl std::fmt::Display) {
+        self.probes.hit(probe);
+        self.note(Note::Text(format!("{probe}: {covered}")));
+    }
+
     pub fn other_streams(&self) -> impl Iterator<Item = &SimulatedStream> {
         self.others.into_iter().flatten()
     }
 
     /// Returns the index of a node's machine.
     pub fn machine_of(&self, node: usize) -> usize {
-        node % self.stream.rejoin_step
+        node_index(configured(node_id(node)))
     }
 
     pub fn machine(&self, node: usize) -> &Machine {

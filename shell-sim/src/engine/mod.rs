@@ -22,6 +22,7 @@ mod watch;
 mod workload;
 mod world;
 
+pub use self::admission::may_lose_data;
 pub use self::env::Env;
 pub use self::machine::{Channel, Machine};
 pub use self::messages::{Callback, refusal};

@@ -57,8 +57,7 @@ pub struct SimulatedStream {
 #[derive(Default)]
 pub struct StreamFacts {
     pub id: StreamId,
-    /// How much a node's ID grows when it rejoins.
-    pub rejoin_step: usize,
+
     /// When its latest leader was elected.
     pub elected_us: u64,
     /// The number of active faults that drop all of its messages.
@@ -83,20 +82,14 @@ pub enum Progress {
 
 impl SimulatedStream {
     /// Creates a stream without nodes.
-    pub fn new(
-        id: StreamId,
-        seed: u64,
-        settings: Settings,
-        founders: Members,
-        rejoin_step: u64,
-    ) -> SimulatedStream {
+    pub fn new(id: StreamId, seed: u64, settings: Settings, founders: Members) -> SimulatedStream {
         let mut oracles = Oracles::new(founders);
         oracles.steady = Steady::new(settings.steady > 0 && settings.link_kib_s == 0);
         oracles.slow_commits = SlowCommits::new(settings.steady * settings.link_kib_s);
         SimulatedStream {
             facts: StreamFacts {
                 id,
-                rejoin_step: rejoin_step as usize,
+
                 ..StreamFacts::default()
             },
             nodes: PerNode::new(|| SimulatedNode::new(0, 0)),
@@ -122,7 +115,6 @@ impl World {
             seed,
             settings.clone(),
             schedule.members(),
-            schedule.rejoin_step(),
         );
         let mut queue = Queue::default();
         queue.push(0, StreamId::DEFAULT, None, Box::new(begin));

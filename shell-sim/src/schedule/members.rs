@@ -13,11 +13,6 @@ impl Schedule {
         self.settings.spares.min(self.nodes.saturating_sub(1))
     }
 
-    /// Returns the amount by which a node's ID increases when it rejoins.
-    pub fn rejoin_step(&self) -> u64 {
-        self.nodes + 1
-    }
-
     /// Returns the initial members.
     pub fn members(&self) -> Members {
         let inside = self.nodes - self.spares();

@@ -52,7 +52,7 @@ impl Schedule {
                 serves_alone: settings.serves_alone > 0,
                 requires_archive: settings.requires_archive > 0,
                 rejoins: settings.rejoins > 0,
-                rejoin_step: self.rejoin_step(),
+
                 has_archive: settings.archiver_ms > 0,
                 ..NodeOptions::default()
             },

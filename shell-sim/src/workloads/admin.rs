@@ -5,7 +5,7 @@ use kingbus_api::retention::Limits;
 use kingbus_api::search::SearchKey;
 use kingbus_api::states::{NodeRole, SourceState};
 use kingbus_api::status::Status;
-use kingbus_base::types::Index;
+use kingbus_base::types::{Index, NodeId};
 use kingbus_binlog::scn::Scn;
 use kingbus_failover::{Request, Switchover};
 use kingbus_log::state::catalog::SourceUpdate;
@@ -216,6 +216,11 @@ impl Admin {
                 });
                 AdminInput::UpdateSource { token, update }
             }
+            (23, _) if self.polls % 2 == 1 => AdminInput::TransferLeadershipTo {
+                token,
+                to: NodeId(self.polls / 2 % env.schedule.nodes + 1),
+            },
+            (23, _) if self.polls % 4 == 2 && status.applied > 0 => AdminInput::Rejoin { token },
             _ => AdminInput::Schemas { token },
         }
     }

@@ -123,7 +123,12 @@ impl Workload for Repair {
         };
         corruption_is_detected_in_time(node, for_us, settings.scrub_s, corrupt_range)?;
         if healed_us + BACKUP_US < env.now_us && env.nodes[node].reported.is_unrepairable {
-            env.probes.hit("excused_last_copy_put_back");
+            for range in &status.disk.corruption {
+                env.excuse(
+                    "excused_last_copy_put_back",
+                    format!("entries {} to {}", range.first, range.last),
+                );
+            }
             env.nodes[node].disk.segments.repair();
             env.timeline.healed_us = Some(env.now_us);
         }

@@ -1,6 +1,7 @@
 //! Starts, stops and crashes a machine's process. It starts with the default stream's node, and ends with all nodes.
 
 use kingbus_base::types::{NodeId, StreamId};
+use kingbus_log::members::REJOIN_STEP;
 use kingbus_node::{Config, Node, Ticker};
 
 use super::recovery::read_log;
@@ -51,7 +52,7 @@ pub fn config(env: &Env<'_>, node: usize) -> Config {
         .config_with(env.seed, env.settings, node, member.life);
     config.members = member.founders.clone();
     config.supported_version = member.supported_version;
-    config.options.rejoin_step = env.stream.rejoin_step as u64;
+
     config
 }
 
@@ -128,7 +129,7 @@ pub(super) fn renumber(env: &mut Env<'_>, node: usize, id: NodeId) -> Verdict {
     only_an_empty_node_is_renumbered(node, id, env.nodes[node].wiped && is_own)?;
     env.probes.hit("node_renumbered");
     env.probes
-        .hit_if(next >= 2 * env.stream.rejoin_step, "node_renumbered_again");
+        .hit_if(id.0 > 2 * REJOIN_STEP, "node_renumbered_again");
     erase(env, node)?;
     if env.nodes[next].life == 0 {
         env.nodes[next] = SimulatedNode::new(env.seed, next);

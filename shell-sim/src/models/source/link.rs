@@ -57,7 +57,11 @@ struct Dump {
 impl Dump {
     /// Returns a detectably wrong version of the event if one is due, which is empty if it is omitted.
     fn garbled(&mut self, event: &[u8]) -> Option<Vec<u8>> {
-        let draw = self.garble.take()? as usize;
+        // Some wait for an event that is checked piece by piece.
+        let draw = self
+            .garble
+            .take_if(|draw| *draw % 6 != 1 || event.len() > PUMP_BYTES_MAX)?
+            as usize;
         let head = Header::parse(event)?;
         let is_logged = !matches!(
             head.kind,

@@ -126,6 +126,7 @@ impl Open {
                 let mut all = oracles.members.since(self.applied);
                 all.any(|members| !members.is_joint() && changes.iter().all(|c| has(members, c)))
             }
+            AdminInput::Rejoin { .. } => self.applied == Index(0),
             AdminInput::Purge { to, .. } => {
                 let mut purges = oracles.commands.since(Index(0)).iter();
                 let begins = oracles.history.files.by_ordinal(1);

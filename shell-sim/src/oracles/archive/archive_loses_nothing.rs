@@ -80,3 +80,14 @@ pub fn delete_is_allowed(
         _ => wrong(node, format!("deletes {name}, which has not expired")).map(|()| GtidSet::new()),
     }
 }
+
+/// Checks a node that writes or deletes an object.
+pub fn archive_is_own(node: usize, has_listed_foreign_file: bool) -> Result<(), Violation> {
+    if has_listed_foreign_file {
+        return wrong(
+            node,
+            "changes an archive that holds another history".to_owned(),
+        );
+    }
+    Ok(())
+}

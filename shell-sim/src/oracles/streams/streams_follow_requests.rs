@@ -3,16 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_base::types::{Index, StreamId};
+use kingbus_base::types::{Index, NodeId, StreamId};
 use kingbus_log::members::configured;
 use kingbus_log::state::streams::{Registry, RegistryChange, StreamChange};
 
 use crate::engine::{SimulatedStream, node_id};
 use crate::oracles::{Verdict, Violation};
 
-/// The operator's requests, oldest first, each with whether it was confirmed.
 #[derive(Default)]
-pub struct StreamRequests(Vec<(RegistryChange, bool)>);
+pub struct StreamRequests {
+    /// Oldest first, each with whether it was confirmed.
+    requests: Vec<(RegistryChange, bool)>,
+    /// Whether the cluster has had a reason to move streams by itself.
+    pub may_have_moved: bool,
+}
 
 /// Checks a stream at the moment when the registry drops its initial source.
 pub fn check_founded(stream: &SimulatedStream) -> Verdict {
@@ -32,12 +36,12 @@ pub fn check_founded(stream: &SimulatedStream) -> Verdict {
 impl StreamRequests {
     /// Records a request, and returns its number.
     pub fn sent(&mut self, change: RegistryChange) -> usize {
-        self.0.push((change, false));
-        self.0.len() - 1
+        self.requests.push((change, false));
+        self.requests.len() - 1
     }
 
     pub fn answered(&mut self, number: usize, is_confirmed: bool) {
-        self.0[number].1 = is_confirmed;
+        self.requests[number].1 = is_confirmed;
     }
 
     /// Describes a stream that is not as the operator wants it.
@@ -45,17 +49,17 @@ impl StreamRequests {
         &self,
         registry: &Registry,
         streams: &[&SimulatedStream],
-        machines: usize,
+        cluster: &BTreeSet<NodeId>,
     ) -> Option<String> {
         let created = self
-            .0
+            .requests
             .iter()
             .filter(|request| matches!(request, (RegistryChange::Create(_), true)));
         if created.count() as u64 > registry.last_id.0 {
             return Some("a stream was not created".to_owned());
         }
         (1..=registry.last_id.0).map(StreamId).find_map(|id| {
-            let problem = self.problem(id, registry, streams, machines)?;
+            let problem = self.problem(id, registry, streams, cluster)?;
             Some(format!("stream {id} {problem}"))
         })
     }
@@ -65,10 +69,10 @@ impl StreamRequests {
         id: StreamId,
         registry: &Registry,
         streams: &[&SimulatedStream],
-        machines: usize,
+        cluster: &BTreeSet<NodeId>,
     ) -> Option<&'static str> {
         let requests = self
-            .0
+            .requests
             .iter()
             .filter_map(|(change, is_confirmed)| match change {
                 RegistryChange::Stream(of, _, change) if *of == id => Some((change, *is_confirmed)),
@@ -83,7 +87,9 @@ impl StreamRequests {
             .into_iter()
             .flat_map(|stream| stream.nodes.iter())
             .filter(|(_, member)| !member.is_absent);
-        let copies = BTreeSet::from_iter(present.map(|(node, _)| node_id(node)));
+        let mut copies = BTreeSet::from_iter(present.map(|(node, _)| node_id(node)));
+        // A removed node no longer hears of the registry.
+        copies.retain(|copy| cluster.contains(&configured(*copy)));
         let Some(stream) = registry.streams.get(&id) else {
             return first(&[
                 (deletion.is_none(), "has vanished"),
@@ -122,11 +128,11 @@ impl StreamRequests {
             ),
             (
                 !nodes.is_disjoint(&registry.drained)
-                    && nodes.len() + registry.drained.len() <= machines,
+                    && nodes.len() <= cluster.difference(&registry.drained).count(),
                 "is on a drained node",
             ),
             (
-                is_elsewhere && registry.drained.is_empty(),
+                is_elsewhere && !self.may_have_moved,
                 "is not where it was moved",
             ),
             (is_unbalanced, "has a leader with too many streams"),

@@ -7,25 +7,27 @@ use kingbus_protocol::packet::PACKET_BYTES_MAX;
 use kingbus_source::WHOLE_EVENT_BYTES_MAX;
 
 use super::{SOURCE_CUT, archiver, disk, members, misbehavior, target, upstream};
+use crate::engine::Channel;
 use crate::rng::Rng;
 use crate::schedule::{
-    CorruptionKind, Fault, Hardware, IndexLoss, Misbehavior, Moment, Profile, Schedule, Sides,
-    Structure, Target, Upstream, What,
+    BadReads, CorruptionKind, Fault, Hardware, IndexLoss, Misbehavior, Moment, Profile, Schedule,
+    Sides, Structure, Target, Upstream, What,
 };
 
 /// The profiles, each with its percentage of the seeds. The other seeds get mixed schedules.
-const PROFILES: [(Profile, u64); 12] = [
-    (retention, 10),
-    (membership, 6),
-    (source_history, 9),
+const PROFILES: [(Profile, u64); 13] = [
+    (retention, 7),
+    (membership, 5),
+    (source_history, 6),
+    (hidden_rewrite, 2),
     (readers, 4),
-    (elections, 4),
+    (elections, 3),
     (repair, 3),
     (long_outage, 1),
-    (rivals, 3),
-    (archive, 7),
-    (boundaries, 3),
-    (last_copy, 2),
+    (rivals, 2),
+    (archive, 6),
+    (boundaries, 2),
+    (last_copy, 1),
     (snapshots, 2),
 ];
 
@@ -154,13 +156,21 @@ fn retention(schedule: &mut Schedule, rng: &mut Rng) {
         let stuck = What::Hardware(Hardware::StuckDisk {
             target: Target::Follower,
         });
-        match rng.weighted(&[purges, 2, 1, 1, 1, 1, 3]) {
+        match rng.weighted(&[purges, 2, 1, 1, 1, 1, 1, 3]) {
             0 => vec![purge(rng, at_ms)],
             1 => vec![leader_change(rng, at_ms)],
             2 => vec![Fault::new(at_ms, rng.range(2_000, 6_000), stuck)],
             3 => vec![misbehavior::low_disk(rng, at_ms, nodes)],
             4 => upstream::promoted(rng, at_ms, 0),
             5 => missed_purge(Target::Node(rng.range(1, nodes)), at_ms),
+            6 => vec![Fault::new(
+                at_ms,
+                1_500,
+                What::Hardware(Hardware::BadReads {
+                    target: Target::Leader,
+                    how: BadReads::Misdirected,
+                }),
+            )],
             _ => vec![Fault::new(at_ms, 0, What::Rotate)],
         }
     });
@@ -226,6 +236,42 @@ fn source_history(schedule: &mut Schedule, rng: &mut Rng) {
             ],
         }
     });
+}
+
+/// While the nodes are down, the source loses binlog and writes other transactions in its place. Before that, it
+/// garbles long events.
+fn hidden_rewrite(schedule: &mut Schedule, rng: &mut Rng) {
+    let settings = &mut schedule.settings;
+    settings.clients = 0;
+    settings.rotate_ppm = 0;
+    settings.tagged_ppm = 0;
+    settings.commit_us = 50_000;
+    settings.uniform = rng.below(2);
+    settings.event_bytes_max = 1 << 30;
+    settings.faults_ms = 8_000;
+    let loss = *rng.pick(&[
+        Upstream::LoseFile,
+        Upstream::LoseFile,
+        Upstream::LoseTail { transactions: 1 },
+        Upstream::Reset,
+    ]);
+    schedule.faults.extend([
+        Fault::new(2_000, 1_500, What::Misbehavior(Misbehavior::Garble)),
+        Fault::new(3_000, 0, What::Transaction { bytes: 1_200_000 }),
+        Fault::new(
+            4_500,
+            1,
+            rng.pick(&[What::Rotate, What::SourceCrash]).clone(),
+        ),
+        Fault::new(
+            5_500,
+            rng.range(1, 2_500),
+            What::CrashAll {
+                index: IndexLoss::Kept,
+            },
+        ),
+        Fault::new(5_501, 1, What::Upstream(loss)),
+    ]);
 }
 
 /// Every kind of reader, reconnecting all the time.
@@ -362,7 +408,7 @@ fn archive(schedule: &mut Schedule, rng: &mut Rng) {
     (settings.segment_bytes, settings.rotate_ppm) = (16 << 10, 50_000);
     settings.retain_bytes = *rng.pick(&[0, 0, 64 << 10]);
     schedule.repeat(rng, 600, |rng, at_ms| {
-        match rng.weighted(&[4, 1, 1, 1, 12]) {
+        match rng.weighted(&[4, 1, 1, 1, 1, 12]) {
             0 => vec![purge(rng, at_ms)],
             1 => vec![leader_change(rng, at_ms)],
             2 => upstream::promoted(rng, at_ms, 0),
@@ -371,6 +417,26 @@ fn archive(schedule: &mut Schedule, rng: &mut Rng) {
                 0,
                 What::Upstream(Upstream::SetPurged { gtids: 3 }),
             )],
+            4 => {
+                let hold = What::Hold {
+                    channel: *rng.pick(&[Channel::ToService, Channel::FromService]),
+                    target: Target::Leader,
+                };
+                let step = *rng.pick(&[
+                    "archive_listed",
+                    "archive_part_added",
+                    "archive_verification_asked",
+                ]);
+                let other = if rng.chance(500_000) {
+                    leader_change(rng, at_ms)
+                } else {
+                    purge(rng, at_ms)
+                };
+                vec![
+                    Fault::new(at_ms, rng.range(500, 12_000), hold).when(step),
+                    other.when(step),
+                ]
+            }
             _ => vec![Fault::new(at_ms, 0, What::Rotate)],
         }
     });

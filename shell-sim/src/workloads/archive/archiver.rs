@@ -9,9 +9,9 @@ use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_node::io::{AdminEffect, AdminInput, Effect, Input};
 
 use super::plans::{NextSteps, NodeArchiver, Step, Task};
-use super::store::{ArchiverError, Request, Store};
+use super::store::{ArchiverError, FOREIGN_FILE, Request, Store};
 use crate::engine::{Channel, Env, PerNode, ProcessId, Workload};
-use crate::oracles::Verdict;
+use crate::oracles::{Verdict, archive_is_own};
 
 #[derive(Default)]
 pub struct Archivers {
@@ -81,7 +81,21 @@ impl Archivers {
                 }
                 ask_node(env, node, task, |token| AdminInput::Files { token, from });
             }
-            Step::Store(request) => ask_store(env, node, task, request, own.unreadable.clone()),
+            Step::Store(request) => {
+                let is_foreign = own.tasks[task as usize]
+                    .contents
+                    .all()
+                    .get(FOREIGN_FILE)
+                    .is_some();
+                env.probes.hit_if(is_foreign, "archive_of_another_history");
+                if matches!(
+                    request,
+                    Request::PutData(..) | Request::PutManifest { .. } | Request::Delete(_)
+                ) {
+                    archive_is_own(node, is_foreign)?;
+                }
+                ask_store(env, node, task, request, own.unreadable.clone());
+            }
             Step::Plan(plan) => {
                 let next = plan(own, env, node);
                 self.end_step(env, node, task, next);

@@ -8,11 +8,46 @@ mod store;
 
 pub use self::archiver::Archivers;
 use super::Registration;
+use crate::engine::Env;
+use crate::engine::probe::Rate;
+use crate::rng::Rng;
+use crate::schedule::{Fault, FaultSyntax, Schedule, What, syntax};
 
-pub const WORKLOAD: Registration = Registration::new(|env| {
+pub const WORKLOAD: Registration = Registration {
+    faults: Some(FaultSyntax::of::<ArchiveFault>()),
+    probes: &[
+        ("archive_file_swapped", Rate::Expected),
+        ("archive_of_another_history", Rate::Expected),
+    ],
+    extend: Some(extend),
+    ..Registration::new(start)
+};
+
+enum ArchiveFault {
+    /// Another cluster's file is in the bucket until the fault is over.
+    ForeignFile,
+}
+
+syntax! {
+    ArchiveFault, "fault";
+    "archive-foreign-file" [] => ForeignFile,
+}
+
+fn extend(schedule: &mut Schedule, rng: &mut Rng) {
+    if schedule.settings.archiver_ms > 0 && rng.chance(100_000) {
+        let what = What::of_workload(ArchiveFault::ForeignFile);
+        schedule.faults.push(Fault::new(
+            rng.range(1, schedule.settings.faults_ms),
+            4_000,
+            what,
+        ));
+    }
+}
+
+fn start(env: &mut Env<'_>) {
     env.add_workload(repair_copies::RepairCopies);
     if env.settings.archiver_ms > 0 {
         env.add_workload(Archivers::default());
         env.add_workload(store::Store::new(env.seed));
     }
-});
+}

@@ -53,7 +53,7 @@ pub(super) struct NodeArchiver {
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) steps: VecDeque<Step>,
-    contents: Arc<Contents>,
+    pub(super) contents: Arc<Contents>,
     pub(super) files: Vec<ListedFile>,
 }
 

@@ -24,6 +24,8 @@ use crate::workloads::consumer::decode;
 const READS_PPM: u64 = 50_000;
 /// A reader needs at most this many purged transactions.
 const LAG_MAX: u64 = 60;
+/// The share of files that lack their last transaction, or are replaced by the next file.
+const SWAPPED_PPM: u64 = 20_000;
 
 enum Reader {
     Replica(Box<ReplicaStream>, ReplicaProgress),
@@ -59,7 +61,28 @@ pub(super) fn read_archive(env: &mut Env<'_>, bucket: &Bucket, status: &Status) 
             return check_replay_end(&step, &stored[next..purged], &inventory, history);
         };
         let ordinal = history.files.ordinal_of(&file.name).expect("it was stored");
-        let events = replay_file(&mut replay, &history.file_bytes(ordinal), rng);
+        let mut bytes = history.file_bytes(ordinal);
+        if let Some(last) = stored
+            .iter()
+            .rfind(|stored| stored.file == ordinal)
+            .filter(|_| rng.chance(SWAPPED_PPM))
+        {
+            env.probes.hit("archive_file_swapped");
+            if rng.chance(500_000) {
+                bytes.truncate(bytes.len() - last.bytes.len());
+            } else {
+                bytes = history.file_bytes(ordinal + 1);
+            }
+            let is_refused = replay_file(&mut replay, &bytes, rng).is_err();
+            return if is_refused {
+                Ok(())
+            } else {
+                Err(replay_failed(
+                    "a file that contradicts its manifest is served".to_owned(),
+                ))
+            };
+        }
+        let events = replay_file(&mut replay, &bytes, rng);
         reader.feed(&events?, history)?;
         next = match &mut reader {
             Reader::Replica(_, have) => have.next(history),

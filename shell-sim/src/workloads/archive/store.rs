@@ -5,22 +5,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kingbus_api::status::Status;
-use kingbus_archive::{Contents, Manifest, Object, ObjectName};
+use kingbus_archive::{Contents, FORMAT, Manifest, Object, ObjectName};
 use kingbus_base::types::Index;
 use kingbus_node::io::{AdminEffect, Effect};
 
 use super::readers::read_archive;
 use crate::engine::{Env, Workload};
-use crate::models::bucket::{Body, Bucket};
+use crate::models::bucket::{Body, Bucket, OBJECT_BYTES};
 use crate::models::source::events::FIRST_SECOND;
+use crate::models::source::loaded;
 use crate::oracles::{Verdict, Violation, delete_is_allowed, manifest_is_true, purged_is_archived};
 use crate::rng::Rng;
+use crate::schedule::Fault;
 
 /// The maximum time between two requests, and the duration of a hang, which outlasts an election.
 const LATENCY_US_MAX: u64 = 5_000;
 const HANG_US: u64 = 2_500_000;
 /// An object is harmed this many times as often, per status poll, as a request fails.
 const HARM_FACTOR: u64 = 10;
+pub(super) const FOREIGN_FILE: &str = "binlog.900000";
 
 pub(super) struct Store {
     pub(super) bucket: Bucket,
@@ -76,6 +79,36 @@ pub(super) enum ArchiverError {
 }
 
 impl Workload for Store {
+    fn strike(&mut self, env: &mut Env<'_>, fault: &Fault) -> Verdict {
+        let Some(super::ArchiveFault::ForeignFile) = fault.what.downcast() else {
+            return Ok(());
+        };
+        let file = Manifest {
+            format: FORMAT,
+            name: FOREIGN_FILE.to_owned(),
+            gtids: loaded(15, 3),
+            object_bytes: Some(OBJECT_BYTES),
+            ..Manifest::default()
+        };
+        for (name, _) in file.objects() {
+            self.bucket
+                .put(name, Body::Data(file.gtids.clone()), true, unix_us(env));
+        }
+        self.bucket.put(
+            file.object(),
+            Body::Manifest(Arc::new(file)),
+            true,
+            unix_us(env),
+        );
+        env.when_over(fault, |this: &mut Self, _| {
+            this.bucket
+                .objects
+                .retain(|name, _| name.file != FOREIGN_FILE);
+            Ok(())
+        });
+        Ok(())
+    }
+
     fn on_status(&mut self, env: &mut Env<'_>, _: usize, status: &Status) -> Verdict {
         read_archive(env, &self.bucket, status)
     }

@@ -28,6 +28,8 @@ pub(super) struct Connections {
     errors: PerNode<String>,
     /// Whether to cut the connection as soon as it is inside a transaction.
     is_cut_armed: bool,
+    /// How many of the excused divergences are in the event log.
+    noted_excuses: usize,
 }
 
 impl Workload for Connections {
@@ -75,16 +77,7 @@ impl Workload for Connections {
             "source_refused_for_what_it_lacks",
         );
         probes.hit_if(error.contains(PURGED), "source_refused_for_what_it_purged");
-        for (_, excuse) in &env.oracles.history.excused {
-            probes.hit_if(
-                *excuse == Excuse::Trusted,
-                "excused_divergence_that_the_operator_accepted",
-            );
-            probes.hit_if(
-                *excuse == Excuse::Undetectable,
-                "excused_undetectable_divergence",
-            );
-        }
+
         let refused = error.contains(SOURCE_REFUSED_PERMANENTLY);
         probes.hit_if(refused, "source_refused_for_good");
         env.nodes[node].process.has_refused_source |= refused;
@@ -103,6 +96,14 @@ impl Workload for Connections {
     }
 
     fn on_applied(&mut self, env: &mut Env<'_>, entry: &AppliedEntry<'_>) -> Verdict {
+        while let Some((gtids, excuse)) = env.oracles.history.excused.get(self.noted_excuses) {
+            self.noted_excuses += 1;
+            let probe = match excuse {
+                Excuse::Trusted => "excused_divergence_that_the_operator_accepted",
+                Excuse::Undetectable => "excused_undetectable_divergence",
+            };
+            env.excuse(probe, gtids.clone());
+        }
         match entry.command {
             Some(Command::SetSource { .. }) => {
                 env.nodes[entry.node].process.has_refused_source = false

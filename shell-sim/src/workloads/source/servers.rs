@@ -295,8 +295,12 @@ fn repair_source(env: &mut Env<'_>) {
         }
         env.sources.promote(settings, 0, 0);
     } else if lags(env) || env.sources.has_diverged(history) {
+        let mut lost = env.sources.primary().lacks(history.executed());
+        for recipe in &env.sources.primary().lost_transactions {
+            lost.add(recipe.gtid);
+        }
         env.sources.promote_follower(settings, history);
-        env.probes.hit("excused_source_rebuilt_from_a_replica");
+        env.excuse("excused_source_rebuilt_from_a_replica", lost);
     } else if env.sources.has_purged_too_much(history) {
         env.sources.promote(settings, 0, 0);
     } else {

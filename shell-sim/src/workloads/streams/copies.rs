@@ -1,7 +1,7 @@
 //! Creates one stream and its copies, injects its own faults, and checks that the other streams' faults do not reach it.
 
 use kingbus_base::types::StreamId;
-use kingbus_log::members::{Member, Members, REJOIN_STEP};
+use kingbus_log::members::{Member, Members};
 use kingbus_log::state::streams::Addresses;
 use kingbus_node::io::{AdminInput, DiskInput, Effect, Event, Input};
 
@@ -10,7 +10,7 @@ use super::hosts::Hosts;
 use super::operator::StreamOperator;
 use crate::engine::shell::clock::catch_up;
 use crate::engine::shell::process;
-use crate::engine::{Env, SimulatedNode, SimulatedStream, Workload};
+use crate::engine::{Env, SimulatedNode, SimulatedStream, Workload, may_lose_data};
 use crate::oracles::Verdict;
 use crate::oracles::streams::streams_are_isolated::Isolation;
 use crate::schedule::{Fault, Settings, What};
@@ -30,13 +30,7 @@ pub(super) fn create_stream(env: &mut Env<'_>, id: StreamId, founders: &Addresse
         stops_nodes: 0,
         ..env.settings.clone()
     };
-    let stream = SimulatedStream::new(
-        id,
-        env.seed ^ id.0 << 48,
-        settings,
-        voters(founders),
-        REJOIN_STEP,
-    );
+    let stream = SimulatedStream::new(id, env.seed ^ id.0 << 48, settings, voters(founders));
     env.new_streams.push(stream);
     env.in_stream(id, |env| {
         crate::workloads::start_all(env);
@@ -110,8 +104,7 @@ impl Workload for Copies {
         env.stream.id != StreamId::DEFAULT
             && is_settled
             && env.is_awake(node)
-            && env.may_lose_data(node)
-            && !env.nodes.values().any(|member| member.corrupt)
+            && may_lose_data(env.nodes, env.oracles, node)
     }
 
     fn strike(&mut self, env: &mut Env<'_>, fault: &Fault) -> Verdict {

@@ -4,7 +4,7 @@ use crate::schedule::{Target, syntax};
 
 #[derive(Clone, Copy)]
 pub(super) enum StreamFault {
-    /// Creates a stream on `copies` consecutive nodes.
+    /// Creates a stream on `copies` consecutive nodes. With node 0, the cluster chooses them.
     Create {
         name: Name,
         copies: u64,

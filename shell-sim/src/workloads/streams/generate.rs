@@ -4,11 +4,14 @@
 //! remaining ones must not notice.
 
 use super::faults::{Name, StreamFault};
-use super::{STREAMS, WORKLOAD};
+use super::{STREAMS, WORKLOAD, ZONES};
 use crate::engine::probe::Rate;
 use crate::rng::Rng;
 use crate::schedule::generate::{basic_faults, target};
-use crate::schedule::{Fault, Hardware, IndexLoss, Moment, Schedule, Settings, Target, What};
+use crate::schedule::{
+    BadReads, Change, Fault, Hardware, IndexLoss, MemberChanges, Moment, Schedule, Settings, Sides,
+    Target, What,
+};
 
 const NAMES: [Name; 3] = [Name::A, Name::B, Name::C];
 
@@ -23,6 +26,9 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
         crate::schedule::generate::archiver::enable(rng, settings);
     }
     STREAMS.set(settings, 1);
+    ZONES.set(settings, rng.below(4));
+    settings.rejoins = 1;
+    settings.stops_nodes = 0;
     settings.faults_ms = 14_000;
     settings.heal_ms_max = 180_000;
     settings.commit_us = 400_000;
@@ -61,9 +67,9 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
 
 fn change_or_fault(rng: &mut Rng, name: Name, nodes: u64) -> What {
     let copies = *rng.pick(&[1, 3, 3, 3, 3, 3, 5]);
-    let first = rng.range(1, nodes);
+    let first = rng.range(0, nodes);
     let target = target(rng, nodes);
-    What::of_workload(match rng.weighted(&[12, 16, 3, 1, 1, 2, 6, 2, 2, 6]) {
+    What::of_workload(match rng.weighted(&[12, 16, 3, 1, 1, 2, 6, 3, 2, 2, 6]) {
         0 => StreamFault::Create {
             name,
             copies,
@@ -81,6 +87,12 @@ fn change_or_fault(rng: &mut Rng, name: Name, nodes: u64) -> What {
         6 => StreamFault::LoseCopy(target),
         7 => StreamFault::CorruptCopy(target),
         8 => return What::Hardware(Hardware::StuckDisk { target }),
+        9 => {
+            return What::Hardware(Hardware::BadReads {
+                target,
+                how: BadReads::Failing,
+            });
+        }
         _ => return What::Purge { keep: rng.below(2) },
     })
 }
@@ -109,6 +121,30 @@ fn add_machine_faults(schedule: &mut Schedule, rng: &mut Rng) {
             crash,
         );
         schedule.faults.push(fault.when(rng.pick::<&str>(&steps)));
+    }
+    let target = Target::Node(rng.range(1, schedule.nodes));
+    let at_ms = rng.range(5_000, 9_000);
+    match rng.below(8) {
+        0 | 1 => schedule.faults.push(Fault::new(
+            at_ms,
+            500,
+            What::Hardware(Hardware::Wipe { target }),
+        )),
+        2 => {
+            let changes = MemberChanges(vec![(Change::Remove, target)]);
+            schedule.faults.push(Fault::new(
+                at_ms,
+                rng.range(1, 12_000),
+                What::Isolate {
+                    target,
+                    sides: Sides::Both,
+                },
+            ));
+            schedule
+                .faults
+                .push(Fault::new(at_ms + 4_500, 0, What::Members { changes }));
+        }
+        _ => {}
     }
     for fault in basic_faults(rng.draw(), schedule.nodes, &schedule.settings)
         .into_iter()

@@ -8,7 +8,7 @@ use kingbus_node::io::{AdminEffect, AdminInput, DiskInput, Effect, Event, Input}
 
 use super::copies::{create_stream, open_copy};
 use super::operator::StreamOperator;
-use super::simulated;
+use super::{ZONES, simulated};
 use crate::engine::shell::process;
 use crate::engine::trace::Note;
 use crate::engine::{Channel, Env, Workload, node_id, node_index};
@@ -16,6 +16,7 @@ use crate::models::network::Delivery;
 use crate::oracles::Verdict;
 use crate::oracles::streams::copies_are_kept::Directories;
 use crate::rng::Rng;
+use crate::schedule::{Fault, Hardware, What};
 
 /// The longest time that opening, closing or deleting a copy takes.
 const BUSY_US_MAX: u64 = 700_000;
@@ -39,6 +40,21 @@ struct HostProcess {
 }
 
 impl Workload for Hosts {
+    /// A wipe takes the registry file and all copies with it.
+    fn strike(&mut self, env: &mut Env<'_>, fault: &Fault) -> Verdict {
+        let What::Hardware(Hardware::Wipe { target }) = fault.what else {
+            return Ok(());
+        };
+        let machine = env.machine_of(env.resolve(target));
+        self.registry_files.remove(&machine);
+        for copy in self.copies(env, machine).into_keys() {
+            env.in_stream(copy.stream, move |env| {
+                process::erase(env, node_index(copy.member))
+            });
+        }
+        Ok(())
+    }
+
     fn on_start(&mut self, env: &mut Env<'_>, node: usize) -> Verdict {
         let machine = env.machine_of(node);
         let saved = self
@@ -160,6 +176,10 @@ impl Hosts {
             now_ms: env.clock_ms(node),
             default: env.nodes[node].core.as_ref().map(|core| core.copy_status()),
             copies: self.copies(env, env.machine_of(node)),
+            zone: env
+                .machine_of(node)
+                .checked_rem(ZONES.get(env.settings) as usize)
+                .map(|zone| zone.to_string()),
             free_bytes: 1 << 40,
             segment_bytes_max: env.settings.segment_bytes >> self.rng.below(2),
             ..Observation::default()
@@ -198,9 +218,11 @@ impl Hosts {
     fn copies(&self, env: &Env<'_>, machine: usize) -> BTreeMap<CopyId, CopyState> {
         let mut copies = BTreeMap::new();
         for stream in env.other_streams() {
-            for (node, member) in stream.nodes.iter().filter(|(node, member)| {
-                node % stream.facts.rejoin_step == machine && !member.is_absent
-            }) {
+            for (node, member) in stream
+                .nodes
+                .iter()
+                .filter(|(node, member)| env.machine_of(*node) == machine && !member.is_absent)
+            {
                 let state = match &member.core {
                     Some(core) => CopyState::Running(Box::new(core.copy_status())),
                     None if member.corrupt => CopyState::Failed("corrupt".to_owned()),
@@ -217,9 +239,10 @@ impl Hosts {
             }
         }
         copies.extend(
-            self.processes[&machine]
-                .busy
-                .iter()
+            self.processes
+                .get(&machine)
+                .into_iter()
+                .flat_map(|process| &process.busy)
                 .map(|copy| (copy.clone(), CopyState::Busy)),
         );
         copies

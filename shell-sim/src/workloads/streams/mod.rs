@@ -23,8 +23,15 @@ const STREAMS: Setting = Setting {
     max: 1,
 };
 
+/// The number of zones over which the machines are spread.
+const ZONES: Setting = Setting {
+    name: "zones",
+    default: 0,
+    max: 3,
+};
+
 pub const WORKLOAD: Registration = Registration {
-    settings: &[STREAMS],
+    settings: &[STREAMS, ZONES],
     faults: Some(FaultSyntax::of::<StreamFault>()),
     probes: &[
         ("copy_closed", Rate::Step),

@@ -1,9 +1,10 @@
 //! Plays the operator who changes streams through random nodes and follows their alerts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_base::types::{NodeId, StreamId};
 use kingbus_host::NodeChoice;
+use kingbus_log::members::configured;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::streams::{Addresses, Registry, RegistryChange, Stream, StreamChange};
 use kingbus_node::io::AdminInput;
@@ -13,7 +14,7 @@ use super::faults::StreamFault;
 use super::hosts::Hosts;
 use super::simulated;
 use crate::engine::trace::Note;
-use crate::engine::{AppliedEntry, Env, Workload, node_id, refusal};
+use crate::engine::{AppliedEntry, Env, Workload, may_lose_data, node_id, node_index, refusal};
 use crate::models::operator::server;
 use crate::oracles::Verdict;
 use crate::oracles::streams::streams_follow_requests::{StreamRequests, check_founded};
@@ -32,15 +33,27 @@ pub(super) struct StreamOperator {
 }
 
 impl Workload for StreamOperator {
-    /// These faults would need the operator to move or rebuild every stream first.
-    fn admits(&self, _: &Env<'_>, what: &What) -> bool {
-        !matches!(
-            what,
-            What::Members { .. }
-                | What::Recover { .. }
-                | What::Program { .. }
-                | What::Hardware(Hardware::Wipe { .. })
-        )
+    fn admits(&self, env: &Env<'_>, what: &What) -> bool {
+        match *what {
+            What::Hardware(Hardware::Wipe { target }) => {
+                let machine = node_id(env.machine_of(env.resolve(target)));
+                let survives = |(id, stream): (&StreamId, &Stream)| {
+                    let mut lost = stream
+                        .members()
+                        .filter(|member| configured(*member) == machine);
+                    let copies = simulated(env, *id).filter(|_| stream.is_in_place());
+                    copies.is_some_and(|copies| {
+                        lost.all(|member| {
+                            may_lose_data(&copies.nodes, &copies.oracles, node_index(member))
+                        })
+                    })
+                };
+                env.settings.rejoins > 0 && self.registry.streams.iter().all(survives)
+            }
+            // The operator would have to recover each stream, and older binaries have none.
+            What::Recover { .. } | What::Program { .. } => false,
+            _ => true,
+        }
     }
 
     fn on_applied(&mut self, env: &mut Env<'_>, entry: &AppliedEntry<'_>) -> Verdict {
@@ -80,6 +93,9 @@ impl Workload for StreamOperator {
     }
 
     fn before_poll(&mut self, env: &mut Env<'_>) -> Verdict {
+        self.requests.may_have_moved |= !self.registry.drained.is_empty()
+            || env.stream.is_changing_members
+            || env.nodes.values().any(|member| member.wiped);
         if !env.now_us.is_multiple_of(ALERTS_US) {
             return Ok(());
         }
@@ -108,15 +124,22 @@ impl Workload for StreamOperator {
                 .is_none_or(|view| view.registry().streams != self.registry.streams)
         };
         if let Some(machine) = (0..env.machines.len())
-            .filter(|machine| env.takes_part(*machine))
+            .filter(|machine| env.takes_part(env.node_on(*machine)))
             .find(is_stale)
         {
             return Some(format!("host {} has an old registry", machine + 1));
         }
+        let cluster = BTreeSet::from_iter(
+            env.oracles
+                .members
+                .last()
+                .iter()
+                .map(|member| configured(member.id)),
+        );
         self.requests.pending(
             &self.registry,
             &Vec::from_iter(env.other_streams()),
-            env.machines.len(),
+            &cluster,
         )
     }
 }
@@ -151,13 +174,15 @@ impl StreamOperator {
 
     pub(super) fn change(&mut self, env: &mut Env<'_>, change: StreamFault) {
         let count = env.machines.len() as u64;
-        let on = |copies: u64, first: u64| NodeChoice {
-            nodes: Some(
-                (0..copies.min(count))
-                    .map(|at| NodeId((first % count + at + count - 1) % count + 1))
-                    .collect(),
-            ),
-            copies: None,
+        let on = |copies: u64, first: u64| {
+            let ring = (1..=count)
+                .cycle()
+                .skip((first.saturating_sub(1) % count) as usize);
+            let nodes = Vec::from_iter(ring.take(copies.min(count) as usize).map(NodeId));
+            NodeChoice {
+                copies: (first == 0).then_some(nodes.len()),
+                nodes: (first > 0).then_some(nodes),
+            }
         };
         self.plan(env, |env, view| match change {
             StreamFault::Create {
