@@ -168,14 +168,19 @@ impl Env<'_> {
 
     /// Whether messages from one node to another are dropped.
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
-        self.stream.partitions > 0 && from != to
-            || self
-                .network
-                .is_cut((self.machine_of(from), self.machine_of(to)))
+        let ends = (self.machine_of(from), self.machine_of(to));
+        let is_outsider = self.stream.id != StreamId::DEFAULT
+            && self.machines[ends.0].outsiders.contains(&ends.1);
+        from != to && (self.stream.partitions > 0 || is_outsider) || self.network.is_cut(ends)
     }
 
     pub fn is_fully_connected(&self) -> bool {
-        self.stream.partitions == 0 && self.network.is_fully_connected()
+        self.stream.partitions == 0
+            && self
+                .machines
+                .iter()
+                .all(|machine| machine.outsiders.is_empty())
+            && self.network.is_fully_connected()
     }
 
     pub fn is_lossy(&self) -> bool {

@@ -62,6 +62,8 @@ pub struct Machine {
     pub source_unreachable: bool,
     /// The channel of each active `hold`.
     pub held: Vec<Channel>,
+    /// The machines that it knows are outside the cluster. Named streams send them nothing.
+    pub outsiders: Vec<usize>,
     /// Whether the process exists.
     pub(super) is_up: bool,
     pub(super) parked: Vec<Event>,
@@ -78,6 +80,7 @@ impl Machine {
             stopped: 0,
             source_unreachable: false,
             held: Vec::new(),
+            outsiders: Vec::new(),
             is_up: false,
             parked: Vec::new(),
             tick_us: Rng::new(seed, "clock", number).range(TICK_US - drift_us, TICK_US + drift_us),

@@ -258,7 +258,7 @@ fn receive(
     }
     let dead = env.nodes[to].core.is_none();
     env.probes.hit_if(dead, "message_to_a_dead_node");
-    if dead || env.stream.partitions > 0 || !env.network.passes(env.now_us, ends, connection) {
+    if dead || env.is_cut(from, to) || !env.network.passes(env.now_us, ends, connection) {
         env.probes.hit_if(!dead, "cut_while_on_its_way");
         return Ok(());
     }

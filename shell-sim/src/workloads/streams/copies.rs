@@ -100,7 +100,13 @@ impl Workload for Copies {
             return true;
         };
         let node = env.resolve(target);
-        let is_settled = env.oracles.members.have_begun() && !env.stream.is_changing_members;
+        let is_node_leaving = env.other_streams().any(|other| {
+            other.facts.id == StreamId::DEFAULT
+                && (other.facts.is_changing_members
+                    || other.oracles.members.last().iter().count() < env.machines.len())
+        });
+        let is_settled =
+            !is_node_leaving && env.oracles.members.have_begun() && !env.stream.is_changing_members;
         env.stream.id != StreamId::DEFAULT
             && is_settled
             && env.is_awake(node)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_base::types::{NodeId, StreamId};
 use kingbus_host::{Action, CopyId, CopyState, Host, Observation, ROUND_MS, Report, Saved};
+use kingbus_log::members::configured;
 use kingbus_node::io::{AdminEffect, AdminInput, DiskInput, Effect, Event, Input};
 
 use super::copies::{create_stream, open_copy};
@@ -186,6 +187,16 @@ impl Hosts {
         };
         let process = self.process(env, node);
         process.due_ms = now.now_ms + ROUND_MS;
+        let members = Vec::from_iter(
+            process
+                .host
+                .view()
+                .members()
+                .keys()
+                .map(|id| node_index(configured(*id))),
+        );
+        let outsiders = (0..env.machines.len()).filter(|machine| !members.contains(machine));
+        env.machines[env.machine_of(node)].outsiders = outsiders.collect();
         let actions = process
             .host
             .round(&now, std::mem::take(&mut process.reports));
@@ -338,6 +349,9 @@ fn tell_copy(env: &mut Env<'_>, stream: StreamId, machine: usize, input: Input) 
 
 fn broadcast(env: &mut Env<'_>, from: usize, report: &[u8]) {
     for to in (0..env.machines.len()).filter(|to| *to != from) {
+        if env.machines[from].outsiders.contains(&to) {
+            continue;
+        }
         let Delivery::Arrives(at_us, ..) =
             env.network
                 .send_control(env.now_us, (from, to), 0, env.settings)

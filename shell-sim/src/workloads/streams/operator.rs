@@ -50,6 +50,11 @@ impl Workload for StreamOperator {
                 };
                 env.settings.rejoins > 0 && self.registry.streams.iter().all(survives)
             }
+            What::Members { .. } => env.other_streams().all(|stream| {
+                let mut members = stream.oracles.members.last().iter();
+                stream.facts.is_deleted
+                    || members.all(|member| !stream.nodes[node_index(member.id)].wiped)
+            }),
             // The operator would have to recover each stream, and older binaries have none.
             What::Recover { .. } | What::Program { .. } => false,
             _ => true,
@@ -113,6 +118,23 @@ impl Workload for StreamOperator {
                 })
         });
         env.probes.hit_if(rebuilds, "copy_rebuilt_after_an_alert");
+        // Only an operator reduces the number of copies, even if a removal has left too few nodes.
+        self.plan(env, |_, view| {
+            let nodes = view.members().len();
+            let stream = view
+                .registry()
+                .streams
+                .values()
+                .find(|stream| stream.nodes().len() > nodes)?;
+            view.plan_move(
+                &stream.name,
+                &NodeChoice {
+                    nodes: None,
+                    copies: Some(nodes),
+                },
+            )
+            .ok()
+        });
         Ok(())
     }
 
