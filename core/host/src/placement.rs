@@ -6,7 +6,7 @@ use std::fmt::Display;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::{DEFAULT, parse_name};
 use kingbus_base::types::{NodeId, StreamId};
-use kingbus_log::members::configured;
+use kingbus_log::members::{MemberChange, configured};
 use kingbus_log::state::streams::{Addresses, RegistryChange, Stream, StreamChange};
 
 use crate::view::View;
@@ -117,6 +117,38 @@ impl View {
             ))),
             Some(_) | None => Ok(RegistryChange::Drain(node, is_drained)),
         }
+    }
+
+    /// Checks that a membership change leaves each moving stream a quorum. The leader checks the other streams
+    /// against the registry, which does not say who votes during a move.
+    pub fn check_removal(&self, changes: &[MemberChange]) -> Result<(), Refusal> {
+        let staying = self
+            .members()
+            .keys()
+            .filter(|id| !changes.contains(&MemberChange::Remove(**id)));
+        let staying: BTreeSet<NodeId> = staying.copied().map(configured).collect();
+        let nodes = self.nodes();
+        for (id, stream) in &self.registry().streams {
+            let is_lost = |node: &&NodeId| !staying.contains(node) && stream.has_copy_on(**node);
+            let Some(node) = nodes.keys().find(is_lost) else {
+                continue;
+            };
+            // Reports omit the outgoing voters, but a reachable leader has a quorum of those too.
+            let leader = self.best_copy(*id).filter(|(_, copy)| copy.is_leader);
+            let voters = leader.map_or(&[][..], |(_, copy)| &copy.voters);
+            let left = voters
+                .iter()
+                .filter(|voter| staying.contains(&configured(**voter)));
+            if stream.is_founded && !stream.is_in_place() && 2 * left.count() <= voters.len() {
+                let text = format!(
+                    "Stream '{}' is being moved, and may need node {node} for a quorum. Try again when \
+                     the move is complete. See `kingbus stream list`.",
+                    stream.name
+                );
+                return Err(Refusal::new(ErrorCode::WouldLoseQuorum, text));
+            }
+        }
+        Ok(())
     }
 
     /// Looks up a stream other than the default one.

@@ -159,9 +159,7 @@ impl Member {
 }
 
 async fn change(port: &Port, change: MemberChange) -> Answer {
-    let requests = port.node().await.map_err(internal_error)?;
-    requests
-        .change_members(vec![change])
+    port.change_members(vec![change])
         .await
         .map_err(internal_error)?;
     success(listed(&*status(port).await?))

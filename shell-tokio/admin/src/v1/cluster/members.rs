@@ -45,6 +45,13 @@ impl Port {
         info!("request to change the membership: {}", said.join(", "));
         Ok(changes)
     }
+
+    /// Changes the membership, unless that would strand a stream that is being moved.
+    pub(crate) async fn change_members(&self, changes: Vec<MemberChange>) -> Result<(), Refusal> {
+        let node = self.node().await?;
+        self.host.lock().view().check_removal(&changes)?;
+        node.change_members(changes).await
+    }
 }
 
 pub(crate) async fn members(port: Port) -> Result<Json<Vec<MemberStatus>>, Response> {
@@ -56,8 +63,7 @@ pub(crate) async fn post_members(
     body: JsonBody<Vec<Change>>,
 ) -> Result<Json<Done>, Response> {
     let changes = port.changes(&body).map_err(bad_request)?;
-    port.done(|requests| async move { requests.change_members(changes).await })
-        .await
+    port.done(|_| port.change_members(changes)).await
 }
 
 pub(crate) async fn rejoin(port: Port) -> Result<Json<Done>, Response> {
@@ -112,11 +118,7 @@ pub(crate) async fn begin_change(
     let changes = port.changes(&body).map_err(bad_request)?;
     let this = port.clone();
     port.begin("change the membership".to_owned(), async move {
-        let requests = this.node().await?;
-        requests
-            .change_members(changes)
-            .await
-            .map(|()| String::new())
+        this.change_members(changes).await.map(|()| String::new())
     })
 }
 
