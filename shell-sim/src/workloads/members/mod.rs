@@ -10,6 +10,7 @@ use kingbus_node::io::AdminInput;
 
 use super::Registration;
 use super::admin::is_confirmed;
+use super::streams::refuses_removal;
 use crate::engine::shell::process;
 use crate::engine::trace::Note;
 use crate::engine::{AppliedEntry, Env, ProcessId, Workload, node_id, node_index};
@@ -124,6 +125,10 @@ impl Membership {
             && env.is_awake(node)
         {
             self.changes.asked(node, env.nodes[node].life);
+            if refuses_removal(env, node, &changes) {
+                self.answered(env, node, attempt, false);
+                return Ok(());
+            }
             let request = |token| AdminInput::ChangeMembers { token, changes };
             env.request(node, 0, request, move |this: &mut Self, env, reply| {
                 let done = is_confirmed(env, node, &reply);

@@ -9,6 +9,7 @@ mod hosts;
 mod operator;
 
 use kingbus_base::types::StreamId;
+use kingbus_log::members::MemberChange;
 
 use self::faults::StreamFault;
 use super::Registration;
@@ -47,6 +48,7 @@ pub const WORKLOAD: Registration = Registration {
         ("registry_change_proposed", Rate::Step),
         ("registry_changed", Rate::Step),
         ("registry_saved", Rate::Step),
+        ("removal_refused_during_a_move", Rate::Rare),
         ("stream_deleted", Rate::Expected),
         ("stream_moved", Rate::Expected),
     ],
@@ -63,6 +65,16 @@ fn start(env: &mut Env<'_>) {
         env.add_workload(operator::StreamOperator::new(env.seed));
     }
     env.add_workload(copies::Copies::new(env));
+}
+
+/// Whether a node's admin port refuses a membership change because of a stream.
+pub fn refuses_removal(env: &mut Env<'_>, node: usize, changes: &[MemberChange]) -> bool {
+    let view = env
+        .workload::<hosts::Hosts>()
+        .and_then(|hosts| hosts.view(env.machine_of(node)));
+    let refuses = view.is_some_and(|view| view.check_removal(changes).is_err());
+    env.probes.hit_if(refuses, "removal_refused_during_a_move");
+    refuses
 }
 
 /// Returns a named stream, if any of its copies has been opened.

@@ -130,7 +130,7 @@ impl Workload for StreamOperator {
                 &stream.name,
                 &NodeChoice {
                     nodes: None,
-                    copies: Some(nodes),
+                    copies: None,
                 },
             )
             .ok()
