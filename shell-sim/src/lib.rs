@@ -8,8 +8,6 @@
 
 pub mod engine;
 pub mod failover;
-pub mod lockstep;
-pub mod mariadb;
 pub mod models;
 pub mod oracles;
 pub mod runner;

@@ -5,7 +5,7 @@ use std::io::{BufWriter, stdout};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use clap::{Args, Parser, Subcommand};
 use kingbus_sim::engine::trace::Print;
@@ -106,15 +106,6 @@ enum Command {
         json: Option<PathBuf>,
     },
 
-    /// Runs seeds of the simulation of a MariaDB source. A single seed also prints its events.
-    Mariadb {
-        /// The seeds, as FIRST..END.
-        #[arg(long, value_parser = seeds)]
-        seeds: Range<u64>,
-        /// Number of threads.
-        #[arg(long, default_value_t = 1)]
-        jobs: usize,
-    },
     /// Runs seeds of the failover simulation, which has several MySQL servers and applications.
     Failover {
         /// Runs these seeds, given as FIRST..END, and prints the failures.
@@ -260,12 +251,6 @@ fn main() -> ExitCode {
             })))
         }
 
-        Command::Mariadb { seeds, jobs } => Ok(soak_lockstep(
-            "mariadb",
-            kingbus_sim::mariadb::run,
-            seeds,
-            jobs.max(1),
-        )),
         Command::Shrink { which, out } => shrink_command(&which, out),
         Command::Soak {
             seeds,
@@ -363,44 +348,6 @@ fn soak_failover(seeds: Range<u64>, jobs: u64) -> u8 {
         code.store(failure.kind.exit_code(), Ordering::Relaxed);
     }));
     code.into_inner()
-}
-
-fn soak_lockstep(
-    name: &str,
-    run: fn(u64) -> kingbus_sim::lockstep::Outcome,
-    seeds: Range<u64>,
-    jobs: usize,
-) -> u8 {
-    let count = seeds.end - seeds.start;
-    let excused = AtomicU64::new(0);
-    let run = |seed: u64| {
-        let outcome = run(seed);
-        excused.fetch_add(outcome.is_excused.into(), Ordering::Relaxed);
-        outcome.story.iter().filter(|_| count == 1).for_each(say);
-        let failure = outcome.failure?;
-        failed(
-            seed,
-            &failure,
-            &command(&format!("{name} --seeds {seed}..{}", seed + 1), None),
-        );
-        Some(failure.kind.exit_code())
-    };
-    let codes: Vec<u8> = std::thread::scope(|scope| {
-        let shares = (0..jobs).map(|job| seeds.clone().skip(job).step_by(jobs).filter_map(run));
-        let threads: Vec<_> = shares
-            .map(|share| scope.spawn(|| Vec::from_iter(share)))
-            .collect();
-        threads
-            .into_iter()
-            .flat_map(|thread| thread.join().expect("runs catch panics"))
-            .collect()
-    });
-    say(format_args!(
-        "{count} seeds, {} failed, {} excused",
-        codes.len(),
-        excused.into_inner()
-    ));
-    codes.first().copied().unwrap_or(0)
 }
 
 fn plan_in(path: &str) -> Result<Plan, String> {

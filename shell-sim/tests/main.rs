@@ -5,7 +5,6 @@ mod explaining;
 mod failover;
 #[cfg(feature = "injected-bugs")]
 mod injected_bugs;
-mod lockstep;
 mod model_bugs;
 mod oracles;
 mod probes;
