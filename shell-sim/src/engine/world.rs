@@ -82,7 +82,13 @@ pub enum Progress {
 
 impl SimulatedStream {
     /// Creates a stream without nodes.
-    pub fn new(id: StreamId, seed: u64, settings: Settings, founders: Members) -> SimulatedStream {
+    pub fn new(
+        id: StreamId,
+        seed: u64,
+        mut settings: Settings,
+        founders: Members,
+    ) -> SimulatedStream {
+        crate::workloads::mariadb::restrict(&mut settings);
         let mut oracles = Oracles::new(founders);
         oracles.steady = Steady::new(settings.steady > 0 && settings.link_kib_s == 0);
         oracles.slow_commits = SlowCommits::new(settings.steady * settings.link_kib_s);

@@ -12,7 +12,7 @@ use kingbus_log::members::MemberChange;
 use kingbus_log::state::catalog::{SourceDefinition, Start};
 use kingbus_node::io::AdminInput;
 
-use crate::models::source::Sources;
+use crate::models::source::{Sources, mariadb};
 use crate::oracles::OneHistory;
 use crate::schedule::{Change, Settings, address};
 
@@ -140,12 +140,13 @@ pub fn definition(
             // Include the GTIDs that were never in the source's binlog files, as a node requires.
             let mut set = sources.history(0).prefix(count);
             set.union(sources.primary().given());
+            history.may_begin_after(set.clone());
+            if sources.primary().is_mariadb() {
+                set = mariadb::position(&set);
+            }
             Start::After(set)
         }
     };
-    if let Start::After(set) = &start {
-        history.may_begin_after(set.clone());
-    }
     SourceDefinition {
         start,
         ..server(sources.primary().number.to_string(), settings)

@@ -6,12 +6,13 @@ use kingbus_base::types::{Coordinate, Index, ReplicaId};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 use crate::models::protocol::client::{Client, REPLICA, Reply};
-use crate::models::source::Source;
+use crate::models::source::{Source, mariadb};
 use crate::oracles::{
     OneHistory, ReplicaProgress, ReplicaStream, Violation, clients_are_understood,
 };
 use crate::rng::Rng;
 use crate::schedule::Settings;
+use crate::workloads::mariadb::DOMAINS;
 
 /// The maximum number of transactions missing from a bad backup.
 const LOST_MAX: u64 = 3;
@@ -171,10 +172,20 @@ impl Replica {
     /// Restores the replica from a backup: either a current one with everything that the source
     /// has, or an old one with just the GTIDs that it was refused for.
     pub fn set_up(&mut self, source: &Source, purged: &GtidSet) {
+        if source.is_mariadb() {
+            // A position cannot stand for a mix of two histories.
+            self.have = ReplicaProgress::default();
+        }
         self.have.executed.union(match self.rng.chance(500_000) {
             true => source.executed(),
             false => purged,
         });
+    }
+
+    /// Makes the replica have exactly these transactions.
+    pub fn restore(&mut self, executed: GtidSet) {
+        self.have = ReplicaProgress::default();
+        self.have.executed = executed;
     }
 
     /// Resets the replica to only the transactions from before the store's start, or to an empty
@@ -236,16 +247,21 @@ impl Replica {
 
     /// Builds its dump request.
     pub fn request(&self, world: &Settings) -> DumpRequest {
+        let is_mysql = DOMAINS.get(world) == 0;
         DumpRequest {
-            executed: self.have.executed.clone(),
+            executed: if is_mysql {
+                self.have.executed.clone()
+            } else {
+                mariadb::position(&self.have.executed)
+            },
             place: None,
-            by_gtid: true,
-            uuid: Some(Uuid([100 + self.number as u8; 16])),
+            by_gtid: is_mysql,
+            uuid: is_mysql.then_some(Uuid([100 + self.number as u8; 16])),
             server_id: 100 + self.number as u32,
             client: self.client(),
             non_block: false,
             heartbeat_ms: world.heartbeat_ms,
-            heartbeat_v2: self.number % 2 == 1,
+            heartbeat_v2: is_mysql && self.number % 2 == 1,
             checksum: self.checksum(),
             clock: false,
             over_holes: false,

@@ -266,6 +266,7 @@ pub enum What {
         replica: u64,
     },
     /// A replica is restored from a backup of itself that is missing some old transactions.
+    /// In MariaDB, it is missing all after some point.
     ReplicaHole {
         replica: u64,
     },

@@ -17,6 +17,7 @@ use crate::engine::shell::corruption::read_slice;
 use crate::engine::shell::dump_of;
 use crate::engine::{Channel, Env, ProcessId, Workload};
 use crate::models::protocol::client::{Client, OPERATOR, Reply, UNIX_TIME};
+use crate::models::source::mariadb;
 use crate::oracles::{
     Verdict, clients_are_understood, dump_is_true, files_are_true, found_is_true, place_is_refused,
 };
@@ -296,6 +297,9 @@ impl Dba {
             .name
             .clone();
         let place = Some(Coordinate { file, position });
+        if env.sources.primary().is_mariadb() {
+            visit.client.set("@mariadb_slave_capability = 4")?;
+        }
         let request = visit.client.dump(
             &DumpRequest {
                 place,
@@ -381,6 +385,13 @@ impl Dba {
 /// single row.
 fn status_statement(status: &Status, rng: &mut Rng) -> (String, Vec<String>) {
     let (executed, purged, binlog) = (&status.executed, &status.purged, &status.binlog);
+    let position = mariadb::position(executed);
+    if !position.is_empty() {
+        return (
+            "SELECT @@gtid_binlog_pos".to_owned(),
+            vec![position.to_string()],
+        );
+    }
     match rng.below(3) {
         0 => (
             "SHOW BINARY LOG STATUS".to_owned(),

@@ -5,6 +5,7 @@ pub(crate) mod archive;
 pub(crate) mod consumer;
 pub(crate) mod dba;
 pub(crate) mod health;
+pub(crate) mod mariadb;
 pub(crate) mod members;
 pub(crate) mod repair;
 pub(crate) mod replicas;
@@ -29,6 +30,7 @@ pub const ALL: &[Registration] = &[
     retention::WORKLOAD,
     health::WORKLOAD,
     streams::WORKLOAD,
+    mariadb::WORKLOAD,
 ];
 
 /// What a workload adds to the simulator. The settings and faults that madsim shares are in [`crate::schedule`] instead.

@@ -311,7 +311,7 @@ impl Client {
         self.expect(&Reply::Rows(vec![vec![due.to_string()]]))
     }
 
-    fn set(&mut self, what: &str) -> Result<(), String> {
+    pub fn set(&mut self, what: &str) -> Result<(), String> {
         self.query(&format!("SET {what}"));
         self.expect(&Reply::Done)
     }

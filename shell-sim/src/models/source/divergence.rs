@@ -3,9 +3,9 @@
 
 use kingbus_binlog::gtid::GtidSet;
 
-use super::events::EventContext;
+use super::events::{EventContext, ends_file};
 use super::transactions::{Recipe, TransactionKind};
-use super::{Item, Source};
+use super::{Item, Source, mariadb};
 use crate::rng::Rng;
 use crate::schedule::Settings;
 
@@ -45,7 +45,9 @@ impl Source {
         source.begin_file(true);
         let keep = self.transactions.len().saturating_sub(inherits.lag);
         let own_at = keep - rng.below(4).min(keep as u64) as usize;
-        for (ordinal, transaction) in self.transactions[..keep].iter().enumerate() {
+        let mut applied = Vec::from_iter(&self.transactions);
+        mariadb::interleave(&mut applied, rng);
+        for (ordinal, transaction) in applied[..keep].iter().enumerate() {
             source.context.second = source.context.second.max(transaction.written_s());
             if ordinal == own_at {
                 source.append_errant(inherits.errant);
@@ -67,7 +69,12 @@ impl Source {
     /// Appends errant transactions.
     fn append_errant(&mut self, count: usize) {
         for _ in 0..count {
-            let gtid = self.next_gtid(false);
+            let gtid = if self.is_mariadb() {
+                // Strict mode would stop replication after a write to a replicated domain.
+                self.next_in_domain(100 + self.context.server_id)
+            } else {
+                self.next_gtid(false)
+            };
             self.append(Recipe {
                 gtid,
                 shape: TransactionKind::Rows,
@@ -122,6 +129,7 @@ impl Source {
             purged: self.purged.clone(),
             given: self.given.clone(),
             last: [0; 2],
+            numbers_to_skip: 0,
             rng: self.rng.clone(),
             shapes: Rng::new(seed, "shapes of another life", life),
             due: None,
@@ -190,8 +198,8 @@ impl Source {
     /// Removes a trailing ROTATE or STOP, which is lost together with the following file.
     fn close_file(&mut self) {
         let last = self.files.last_mut().expect("there is a file");
-        if last.items.len() > 2
-            && let Some(Item::Control(event)) = last.items.last()
+        if let Some(Item::Control(event)) = last.items.last()
+            && ends_file(event)
         {
             last.len -= event.len() as u64;
             last.items.pop();
@@ -201,6 +209,9 @@ impl Source {
     /// Applies transactions from another server as a replica does, skipping those that it already
     /// has.
     pub fn catch_up(&mut self, recipes: impl Iterator<Item = Recipe>) -> usize {
+        if self.is_mariadb() {
+            return self.catch_up_by_position(recipes);
+        }
         let mut count = 0;
         for recipe in recipes {
             if !self.executed.contains(&recipe.gtid) {

@@ -1,4 +1,4 @@
-//! Encodes binlog events as a MySQL 9.7 source writes them, with checksums.
+//! Encodes binlog events as a MySQL 9.7 or MariaDB 11.8 source writes them, with checksums.
 
 use kingbus_binlog::event::{HEADER_LEN, Header, flags, kind};
 use kingbus_binlog::gtid::GtidSet;
@@ -10,9 +10,10 @@ pub const FIRST_SECOND: u32 = 1_700_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventContext {
     pub server_id: u32,
+    pub is_mariadb: bool,
     /// Whether events have checksums.
     pub checksum: bool,
-    /// The patch level of its version, 9.7.x.
+    /// The patch level of its version.
     pub patch: u32,
     /// The index of this source history. It offsets commit timestamps by microseconds, so that
     /// transactions with the same GTID differ between histories.
@@ -26,6 +27,7 @@ impl EventContext {
     pub fn new(server_id: u32) -> EventContext {
         EventContext {
             server_id,
+            is_mariadb: false,
             checksum: true,
             patch: 4,
             life: 0,
@@ -35,7 +37,11 @@ impl EventContext {
 
     /// `VERSION()`.
     pub fn version(self) -> String {
-        format!("9.7.{}", self.patch)
+        if self.is_mariadb {
+            format!("11.8.{}-MariaDB-log", self.patch)
+        } else {
+            format!("9.7.{}", self.patch)
+        }
     }
 }
 
@@ -77,13 +83,7 @@ pub(super) fn put(
     }
 }
 
-pub(crate) fn event(
-    context: EventContext,
-    kind: u8,
-    start: u64,
-    head_flags: u16,
-    body: &[u8],
-) -> Vec<u8> {
+fn event(context: EventContext, kind: u8, start: u64, head_flags: u16, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     put(&mut out, context, kind, start, head_flags, body);
     out
@@ -92,12 +92,8 @@ pub(crate) fn event(
 /// Builds the FORMAT_DESCRIPTION at the start of a file. `created` is the server's start time, or
 /// 0.
 pub fn format_description(context: EventContext, created: u32) -> Vec<u8> {
-    format_description_of(&context.version(), context, created)
-}
-
-pub(crate) fn format_description_of(version: &str, context: EventContext, created: u32) -> Vec<u8> {
     let mut body = vec![4, 0];
-    body.extend_from_slice(version.as_bytes());
+    body.extend_from_slice(context.version().as_bytes());
     body.resize(2 + 50, 0);
     body.extend_from_slice(&created.to_le_bytes());
     body.push(HEADER_LEN as u8);
@@ -106,8 +102,11 @@ pub(crate) fn format_description_of(version: &str, context: EventContext, create
     event(context, kind::FORMAT_DESCRIPTION, 4, 0, &body)
 }
 
-/// PREVIOUS_GTIDS.
+/// PREVIOUS_GTIDS, or GTID_LIST.
 pub fn previous_gtids(context: EventContext, start: u64, executed: &GtidSet) -> Vec<u8> {
+    if context.is_mariadb {
+        return event(context, kind::GTID_LIST, start, 0, &gtid_list(executed));
+    }
     event(
         context,
         kind::PREVIOUS_GTIDS,
@@ -115,6 +114,36 @@ pub fn previous_gtids(context: EventContext, start: u64, executed: &GtidSet) -> 
         flags::IGNORABLE,
         &executed.encode(),
     )
+}
+
+/// The artificial GTID_LIST after skipped transactions, which end at position `end`.
+pub(super) fn skip_marker(context: EventContext, end: u64, skipped: &GtidSet) -> Vec<u8> {
+    let body = gtid_list(skipped);
+    let marker = |start| event(context, kind::GTID_LIST, start, flags::ARTIFICIAL, &body);
+    marker(end - marker(0).len() as u64)
+}
+
+fn gtid_list(executed: &GtidSet) -> Vec<u8> {
+    let state = super::mariadb::state(executed);
+    let mut body = (state.len() as u32).to_le_bytes().to_vec();
+    for gtid in state {
+        let (domain, server_id) = gtid.tsid.uuid.as_mariadb().expect("flavors do not mix");
+        body.extend(domain.to_le_bytes());
+        body.extend(server_id.to_le_bytes());
+        body.extend(gtid.gno.to_le_bytes());
+    }
+    body
+}
+
+/// BINLOG_CHECKPOINT, which follows the header of a MariaDB file.
+pub(super) fn checkpoint(context: EventContext, start: u64, file: &str) -> Vec<u8> {
+    let body = [&(file.len() as u32).to_le_bytes(), file.as_bytes()].concat();
+    event(context, kind::BINLOG_CHECKPOINT, start, 0, &body)
+}
+
+/// Whether this is a ROTATE or STOP.
+pub(super) fn ends_file(event: &[u8]) -> bool {
+    Header::parse(event).is_some_and(|head| matches!(head.kind, kind::ROTATE | kind::STOP))
 }
 
 /// The ROTATE at the end of a file.

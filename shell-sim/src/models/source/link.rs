@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::Epoch;
-use kingbus_binlog::event::{HEADER_LEN, Header, kind};
+use kingbus_binlog::event::{HEADER_LEN, Header, flags, kind};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::{Assembler, Failure, History, StoredFile};
 
@@ -66,7 +66,7 @@ impl Dump {
         let is_logged = !matches!(
             head.kind,
             kind::ROTATE | kind::FORMAT_DESCRIPTION | kind::HEARTBEAT_V2
-        );
+        ) && head.flags & flags::ARTIFICIAL == 0;
         if draw.is_multiple_of(2) && self.assembler.in_transaction() {
             return Some(Vec::new());
         }
@@ -86,6 +86,8 @@ pub struct Pumped {
     pub full: bool,
     /// Whether more may be readable immediately.
     pub more: bool,
+    /// A second connection has to read the header of the file.
+    pub needs_header: bool,
     /// According to the dump request, the node already has all transactions before this one.
     pub known_before: Option<usize>,
 }
@@ -125,8 +127,14 @@ impl Link {
     ) -> (usize, usize) {
         let last = stored.as_ref().and_then(|stored| stored.last);
         let history = History::new(source.uuid(), executed.clone(), doubtful, last);
-        let stream = Stream::new(source, executed);
-        let first = (stream.next_transaction(source), stream.files_before(source));
+        let mut stream = Stream::new(source, executed.position());
+        let next = stream.next_transaction(source);
+        let mut known = stream.files_before(source);
+        // MariaDB's index is sparse.
+        if source.is_mariadb() && next.is_multiple_of(2) {
+            stream.seek(source);
+            known = next;
+        }
         let assembler = Assembler::new(self.epoch, stored, history);
         self.dump = self.wire.is_none().then_some(Dump {
             stream,
@@ -134,7 +142,7 @@ impl Link {
             ends: VecDeque::new(),
             garble: None,
         });
-        first
+        (next, known)
     }
 
     /// Reads up to `events_max` events.
@@ -146,9 +154,16 @@ impl Link {
         let Some(dump) = &mut self.dump else {
             return Ok(pumped);
         };
+        if let Some(name) = dump.assembler.missing_header() {
+            let file = source.file_named(name).expect("it was announced");
+            let (format, gtids) = source.file_header(file);
+            dump.assembler
+                .supply_header(&[format.to_vec(), gtids.to_vec()])?;
+        }
         let mut bytes = 0;
         for _ in 0..events_max {
-            if bytes > PUMP_BYTES_MAX {
+            pumped.needs_header = dump.assembler.missing_header().is_some();
+            if pumped.needs_header || bytes > PUMP_BYTES_MAX {
                 break;
             }
             if !dump.assembler.wants_input() {

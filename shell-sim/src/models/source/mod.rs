@@ -1,4 +1,4 @@
-//! Models the source: a MySQL server with GTIDs and semi-synchronous replication.
+//! Models the source: a MySQL or MariaDB server with GTIDs and semi-synchronous replication.
 //!
 //! A crash drops its connections, and loses binlog only if the fault specifies that. It restarts
 //! with a new binlog file. Histories that diverge, through a lost tail or a promoted replica, are
@@ -8,6 +8,7 @@ mod divergence;
 pub mod events;
 mod link;
 mod locks;
+pub mod mariadb;
 mod semi_sync;
 mod sources;
 mod stream;
@@ -29,6 +30,7 @@ use self::transactions::{Recipe, TransactionKind};
 pub use self::wire::Wire;
 use crate::rng::Rng;
 use crate::schedule::Settings;
+use crate::workloads::mariadb::DOMAINS;
 
 /// Returns the UUID of a source from its one-based number.
 pub fn source_uuid(number: u64) -> Uuid {
@@ -43,7 +45,7 @@ pub fn loaded(number: u64, gtids: u64) -> GtidSet {
     set
 }
 
-/// A simulated MySQL source.
+/// A simulated source.
 pub struct Source {
     /// Its one-based number, which determines its address, server ID and UUID.
     pub number: u64,
@@ -62,6 +64,8 @@ pub struct Source {
     given: GtidSet,
     /// The last GTID numbers assigned to untagged and tagged transactions.
     last: [u64; 2],
+    /// How many sequence numbers MariaDB's next transaction skips.
+    numbers_to_skip: u64,
     rng: Rng,
     shapes: Rng,
     /// A rotation that is deferred until the waiting transactions have committed.
@@ -152,7 +156,10 @@ impl Source {
         Source {
             number,
             variables: SourceVariables::new(variable.into_iter().collect()),
-            context: EventContext::new(number as u32),
+            context: EventContext {
+                is_mariadb: DOMAINS.get(world) > 0,
+                ..EventContext::new(number as u32)
+            },
             first_number: 1,
             files: Vec::new(),
             files_from: 0,
@@ -161,6 +168,7 @@ impl Source {
             purged: GtidSet::new(),
             given: GtidSet::new(),
             last: [0; 2],
+            numbers_to_skip: 0,
             rng: Rng::new(seed, "source", number - 1),
             shapes: Rng::new(seed, "shapes", number),
             due: None,
@@ -172,6 +180,9 @@ impl Source {
     }
 
     pub fn uuid(&self) -> Uuid {
+        if self.is_mariadb() {
+            return Uuid::of_mariadb_server(self.context.server_id);
+        }
         source_uuid(self.number)
     }
 
@@ -229,7 +240,8 @@ impl Source {
     pub fn is_linked(&self, number: u64) -> bool {
         let before = number.checked_sub(self.first_number + 1);
         let before = before.and_then(|at| self.files.get(at as usize));
-        before.is_some_and(|file| matches!(file.items[..], [_, _, .., Item::Control(_)]))
+        let last = before.and_then(|file| file.items.last());
+        matches!(last, Some(Item::Control(event)) if events::ends_file(event))
     }
 
     /// FORMAT_DESCRIPTION and PREVIOUS_GTIDS of a binlog file.
@@ -265,11 +277,15 @@ impl Source {
         last.map_or(0, |at| at + 1)
     }
 
-    /// Returns the facts that it reports to a connecting node.
+    /// Returns what a connecting node asks for, with exact GTID sets.
     pub fn facts(&self) -> SourceFacts {
         let (version, checksum) = self.version_and_checksum();
         let in_files = self.executed.minus(&self.given);
-        let (mut executed, owned) = self.semi_sync.executed_and_owned(&in_files);
+        let (mut executed, owned) = if self.is_mariadb() {
+            (in_files, GtidSet::new())
+        } else {
+            self.semi_sync.executed_and_owned(&in_files)
+        };
         executed.union(&self.given);
         SourceFacts {
             semi_sync_enabled: None,
@@ -288,8 +304,11 @@ impl Source {
         }
     }
 
-    /// Returns the MySQL error with which it refuses a dump request for `executed`, if any.
+    /// Returns the error with which it refuses a dump request for `executed`, if any.
     pub fn refuses(&self, executed: &GtidSet) -> Option<&'static str> {
+        if self.is_mariadb() {
+            return self.refuses_position(executed);
+        }
         let mut own = GtidSet::new();
         for (tsid, first, last) in executed.ranges() {
             if tsid.uuid == self.uuid() {
@@ -332,7 +351,7 @@ impl Source {
         let huge = rng.chance(world.huge_ppm);
         let rare = self.shapes.chance(world.rare_ppm);
         let rarest = *self.shapes.pick(&TransactionKind::RARE);
-        let (len, event_len, shape) = match len {
+        let (len, event_len, mut shape) = match len {
             Some(len) => (len, world.event_bytes_max as usize, TransactionKind::Rows),
             None if world.uniform > 0 => {
                 let len = world.transaction_bytes_max as usize;
@@ -360,7 +379,15 @@ impl Source {
         if world.gap_ppm > 0 && self.rng.chance(world.gap_ppm) {
             self.leave_gap();
         }
-        let (last, mut gtid) = (self.last, self.next_gtid(tagged));
+        let last = self.last;
+        let mut gtid = if self.is_mariadb() {
+            shape = shape.in_mariadb();
+            let weights = &mariadb::DOMAIN_WEIGHTS[..DOMAINS.get(world) as usize];
+            let domain = self.rng.weighted(weights);
+            self.next_in_domain(domain as u32)
+        } else {
+            self.next_gtid(tagged)
+        };
         if world.overtake_ppm > 0 && self.rng.chance(world.overtake_ppm) {
             // The first free number is committed later.
             gtid = self.next_gtid(tagged);
@@ -498,6 +525,10 @@ impl Source {
 
     /// Simulates `SET GLOBAL gtid_purged`: the GTIDs count as executed but appear in no file.
     pub fn set_purged(&mut self, gtids: &GtidSet) {
+        // MariaDB can set `gtid_binlog_state` only while it has no binlog.
+        if self.is_mariadb() && !self.files.is_empty() {
+            return;
+        }
         let new = gtids.minus(&self.executed);
         for set in [&mut self.given, &mut self.purged, &mut self.executed] {
             set.union(&new);
@@ -509,7 +540,11 @@ impl Source {
             name: self.next_name(),
             checksum: self.context.checksum,
             items: Vec::new(),
-            previous: self.executed.minus(&self.given),
+            previous: if self.is_mariadb() {
+                self.executed.clone()
+            } else {
+                self.executed.minus(&self.given)
+            },
             len: 4,
         };
         self.files.push(file);
@@ -518,6 +553,10 @@ impl Source {
         let start = self.file().len;
         let previous = self.file().previous.clone();
         self.control(events::previous_gtids(self.context, start, &previous));
+        if self.is_mariadb() {
+            let file = self.file();
+            self.control(events::checkpoint(self.context, file.len, &file.name));
+        }
     }
 
     fn next_name(&self) -> String {

@@ -85,13 +85,13 @@ impl Sources {
         all
     }
 
-    /// Whether a server has lost one of these transactions.
-    pub fn has_lost_any(&self, gtids: &GtidSet) -> bool {
-        let mut lost = self
+    /// Returns the GTIDs of the transactions that any server has lost.
+    pub fn lost(&self) -> GtidSet {
+        let lost = self
             .histories
             .iter()
             .flat_map(|source| &source.lost_transactions);
-        lost.any(|recipe| gtids.contains(&recipe.gtid))
+        lost.map(|recipe| recipe.gtid).collect()
     }
 
     /// Applies the binlogs of all other servers to the primary. Returns whether it was missing anything.

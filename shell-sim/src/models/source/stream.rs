@@ -4,10 +4,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kingbus_binlog::event::{make_heartbeat_v2, make_rotate, without_created};
+use kingbus_binlog::event::{for_mid_file_start, make_heartbeat_v2, make_rotate, without_created};
 use kingbus_binlog::gtid::GtidSet;
 
-use super::{Item, Source};
+use super::events::{EventContext, skip_marker};
+use super::{Item, Source, mariadb};
 
 /// The state of a dump.
 pub struct Stream {
@@ -38,7 +39,10 @@ pub enum Piece {
 impl Stream {
     /// Starts a dump of all transactions not in `executed`, at the newest file before which the
     /// client is missing nothing.
-    pub fn new(source: &Source, executed: GtidSet) -> Stream {
+    pub fn new(source: &Source, mut executed: GtidSet) -> Stream {
+        if source.is_mariadb() {
+            executed = mariadb::reached_by(&source.executed, &executed);
+        }
         let complete = |file: &super::File| executed.contains_set(&file.previous);
         let file = source.files.iter().rposition(complete).unwrap_or(0);
         let file = file.max(source.files_from);
@@ -59,6 +63,19 @@ impl Stream {
             stream.item = 1;
         }
         stream
+    }
+
+    /// Moves a new dump past the header and the known transactions at the start of its file, as the GTID
+    /// index of MariaDB 11.4 does.
+    pub(super) fn seek(&mut self, source: &Source) {
+        let file = &source.files[self.file];
+        let next = self.next_transaction(source);
+        let is_known = |item: &Item| matches!(item, Item::Transaction(ordinal) if *ordinal < next);
+        self.item = file.items.iter().rposition(is_known).unwrap_or(1) + 1;
+        let position = self.position(source);
+        let rotate = make_rotate(source.context.server_id, &file.name, position, self.asked);
+        let format = for_mid_file_start(source.file_header(self.file).0);
+        self.made = [rotate.into(), format.into()].into();
     }
 
     /// Continues at the start of this binlog, as a dump does after a reset.
@@ -158,7 +175,20 @@ impl Stream {
         let transaction = &source.transactions[ordinal];
         if self.executed.contains(&transaction.gtid()) {
             self.item += 1;
-            self.skipped = true;
+            if !source.is_mariadb() {
+                self.skipped = true;
+            } else if mariadb::position(&self.executed).contains(&transaction.gtid()) {
+                let context = EventContext {
+                    checksum: self.checksum,
+                    ..source.context
+                };
+                let marker = skip_marker(
+                    context,
+                    self.position(source),
+                    &GtidSet::of(transaction.gtid()),
+                );
+                self.made.push_back(marker.into());
+            }
             return Piece::Skipped(ordinal);
         }
         if let Some(beat) = self.heartbeat(source, transaction.start) {

@@ -15,6 +15,9 @@ const TABLE_MAP: &[u8] = b"\x01\0\0\0\0\0\0\0\x01d\0\x02tt\0\x01\xfc\x01\x04\0";
 /// The start of a one-row event for that table, up to the length of the value.
 const ROW_HEAD: &[u8] = b"\x01\0\0\0\0\0\x01\0\x02\0\x01\x01\0";
 
+/// The same in version 1, which MariaDB writes.
+const ROW_HEAD_V1: &[u8] = b"\x01\0\0\0\0\0\x01\0\x01\x01\0";
+
 /// The kind of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionKind {
@@ -54,6 +57,14 @@ impl TransactionKind {
         TransactionKind::Incident,
         TransactionKind::Unknown,
     ];
+
+    /// Replaces the kinds that only MySQL has.
+    pub(super) fn in_mariadb(self) -> TransactionKind {
+        match self {
+            Self::Empty | Self::Payload | Self::Incident => Self::Rows,
+            kind => kind,
+        }
+    }
 }
 
 /// Everything that determines a transaction's bytes, apart from the writing server and the
@@ -121,15 +132,28 @@ impl TransactionWriter {
         self.put(kind::QUERY, &query(text.as_bytes()));
     }
 
+    /// Starts the transaction, which in MariaDB the GTID event has done.
+    fn begin(&mut self, statement: &str) {
+        if !self.context.is_mariadb {
+            self.query(statement);
+        }
+    }
+
     fn rows(&mut self, len: usize, event_len: usize) {
+        let (rows_kind, head) = if self.context.is_mariadb {
+            self.put(kind::ANNOTATE_ROWS, b"INSERT");
+            (kind::WRITE_ROWS_V1, ROW_HEAD_V1)
+        } else {
+            (kind::WRITE_ROWS, ROW_HEAD)
+        };
         let mut left = len;
         while left > 0 {
             let now = left.min(event_len);
-            let value_len = now.saturating_sub(ROW_HEAD.len() + 4);
-            let mut row = [ROW_HEAD, &(value_len as u32).to_le_bytes()].concat();
+            let value_len = now.saturating_sub(head.len() + 4);
+            let mut row = [head, &(value_len as u32).to_le_bytes()].concat();
             row.append(&mut vec![self.fill; value_len]);
             self.put(kind::TABLE_MAP, TABLE_MAP);
-            self.put(kind::WRITE_ROWS, &row);
+            self.put(rows_kind, &row);
             left -= now;
         }
     }
@@ -159,6 +183,16 @@ pub fn transaction(recipe: Recipe, context: EventContext, start: u64) -> Encoded
         start,
         fill: gtid.gno as u8 ^ (life as u8).rotate_right(3),
     };
+    if let Some(domain) = gtid.tsid.domain() {
+        // Without a commit timestamp, only the content distinguishes transactions with the same GTID.
+        let xid = life << 40 | u64::from(domain) << 32 | gtid.gno;
+        pen.put(
+            kind::MARIADB_GTID,
+            &mariadb_gtid(domain, gtid.gno, shape, xid),
+        );
+        body_of(&mut pen, shape, (len, event_len), xid);
+        return pen.made;
+    }
     let committed_us = u64::from(context.second) * 1_000_000 + context.life * 1_000 + gtid.gno;
     let (kind, body) = match gtid.tsid.tag.is_none() {
         true => (kind::GTID, plain_gtid(gtid, len, committed_us)),
@@ -178,36 +212,36 @@ fn body_of(
     let xid = number.to_le_bytes();
     match shape {
         TransactionKind::Rows => {
-            pen.query("BEGIN");
+            pen.begin("BEGIN");
             pen.rows(len, event_len);
             pen.put(kind::XID, &xid);
         }
         TransactionKind::Statement => {
-            pen.query("BEGIN");
+            pen.begin("BEGIN");
             pen.put(kind::INTVAR, &[2, 1, 0, 0, 0, 0, 0, 0, 0]);
             pen.query(&format!("INSERT INTO t VALUES ('{}')", "x".repeat(len)));
             pen.query("COMMIT");
         }
         TransactionKind::Definition => pen.query(&format!("CREATE TABLE t{number} (a INT)")),
         TransactionKind::Empty => {
-            pen.query("BEGIN");
+            pen.begin("BEGIN");
             pen.query("COMMIT");
         }
         TransactionKind::XaPrepare => {
-            pen.query(&format!("XA START X'{number:016x}',X'',1"));
+            pen.begin(&format!("XA START X'{number:016x}',X'',1"));
             pen.rows(len, event_len);
             pen.query(&format!("XA END X'{number:016x}',X'',1"));
             pen.put(kind::XA_PREPARE, &[0; 28]);
         }
         TransactionKind::XaCommit => pen.query(&format!("XA COMMIT X'{number:016x}',X'',1")),
         TransactionKind::TableFromRows => {
-            pen.query("BEGIN");
+            pen.begin("BEGIN");
             pen.query("CREATE TABLE `t` (\n  `a` int\n) START TRANSACTION");
             pen.rows(len, event_len);
             pen.put(kind::XID, &xid);
         }
         TransactionKind::Savepoint => {
-            pen.query("BEGIN");
+            pen.begin("BEGIN");
             pen.query("SAVEPOINT `commit`");
             pen.rows(len, event_len);
             pen.query("ROLLBACK TO `commit`");
@@ -221,12 +255,33 @@ fn body_of(
         TransactionKind::Incident => pen.put(kind::INCIDENT, &[1, 0, 0]),
         TransactionKind::Unknown => {
             pen.put(UNKNOWN_KIND, &[7; 9]);
-            pen.query("BEGIN");
+            pen.begin("BEGIN");
             pen.put(UNKNOWN_KIND, &[]);
             pen.rows(len, event_len);
             pen.put(kind::XID, &xid);
         }
     }
+}
+
+fn mariadb_gtid(domain: u32, number: u64, shape: TransactionKind, xid: u64) -> Vec<u8> {
+    const STANDALONE: u8 = 1;
+    const XA_PREPARED: u8 = 64;
+    const XA_COMPLETED: u8 = 128;
+    let flags = match shape {
+        TransactionKind::Definition => STANDALONE,
+        TransactionKind::XaPrepare => XA_PREPARED,
+        TransactionKind::XaCommit => STANDALONE | XA_COMPLETED,
+        _ => 0,
+    };
+    let mut body = [&number.to_le_bytes()[..], &domain.to_le_bytes(), &[flags]].concat();
+    if flags & (XA_PREPARED | XA_COMPLETED) == 0 {
+        body.extend([0; 6]);
+    } else {
+        // The format ID, and the lengths of the two parts.
+        body.extend([1, 0, 0, 0, 8, 0]);
+        body.extend(xid.to_be_bytes());
+    }
+    body
 }
 
 fn plain_gtid(gtid: Gtid, len: usize, committed_us: u64) -> Vec<u8> {

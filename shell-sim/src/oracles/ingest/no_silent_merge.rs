@@ -38,21 +38,30 @@ pub enum Excuse {
     Trusted,
     /// It is the limit that the manual states for promise 6.
     Undetectable,
+    /// The new source replicated directly from a MariaDB server that had lost them and reused the numbers.
+    PromotedFork,
 }
 
 /// Checks that the store continues from a source that has lost or replaced the stored transactions
-/// `diverged`.
+/// `diverged`. `lost` is what any server has lost.
 pub(crate) fn check_divergence(
     diverged: &GtidSet,
+    lost: &GtidSet,
     source: &Source,
     history: &OneHistory,
 ) -> Result<Excuse, Violation> {
     if !history.files.last_is_from(source) {
-        return Ok(Excuse::Trusted);
+        if !source.is_mariadb() || history.is_ahead_of(source) {
+            return Ok(Excuse::Trusted);
+        }
+        if lost.contains_set(diverged) {
+            return Ok(Excuse::PromotedFork);
+        }
+        return Err(merged(diverged, source));
     }
     let last = history.transactions().last().expect("one has diverged");
     let (gtid, version) = (last.recipe.gtid, history.version_at(last.index));
-    let is_comparable = gtid.tsid.uuid == source.uuid()
+    let is_comparable = gtid.tsid.uuid.server() == source.uuid()
         && history.files.are_of(source, last.file)
         && !source.purged().contains(&gtid)
         && (last.whole || version >= 3);
@@ -69,9 +78,13 @@ pub(crate) fn check_divergence(
     {
         return Ok(Excuse::Undetectable);
     }
+    Err(merged(diverged, source))
+}
+
+fn merged(diverged: &GtidSet, source: &Source) -> Violation {
     let text = format!(
         "replicating from source {}, although it has lost or replaced {diverged}",
         source.number
     );
-    Err(Violation::new("no_silent_merge", text))
+    Violation::new("no_silent_merge", text)
 }

@@ -92,6 +92,9 @@ impl Stored {
 
     /// Returns the commit time in microseconds since the Unix epoch.
     pub fn committed_us(&self) -> u64 {
+        if self.recipe.gtid.tsid.domain().is_some() {
+            return self.written_s() * 1_000_000;
+        }
         let event = &self.bytes[..event_len(&self.bytes)];
         let parse = |checksum| GtidEvent::parse(event, checksum);
         let event = parse(Checksum::Crc32).or_else(|_| parse(Checksum::None));
@@ -161,7 +164,7 @@ impl OneHistory {
             return Err(wrong(row, "a chunk that no source connection delivered"));
         };
         if self.last != Some(history) {
-            self.check_continuity(sources.history(history))?;
+            self.check_continuity(sources.history(history), &sources.lost())?;
             self.last = Some(history);
         }
         let events = &body[chunk.events_from as usize..chunk.events_to as usize];
@@ -209,12 +212,12 @@ impl OneHistory {
     }
 
     /// Checks a source when replication from it starts. It must have its own stored transactions, and the
-    /// same ones as the store under all GTIDs that both have.
-    fn check_continuity(&mut self, source: &Source) -> Result<(), Violation> {
-        let mut diverged = self
-            .executed
-            .of_uuid(source.uuid())
-            .minus(source.executed());
+    /// same ones as the store under all GTIDs that both have. A MariaDB source must have all of them.
+    fn check_continuity(&mut self, source: &Source, lost: &GtidSet) -> Result<(), Violation> {
+        let mut diverged = self.executed.minus(source.executed());
+        if !source.is_mariadb() {
+            diverged = diverged.of_uuid(source.uuid());
+        }
         diverged.subtract(&self.never_had());
         for transaction in source.transactions() {
             if self.places.contains_key(&transaction.gtid()) && !self.has(&transaction.recipe) {
@@ -225,7 +228,7 @@ impl OneHistory {
             .iter()
             .for_each(|(gtids, _)| diverged.subtract(gtids));
         if !diverged.is_empty() {
-            let excuse = check_divergence(&diverged, source, self)?;
+            let excuse = check_divergence(&diverged, lost, source, self)?;
             self.excused.push((diverged, excuse));
         }
         Ok(())

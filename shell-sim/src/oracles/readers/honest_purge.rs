@@ -42,6 +42,18 @@ pub(crate) fn check_errant_refusal(
     Err(Violation::new("honest_purge", text))
 }
 
+/// Checks that the error for a MariaDB replica names one of the GTIDs that the node may call `unknown`.
+pub fn check_unknown_position(node: usize, unknown: &GtidSet, text: &str) -> Result<(), Violation> {
+    let named = text
+        .split_once("from GTID ")
+        .and_then(|(_, rest)| rest.split_once(',')?.0.parse().ok());
+    if named.is_some_and(|gtid| unknown.contains(&gtid)) {
+        return Ok(());
+    }
+    let text = format!("node {} may refuse only '{unknown}': {text}", number(node));
+    Err(Violation::new("honest_purge", text))
+}
+
 /// Fails unless the model confirms the reason for which a node refuses a replica.
 pub fn check_cause_of_refusal(
     node: usize,

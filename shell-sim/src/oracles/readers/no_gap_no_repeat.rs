@@ -145,7 +145,7 @@ impl ReplicaStream {
             ));
         }
         let position = match head.kind {
-            kind::HEARTBEAT => {
+            kind::HEARTBEAT | kind::GTID_LIST if beat.position <= u32::MAX.into() => {
                 self.position + u64::from(head.next_position.wrapping_sub(self.position as u32))
             }
             _ => beat.position,
@@ -201,7 +201,15 @@ impl ReplicaStream {
                 self.next = None;
             }
             _ if self.file.is_none() => return wrong("no ROTATE at the beginning".to_owned()),
-            kind::FORMAT_DESCRIPTION | kind::PREVIOUS_GTIDS => {
+            // MariaDB's marker after skipped transactions moves a replica as a heartbeat does.
+            kind::GTID_LIST if artificial => {
+                let marker = Heartbeat {
+                    file: self.place().file,
+                    position: head.next_position.into(),
+                };
+                self.beat(head, &marker, history, have)?;
+            }
+            kind::FORMAT_DESCRIPTION | kind::PREVIOUS_GTIDS | kind::GTID_LIST => {
                 self.header(head, event, history, have)?
             }
             _ if beat => {
@@ -272,7 +280,7 @@ impl ReplicaStream {
             _ if is_mid_file => [&file.format[..], &without_created(&file.format)]
                 .iter()
                 .any(|format| for_mid_file_start(format) == event),
-            kind::PREVIOUS_GTIDS => file.previous[..] == *event,
+            kind::PREVIOUS_GTIDS | kind::GTID_LIST => file.previous[..] == *event,
             // A store that resumed in the middle of this file was not notified of a restart either.
             _ if without_created(&file.format)[..] == *event => true,
             _ => {
@@ -292,7 +300,8 @@ impl ReplicaStream {
                 false => Checksum::None,
             });
         }
-        self.previous = (head.kind == kind::PREVIOUS_GTIDS || is_mid_file).then(|| name.to_owned());
+        self.previous =
+            (kind::is_previous_gtids(head.kind) || is_mid_file).then(|| name.to_owned());
         Ok(())
     }
 

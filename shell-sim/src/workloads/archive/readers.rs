@@ -123,6 +123,10 @@ impl Reader {
         }
         (request.clock, request.heartbeat_v2) = (false, rng.chance(500_000));
         let mut stream = ReplicaStream::new(request.checksum);
+        // A MariaDB replica, whose position the shell has resolved.
+        if stored[count].recipe.gtid.tsid.domain().is_some() {
+            request.by_gtid = false;
+        }
         if rng.chance(400_000) {
             let file = history
                 .files

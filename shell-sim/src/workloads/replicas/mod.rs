@@ -1,6 +1,7 @@
 //! Connects the model replicas to one node after another, and injects their faults.
 
 mod dump_modes;
+mod mariadb;
 mod serving;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +13,7 @@ use kingbus_node::io::{Effect, Input, ReplicaInput};
 use super::Registration;
 use crate::engine::shell::dump_of;
 use crate::engine::trace::Note;
-use crate::engine::{Callback, Channel, Env, PerNode, ProcessId, Workload};
+use crate::engine::{AppliedEntry, Callback, Channel, Env, PerNode, ProcessId, Workload};
 use crate::models::replica::{Conn, Replica};
 use crate::oracles::{
     Pin, ReplicaStream, Verdict, acknowledgements_are_reported, clients_are_understood,
@@ -78,6 +79,9 @@ impl Workload for Replicas {
                 self.disconnect(env, replica, "cut")?;
                 self.replicas[replica].forget(env.settings, env.sources.history(0));
             }
+            What::ReplicaHole { .. } if env.sources.primary().is_mariadb() => {
+                self.restore_backup(env, replica)?
+            }
             What::ReplicaHole { .. } => {
                 self.disconnect(env, replica, "cut")?;
                 self.replicas[replica].lose(env.sources.history(0));
@@ -110,6 +114,13 @@ impl Workload for Replicas {
             }
             _ => Ok(()),
         }
+    }
+
+    fn on_applied(&mut self, env: &mut Env<'_>, entry: &AppliedEntry<'_>) -> Verdict {
+        if entry.is_first {
+            self.excuse_forks(env);
+        }
+        Ok(())
     }
 
     fn on_stop(&mut self, env: &mut Env<'_>, node: usize) {
@@ -232,6 +243,7 @@ impl Replicas {
         if !self.is_connected(id) {
             return Ok(());
         }
+        self.excuse_forks(env);
         let (request, semi_sync) = (
             self.dump_request(env, replica),
             self.replicas[replica].is_semi_sync(),

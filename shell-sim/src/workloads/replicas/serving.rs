@@ -222,8 +222,12 @@ impl Replicas {
         }
         let executed = &self.replicas[replica].have.executed;
         if reason == DumpError::ErrantGtids {
-            check_cause_of_refusal(node, reason, env.sources.has_lost_any(executed))?;
-            env.oracles.refuses_errant_gtids(node, executed, text)?;
+            if env.sources.primary().is_mariadb() {
+                self.check_refused_gtid(env, replica, text)?;
+            } else {
+                check_cause_of_refusal(node, reason, env.sources.lost().intersects(executed))?;
+                env.oracles.refuses_errant_gtids(node, executed, text)?;
+            }
             env.probes
                 .hit("replica_refused_for_more_than_the_source_has");
             // Rebuild the replica.

@@ -14,6 +14,7 @@ use super::wire::{step_session, watch_session};
 use crate::engine::trace::Note;
 use crate::engine::{AppliedEntry, Channel, Env, PerNode, Workload};
 use crate::models::source::Wire;
+use crate::models::source::mariadb::reached_by;
 use crate::oracles::{
     Excuse, PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment, Verdict,
     a_refused_source_is_reported, acks_use_the_delivering_connection, the_source_is_understood,
@@ -101,6 +102,7 @@ impl Workload for Connections {
             let probe = match excuse {
                 Excuse::Trusted => "excused_divergence_that_the_operator_accepted",
                 Excuse::Undetectable => "excused_undetectable_divergence",
+                Excuse::PromotedFork => "excused_promoted_fork",
             };
             env.excuse(probe, gtids.clone());
         }
@@ -205,7 +207,7 @@ impl Connections {
         let link = member.link.as_mut().expect("it has logged in");
         let source = env.sources.history(history);
         let facts = if env.settings.wire == 0 {
-            source.facts()
+            source.reported_facts()
         } else {
             let (wire, facts) = Wire::connect(epoch, source, member.rng.fork())
                 .map_err(the_source_is_understood)?;
@@ -213,15 +215,20 @@ impl Connections {
             facts
         };
         link.history = history;
-        link.facts = Some(facts.clone());
+        let mut exact = source.facts();
+        // MariaDB's state does not show that lower numbers were lost. `one_history` checks what is stored.
+        exact
+            .owned
+            .union(&reached_by(&env.sources.lost(), source.executed()));
+        link.facts = Some(exact.clone());
         env.probes
             .hit_if(!facts.owned.is_empty(), "source_owns_what_waits");
         // The node is judged only against the GTIDs that it has itself reported.
         let known = (&member.reported.executed, member.reported.cluster_version);
         let has_begun = !env.oracles.history.files.is_empty() && !known.0.is_empty();
         self.assessments[node] =
-            has_begun.then(|| SourceAssessment::new(known, &facts, source.purged_from_files()));
-        permit_start(env, &facts);
+            has_begun.then(|| SourceAssessment::new(known, &exact, source.purged_from_files()));
+        permit_start(env, &exact);
         deliver_facts(env, node, SourceInput::Established { epoch, facts });
         Ok(())
     }
@@ -293,7 +300,7 @@ fn probe(env: &mut Env<'_>, node: usize, epoch: Epoch, source: u64) {
         return;
     };
     if !source_misbehaves(env, Misbehavior::RefuseLogins) {
-        let facts = env.sources.history(history).facts();
+        let facts = env.sources.history(history).reported_facts();
         deliver_facts(env, node, SourceInput::Probed { epoch, facts });
     } else if epoch == Epoch(0) {
         // Only a follower is told of a refusal, because that proves the source to be alive.

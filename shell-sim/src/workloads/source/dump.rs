@@ -12,6 +12,7 @@ use super::wire::{drain_session, step_session};
 use crate::engine::trace::Note;
 use crate::engine::{Channel, Env};
 use crate::models::bugs::ModelBug;
+use crate::models::source::mariadb::reached_by;
 use crate::oracles::{
     PURGED, Verdict, check_dump_request, check_loss, check_missing_link, no_silent_merge,
     the_source_is_understood,
@@ -38,10 +39,16 @@ pub(super) fn dump_source(
     let Some(link) = current(&mut member.link, epoch) else {
         return Ok(());
     };
-    no_silent_merge(link.number, link.facts.as_ref(), &executed, &doubtful)?;
     let (history, has_wire) = (link.history, link.wire.is_some());
     let source = env.sources.history(history);
-    check_dump_request(&executed, source.purged(), &env.oracles.history)?;
+    let mut excluded = executed.clone();
+    if let Some(facts) = link.facts.as_ref().filter(|_| source.is_mariadb()) {
+        // A node can only guess which GTIDs precede the purged position.
+        excluded.subtract(&doubtful);
+        excluded.union(&reached_by(&facts.purged, &executed));
+    }
+    no_silent_merge(link.number, link.facts.as_ref(), &excluded, &doubtful)?;
+    check_dump_request(&excluded, source.purged(), &env.oracles.history)?;
     let busy = (is_busy && !has_wire).then_some("1041: Out of memory");
     let refusal = source.refuses(&executed).or(busy);
     link.refused = refusal.is_some();
@@ -132,6 +139,8 @@ fn read_events(
     };
     let begins = link.has_dump() && !std::mem::replace(&mut link.begun, true);
     env.probes.hit_if(pumped.full, "source_not_read");
+    env.probes
+        .hit_if(pumped.needs_header, "dump_started_by_index");
     let skipped = pumped.known_before.is_some();
     env.probes.hit_if(skipped, "acknowledged_by_passing_over");
     let inside = link.in_parts || link.inside() && member.rng.chance(100_000);
