@@ -336,8 +336,11 @@ impl SearchHandler<'_> {
         let search_key = search.search_key;
         match std::mem::replace(&mut search.step, Step::Begins) {
             Step::Bisect { low, high, middle } => {
-                let mut rows = rows.iter();
-                let found = rows.find_map(|row| Some((row, with_transactions(&row.content)?)));
+                // Without a commit timestamp, only the first part of a transaction has its time.
+                let found = rows
+                    .iter()
+                    .filter_map(|row| Some((row, with_transactions(&row.content)?)))
+                    .find(|(row, chunk)| chunk.commits.1 > 0 || is_beginning(&row.content));
                 match (found, after) {
                     (Some((row, chunk)), _) if chunk.commits.1 > 0 => {
                         self.narrow_by_time((low, high, middle), row.index, chunk.commits.1, token);
