@@ -81,11 +81,13 @@ impl Cursor {
                         self.skip_marker(start + u64::from(from - chunk.events_from), view);
                     head = [head, marker].concat().into();
                 }
+                let passed = self.passed_before(from, chunk);
+                // At MariaDB's BINLOG_CHECKPOINT, for example, the SCN would take the client back.
+                let is_control_before_known =
+                    slice.to < chunk.events_to && self.passed_before(slice.to, chunk) == passed;
                 let clock = match chunk.part {
-                    Part::Whole | Part::First => {
-                        let passed = self.passed_before(from, chunk);
-                        self.clock(chunk.file_ordinal, passed, view)
-                    }
+                    Part::Whole if is_control_before_known => Bytes::new(),
+                    Part::Whole | Part::First => self.clock(chunk.file_ordinal, passed, view),
                     Part::Middle | Part::Last => Bytes::new(),
                 };
                 if !clock.is_empty() {
