@@ -174,7 +174,7 @@ impl Sources {
         let source = self.primary();
         let is_unloggable =
             history.is_first_version() && !history.executed().contains_set(source.given());
-        history.is_ahead_of(source) || is_unloggable
+        history.is_ahead_of(source) || is_unloggable || history.hidden.intersects(source.executed())
     }
 
     /// Whether the primary has purged transactions that the store is missing.

@@ -23,7 +23,7 @@ use kingbus_protocol::accounts::AccountChange;
 use super::no_silent_merge::check_divergence;
 use super::nothing_is_left_out::{check_skip, check_start};
 use crate::models::source::transactions::Recipe;
-use crate::models::source::{Source, Sources};
+use crate::models::source::{Source, Sources, mariadb};
 use crate::oracles::{Excuse, ServedFiles, Violation, check_loss};
 
 /// The transactions in the store.
@@ -42,6 +42,8 @@ pub struct OneHistory {
     skipped: Vec<(Index, GtidSet)>,
     /// Stored transactions that a source had lost or replaced, with the excuse for following it anyway.
     pub excused: Vec<(GtidSet, Excuse)>,
+    /// What a MariaDB source wrote below an excused GTID, which a dump by position passes over.
+    pub hidden: GtidSet,
     /// The source history that the last chunk came from.
     last: Option<usize>,
     /// The entries that raised the cluster version, each with the new version.
@@ -231,6 +233,10 @@ impl OneHistory {
             let excuse = check_divergence(&diverged, lost, source, self)?;
             self.excused.push((diverged, excuse));
         }
+        let unstored = source.executed().minus(&self.executed);
+        for (gtids, _) in &self.excused {
+            self.hidden.union(&mariadb::reached_by(&unstored, gtids));
+        }
         Ok(())
     }
 
@@ -330,10 +336,9 @@ impl OneHistory {
         for piece in &chunk.transactions {
             let mut at = self.due.get(&history).copied().unwrap_or(0);
             let all = source.transactions();
-            while all
-                .get(at)
-                .is_some_and(|t| self.executed.contains(&t.gtid()))
-            {
+            while all.get(at).is_some_and(|t| {
+                self.executed.contains(&t.gtid()) || self.hidden.contains(&t.gtid())
+            }) {
                 at += 1;
             }
             self.due.insert(history, at);
@@ -398,7 +403,7 @@ impl OneHistory {
     /// Returns the entry that completes a transaction: `None` if it is not committed, `Some(None)`
     /// if the store never had it.
     pub(crate) fn entry_of(&self, gtid: &Gtid) -> Option<Option<Index>> {
-        if self.never_had().contains(gtid) {
+        if self.never_had().contains(gtid) || self.hidden.contains(gtid) {
             return Some(None);
         }
         Some(Some(self.transactions[*self.places.get(gtid)?].index))
