@@ -99,11 +99,20 @@ impl Consumer<'_> {
         match text(&line["op"]) {
             "insert" | "update" | "delete" => return self.change(name, line),
             "ddl" => return self.define(name, line),
+            // MariaDB 11.8 logs no values for such a table, and so not even the number of rows.
+            "unreadable" if self.has_only_generated_columns(&name) => {
+                self.rows.insert(name, None);
+            }
             "truncate" => _ = self.rows.insert(name, Some(Vec::new())),
             "warning" | "xa commit" | "xa rollback" => {}
             op => return Err(format!("unexpected operation {op}")),
         }
         Ok(())
+    }
+
+    fn has_only_generated_columns(&self, name: &Name) -> bool {
+        let table = self.after.get(name);
+        table.is_some_and(|table| table.columns.iter().all(|column| column.is_generated))
     }
 
     fn define(&mut self, name: Name, line: &Value) -> Result<(), String> {

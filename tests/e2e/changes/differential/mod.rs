@@ -74,7 +74,8 @@ fn play(versions: Versions, folds_case: bool, usual: Range<u64>) {
         }
         let checkpoints = workload.finish();
         cluster.wait_executed(&source.executed());
-        if let Err(error) = replay(&checkpoints, &read_stream(&cluster, &start), &mut rates) {
+        let lines = read_stream(&cluster, &start, source.version());
+        if let Err(error) = replay(&checkpoints, &lines, &mut rates) {
             eprintln!("seed {seed} failed: {error}\n");
             failed.push(seed);
         }
@@ -107,8 +108,9 @@ fn take_snapshot(source: &Server, cluster: &Cluster) {
     source.run(&["REVOKE REFERENCES ON *.* FROM repl"]);
 }
 
-fn read_stream(cluster: &Cluster, after: &str) -> Vec<Value> {
-    let path = format!("/v1/changes?after={after}&until=latest&xa=committed");
+fn read_stream(cluster: &Cluster, after: &str, version: Version) -> Vec<Value> {
+    let errors = if version.is_mariadb() { "skip" } else { "stop" };
+    let path = format!("/v1/changes?after={after}&until=latest&xa=committed&errors={errors}");
     let response = http::request(cluster.nodes[0].admin(), "GET", &path, "").expect("a response");
     assert_eq!(response.code, 200, "{}", response.body);
     let lines = response
