@@ -7,7 +7,6 @@
 //! converge within a deadline.
 
 pub mod engine;
-pub mod failover;
 pub mod models;
 pub mod oracles;
 pub mod runner;

@@ -5,11 +5,9 @@ use std::io::{BufWriter, stdout};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU8, Ordering};
 
 use clap::{Args, Parser, Subcommand};
 use kingbus_sim::engine::trace::Print;
-use kingbus_sim::failover::{self, plan::Plan};
 use kingbus_sim::models::bugs::ModelBug;
 use kingbus_sim::runner::output::{put, say};
 use kingbus_sim::runner::progress::Progress;
@@ -104,22 +102,6 @@ enum Command {
         /// Writes the summary to this file too.
         #[arg(long)]
         json: Option<PathBuf>,
-    },
-
-    /// Runs seeds of the failover simulation, which has several MySQL servers and applications.
-    Failover {
-        /// Runs these seeds, given as FIRST..END, and prints the failures.
-        #[arg(long, value_parser = seeds, required_unless_present_any = ["seed", "file"])]
-        seeds: Option<Range<u64>>,
-        /// Runs this seed, and prints its plan and its events.
-        #[arg(long, conflicts_with = "seeds")]
-        seed: Option<u64>,
-        /// Runs the plan in this file, and prints it and its events.
-        #[arg(long, conflicts_with_all = ["seeds", "seed"], value_parser = plan_in)]
-        file: Option<Plan>,
-        /// Number of threads.
-        #[arg(long, default_value_t = 1)]
-        jobs: u64,
     },
 }
 
@@ -240,17 +222,6 @@ fn main() -> ExitCode {
             put(schedule);
             0
         }),
-        Command::Failover {
-            seeds: Some(seeds),
-            jobs,
-            ..
-        } => Ok(soak_failover(seeds, jobs)),
-        Command::Failover { seed, file, .. } => {
-            Ok(explain_failover(file.unwrap_or_else(|| {
-                Plan::generate(seed.unwrap_or_default())
-            })))
-        }
-
         Command::Shrink { which, out } => shrink_command(&which, out),
         Command::Soak {
             seeds,
@@ -333,38 +304,6 @@ fn failed(seed: u64, failure: &Failure, again: &str) {
     say(format_args!("  {version}, repeat with: {again}"));
 }
 
-fn failover_failed(seed: u64, failure: &Failure) {
-    failed(
-        seed,
-        failure,
-        &command(&format!("failover --seed {seed}"), None),
-    );
-}
-
-fn soak_failover(seeds: Range<u64>, jobs: u64) -> u8 {
-    let code = AtomicU8::new(0);
-    say(failover::soak(seeds, jobs, |seed, failure| {
-        failover_failed(seed, failure);
-        code.store(failure.kind.exit_code(), Ordering::Relaxed);
-    }));
-    code.into_inner()
-}
-
-fn plan_in(path: &str) -> Result<Plan, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    serde_json::from_str(&text).map_err(|error| error.to_string())
-}
-
-fn explain_failover(plan: Plan) -> u8 {
-    say(&plan);
-    let seed = plan.seed;
-    let outcome = failover::run(plan, true);
-    outcome.story.iter().for_each(say);
-    say(outcome.counts);
-    let failure = outcome
-        .failure
-        .inspect(|failure| failover_failed(seed, failure));
-    failure.map_or(0, |failure| failure.kind.exit_code())
 }
 
 fn story(failure: &Failure) {

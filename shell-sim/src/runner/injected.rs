@@ -14,28 +14,6 @@ use crate::schedule::Schedule;
 /// The first seeds of three ranges. Using three limits the effect of one lucky seed.
 const RANGES: [u64; 3] = [0, 1_000_000, 2_000_000];
 
-/// The bugs that only the failover simulation reaches.
-const FAILOVER: [Bug; 18] = [
-    Bug::PromotedBehind,
-    Bug::LeftSourceFollowed,
-    Bug::ErrorTakenForSilence,
-    Bug::BlindStoreCurrent,
-    Bug::ErrantGtidsIgnored,
-    Bug::FilterIgnored,
-    Bug::BrokenCandidateRetried,
-    Bug::FenceUnbounded,
-    Bug::LostReplyTakenForFailure,
-    Bug::OldSourceNotFenced,
-    Bug::RoleNotPersisted,
-    Bug::AllChannelsReset,
-    Bug::SemiSyncNotCarriedOver,
-    Bug::AfterHookDropped,
-    Bug::WritesStoppedEarly,
-    Bug::GroupIgnored,
-    Bug::PermitNotConfirmed,
-    Bug::OrdersNumberedAnew,
-];
-
 /// The bug that is injected on all threads of the process.
 static EVERYWHERE: OnceLock<Bug> = OnceLock::new();
 
@@ -118,15 +96,9 @@ pub fn caught(bug: Bug, schedule: &Schedule) -> Option<String> {
     failure.map(|failure| oracle(&failure))
 }
 
-/// Returns the oracle that catches a bug in a seed of the simulation that reaches it.
+/// Returns the oracle that catches a bug in a seed.
 pub fn caught_by_seed(bug: Bug, seed: u64) -> Option<String> {
-    if !FAILOVER.contains(&bug) {
-        return caught(bug, &Schedule::generate(seed, None));
-    }
-    plant(Some(bug));
-    let failure = crate::failover::run(crate::failover::plan::Plan::generate(seed), false).failure;
-    plant(None);
-    failure.map(|failure| oracle(&failure))
+    caught(bug, &Schedule::generate(seed, None))
 }
 
 fn search_for(bug: Bug, seeds_max: u64) -> Detection {
