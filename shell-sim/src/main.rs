@@ -304,8 +304,6 @@ fn failed(seed: u64, failure: &Failure, again: &str) {
     say(format_args!("  {version}, repeat with: {again}"));
 }
 
-}
-
 fn story(failure: &Failure) {
     say("the last events:");
     failure.story.iter().for_each(say);

@@ -15,6 +15,7 @@ use super::trace::{Note, Trace};
 use super::workload::Workloads;
 use super::world::{SimulatedStream, StreamFacts};
 use crate::models::bugs::ModelBug;
+use crate::models::fleet::Fleet;
 use crate::models::network::Network;
 use crate::models::source::Sources;
 use crate::models::source::events::FIRST_SECOND;
@@ -41,6 +42,8 @@ pub struct Env<'a> {
     pub stream: &'a mut StreamFacts,
     pub nodes: &'a mut PerNode<SimulatedNode>,
     pub sources: &'a mut Sources,
+    /// Empty unless the stream has failover candidates.
+    pub servers: &'a mut Fleet,
     pub oracles: &'a mut Oracles,
     /// A stream that is added here starts after the current event.
     pub new_streams: &'a mut Vec<SimulatedStream>,

@@ -204,7 +204,8 @@ fn pause(env: &mut Env<'_>, node: usize, fault: &Fault) {
 
 fn resume(env: &mut Env<'_>, node: usize) -> Verdict {
     env.nodes[node].process.heard_us = env.now_us;
-    shell::step(env, env.process(node), Input::Resumed)
+    shell::step(env, env.process(node), Input::Resumed)?;
+    shell::clock::report_wall_clock(env, node)
 }
 
 fn hold(env: &mut Env<'_>, machine: usize, channel: Channel, fault: &Fault) {

@@ -123,7 +123,7 @@ pub(super) fn report_free_space(env: &mut Env<'_>, node: usize) -> Verdict {
 }
 
 fn report_wall_clocks(env: &mut Env<'_>) -> Verdict {
-    if env.settings.retain_s + env.settings.admin == 0 {
+    if env.settings.retain_s + env.settings.admin == 0 || !env.servers.hosts.is_empty() {
         return Ok(());
     }
     env.sources.set_clocks(env.unix_s() as u32);

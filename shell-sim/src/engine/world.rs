@@ -17,6 +17,7 @@ use super::workload::Workloads;
 use super::{faults, watch};
 use crate::engine::shell::process;
 use crate::models::bugs::ModelBug;
+use crate::models::fleet::Fleet;
 use crate::models::network::Network;
 use crate::models::source::Sources;
 use crate::oracles::{Oracles, SlowCommits, Steady, Verdict, Violation};
@@ -51,6 +52,7 @@ pub struct SimulatedStream {
     seed: u64,
     settings: Settings,
     sources: Sources,
+    servers: Fleet,
     workloads: Workloads,
 }
 
@@ -102,6 +104,7 @@ impl SimulatedStream {
             oracles,
             seed,
             sources: Sources::new(seed, &settings),
+            servers: Fleet::default(),
             settings,
             workloads: Workloads::default(),
         }
@@ -241,6 +244,7 @@ impl World {
             stream: &mut stream.facts,
             nodes: &mut stream.nodes,
             sources: &mut stream.sources,
+            servers: &mut stream.servers,
             oracles: &mut stream.oracles,
             new_streams: &mut new_streams,
             others: [before, after],

@@ -4,6 +4,7 @@ pub mod bucket;
 pub mod bugs;
 pub mod connection;
 pub mod disk;
+pub mod fleet;
 pub mod network;
 pub mod operator;
 pub mod protocol;

@@ -10,6 +10,9 @@ use crate::oracles::Verdict;
 /// The interval between a node's health checks.
 pub const HEALTH_CHECK_TICKS: u64 = 1_000 / TICK_MS;
 
+/// The interval at which the shell reports the wall clock.
+const WALL_CLOCK_TICKS: u64 = 10_000 / TICK_MS;
+
 pub(super) fn tick_after(env: &mut Env<'_>, process: ProcessId, us: u64) {
     env.in_process(process, Channel::Local, us, move |env| {
         let Machine {
@@ -39,6 +42,14 @@ pub fn advance_clock(env: &mut Env<'_>, process: ProcessId) -> Verdict {
     (0..ticker.take(state.now_ms).count).try_for_each(|_| tick(env, process))
 }
 
+/// Failover detects a suspension by the wall clock, so its runs report that exactly when the shell does.
+pub fn report_wall_clock(env: &mut Env<'_>, node: usize) -> Verdict {
+    if env.servers.hosts.is_empty() {
+        return Ok(());
+    }
+    step(env, env.process(node), Input::Clock(env.wall_clock_s(node)))
+}
+
 /// Delivers the ticks that were postponed, as must happen before any other input.
 pub fn catch_up(env: &mut Env<'_>, process: ProcessId) -> Verdict {
     let runs = env.runs(process);
@@ -62,6 +73,9 @@ fn tick(env: &mut Env<'_>, process: ProcessId) -> Verdict {
     state.ticks += 1;
     state.paced.tick(env.settings.learner_kib_s << 10);
     step(env, process, Input::Tick)?;
+    if env.nodes[node].process.ticks % WALL_CLOCK_TICKS == 1 {
+        report_wall_clock(env, node)?;
+    }
     env.nodes[node].process.confirmed_us = None;
     if checks_health {
         env.notify_all(|workload, env| workload.around_health_check(env, node))?;

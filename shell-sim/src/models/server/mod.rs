@@ -19,7 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_source::Reply;
-use serde::{Deserialize, Serialize};
 
 pub use self::channels::Channel;
 use self::sessions::Session;
@@ -32,7 +31,7 @@ use self::xa::Xa;
 const FIRST_SECOND: u64 = 1_700_000_000;
 
 /// A release series of MySQL.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
     V5_7,
     V8_0,

@@ -3,7 +3,6 @@
 use kingbus_binlog::gtid::{Gtid, Uuid};
 use kingbus_failover::mysql::Lock;
 use kingbus_source::Reply;
-use serde::{Deserialize, Serialize};
 
 use super::commits::Work;
 use super::xa::Phase;
@@ -18,7 +17,7 @@ const IDLE_MS: u64 = 28_800_000;
 pub struct SessionId(pub u64);
 
 /// The connection slots that are available.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slots {
     Free,
     /// Only the slot for an account with `CONNECTION_ADMIN` or `SUPER`.
@@ -112,6 +111,23 @@ impl Server {
             Some(_) => self.end_session(id),
             None => {}
         }
+    }
+
+    /// Closes the client's end of all connections of an account.
+    pub fn disconnect_user(&mut self, user: &str) {
+        let own = self
+            .sessions
+            .iter()
+            .filter(|(_, session)| session.user == user);
+        for id in Vec::from_iter(own.map(|(id, _)| *id)) {
+            self.disconnect(id);
+        }
+    }
+
+    /// Whether a session holds a user-level lock whose name starts with `prefix`.
+    pub fn holds_lock(&self, id: SessionId, prefix: &str) -> bool {
+        let mut locks = self.user_locks.iter();
+        locks.any(|(name, holder)| *holder == id && name.starts_with(prefix))
     }
 
     /// Whether the server's end of a connection is open.

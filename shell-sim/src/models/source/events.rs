@@ -13,7 +13,8 @@ pub struct EventContext {
     pub is_mariadb: bool,
     /// Whether events have checksums.
     pub checksum: bool,
-    /// The patch level of its version.
+    /// Its release series, such as 9.7, and its patch level.
+    pub series: &'static str,
     pub patch: u32,
     /// The index of this source history. It offsets commit timestamps by microseconds, so that
     /// transactions with the same GTID differ between histories.
@@ -29,6 +30,7 @@ impl EventContext {
             server_id,
             is_mariadb: false,
             checksum: true,
+            series: "9.7",
             patch: 4,
             life: 0,
             second: FIRST_SECOND,
@@ -40,7 +42,7 @@ impl EventContext {
         if self.is_mariadb {
             format!("11.8.{}-MariaDB-log", self.patch)
         } else {
-            format!("9.7.{}", self.patch)
+            format!("{}.{}", self.series, self.patch)
         }
     }
 }

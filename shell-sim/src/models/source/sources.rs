@@ -32,6 +32,30 @@ impl Sources {
         }
     }
 
+    /// Creates an empty binlog without semi-sync for a server of each version.
+    pub fn of_versions(seed: u64, versions: impl Iterator<Item = &'static str>) -> Sources {
+        let settings = Settings {
+            clients: 0,
+            ..Settings::default()
+        };
+        let mut histories = Vec::new();
+        for (number, version) in (1..).zip(versions) {
+            let mut source = Source::empty(seed, number, &settings);
+            let (series, patch) = version.rsplit_once('.').expect("it has three parts");
+            source.context.series = series;
+            source.context.patch = patch.trim_end_matches("-log").parse().expect("a number");
+            source.context.life = number - 1;
+            source.begin_file(true);
+            histories.push(source);
+        }
+        Sources {
+            now: (0..histories.len()).collect(),
+            histories,
+            primary: 0,
+            seed,
+        }
+    }
+
     /// Sets the wall clock of all servers. Clocks never go backwards.
     pub fn set_clocks(&mut self, unix_s: u32) {
         for source in &mut self.histories {
