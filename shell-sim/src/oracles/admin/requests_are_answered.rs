@@ -3,6 +3,7 @@
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::types::{Index, TICK_MS};
+use kingbus_failover::Request;
 use kingbus_log::members::{MemberChange, Members, Role};
 use kingbus_log::state::catalog::Command;
 use kingbus_node::config::REQUEST_MS_MAX;
@@ -142,7 +143,10 @@ impl Open {
             | AdminInput::ChangeAccount { .. }
             | AdminInput::ChangeFailover { .. }
             | AdminInput::Consume { .. }
-            | AdminInput::Failover { .. }
+            | AdminInput::Failover {
+                request: Request::Switchover(_),
+                ..
+            }
             | AdminInput::SetLimits { .. }
             | AdminInput::SetSchemas { .. } => self.is_logged(true, oracles),
             _ => true,
@@ -157,6 +161,9 @@ impl Open {
             (AdminInput::UpdateSource { update, .. }, Command::UpdateSource { update: is, .. }) => {
                 let host = update.definition.as_ref().map(|new| &new.host);
                 update == is && host.is_none_or(|host| set.source.as_ref() == Some(host))
+            }
+            (AdminInput::Failover { .. }, Command::SetIntents(intents)) => {
+                intents.operation.is_some()
             }
             (AdminInput::Follow { follow, .. }, Command::Follow { follow: is, .. }) => follow == is,
             (AdminInput::SetLimits { limits, .. }, Command::SetRetention { limits: is, .. }) => {

@@ -7,9 +7,10 @@ use kingbus_api::retention::Limits;
 use kingbus_api::states::SourceState;
 use kingbus_api::status::Status;
 use kingbus_base::types::Index;
-use kingbus_log::state::catalog::Command;
+use kingbus_log::state::catalog::{Command, SourceDefinition};
 use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_log::state::failover_state::{FailoverChange, Policy};
+use kingbus_log::state::intents::{Intents, Stage};
 use kingbus_log::state::schemas::Schemas;
 
 use crate::oracles::Violation;
@@ -32,6 +33,8 @@ pub struct OperatorSettings {
     pub has_stood_down: bool,
     /// The cluster-wide retention limits, if set.
     pub limits: Option<Limits>,
+    pub intents: Intents,
+    definition: Option<SourceDefinition>,
     policy: Policy,
     consumers: BTreeMap<String, Consumer>,
     /// The entry that holds the schema history, and the first entry that it needs.
@@ -51,6 +54,14 @@ impl OperatorSettings {
             .map_or(Index(0), |one| one.entry)
     }
 
+    /// Returns the old source, which a status shows until the new one is announced.
+    pub(super) fn outgoing_source(&self) -> Option<&String> {
+        let promotion = self.intents.promotion.as_ref();
+        let pending = promotion.filter(|promotion| promotion.stage < Stage::Finishing);
+        let origin = pending.and_then(|promotion| promotion.origin.as_ref());
+        origin.map(|server| &server.host)
+    }
+
     fn change(&mut self, entry: Index, command: &Command) {
         match command {
             Command::SetSource { definition, .. } => {
@@ -58,7 +69,11 @@ impl OperatorSettings {
                 self.has_stood_down &= source == self.source;
                 self.source = source;
                 self.paused = false;
+                let old = std::mem::replace(&mut self.definition, definition.clone());
+                let new = definition.as_ref().map(SourceDefinition::server);
+                self.intents.source_changed(old.as_ref(), new.as_ref());
             }
+            Command::SetIntents(intents) => self.intents = (**intents).clone(),
             Command::Follow { follow, .. } => self.paused = !follow,
             Command::StandDown(reason) => {
                 self.has_stood_down = reason.is_some();
@@ -121,7 +136,7 @@ impl Commands {
             promotes: said.promotes,
             attaches: said.attaches_old_source,
         });
-        if source.host == set.source
+        if source.host.as_ref() == set.outgoing_source().or(set.source.as_ref())
             && (source.state == SourceState::Paused) == (set.paused && set.source.is_some())
             && status.retention_agreed.then_some(status.retention) == set.limits
             && policy.is_none_or(|policy| policy == set.policy)

@@ -3,7 +3,7 @@
 
 use kingbus_api::states::{DiskState, NodeRole, SourceState};
 use kingbus_api::status::Status;
-use kingbus_base::types::TICK_MS;
+use kingbus_base::types::{Index, TICK_MS};
 
 use crate::models::source::Link;
 use crate::oracles::{Oracles, Violation};
@@ -28,7 +28,7 @@ pub fn the_status_is_accurate(
 ) -> Result<(), Violation> {
     let parts = [
         ("its position in the log", log_is_true(status, all)),
-        ("its source", source_is_true(status, seen)),
+        ("its source", source_is_true(status, seen, all)),
         ("the nodes", reports_are_true(status, all)),
         ("its disk and its service", node_is_true(status, seen)),
     ];
@@ -56,11 +56,12 @@ fn log_is_true(status: &Status, all: &Oracles) -> bool {
         && status.members.iter().any(|member| member.lacks.is_some()) == leads
 }
 
-fn source_is_true(status: &Status, seen: &Observed<'_>) -> bool {
+fn source_is_true(status: &Status, seen: &Observed<'_>, all: &Oracles) -> bool {
+    let outgoing = all.commands.behind(Index(status.applied)).outgoing_source();
     let (source, leads) = (&status.source, status.leader == Some(status.node));
     let quiet = seen.last_commit.map(|(us, ticks)| (us, ticks * TICK_MS));
     let is_so = match seen.link {
-        Some(link) if link.begun => {
+        Some(link) if link.begun && outgoing.is_none() => {
             let semi_sync = link.facts.as_ref().map(|facts| facts.semi_sync);
             source.state == SourceState::Streaming && Some(source.semi_sync) == semi_sync
         }
