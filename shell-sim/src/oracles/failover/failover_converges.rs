@@ -1,0 +1,138 @@
+//! Guarantee 5 of docs/internals/failover.md: once the faults are over, exactly one server is writable, it is
+//! the source, and semi-sync is as it was. If no server can be the source, a critical alert is raised.
+
+use kingbus_api::alert::{AlertStatus, Kind, Severity};
+use kingbus_api::states::SourceState;
+use kingbus_api::status::Status;
+
+use super::Facts;
+use super::hooks_are_steps::HookRuns;
+use crate::engine::Env;
+use crate::models::fleet::{Host, Quirk, ServerId};
+use crate::oracles::{Verdict, source_lag};
+use crate::workloads::failover::{FENCE_HOOK, semi_sync_variables};
+
+const ORACLE: &str = "failover_converges";
+
+/// Each candidate can take more than 20 s to fail, and is tried again after 30 s.
+const DEADLINE_US: u64 = 150_000_000;
+
+/// An outcome is final when it has not changed for this long.
+const CONVERGED_US: u64 = 2_500_000;
+const IMPOSSIBLE_US: u64 = 8_000_000;
+
+#[derive(Default)]
+pub struct Convergence {
+    /// Since when the servers have been in order, or beyond help.
+    settled_us: Option<u64>,
+    is_impossible: bool,
+    is_reached: bool,
+}
+
+impl Convergence {
+    pub fn is_reached(&self) -> bool {
+        self.is_reached
+    }
+
+    /// Checks the servers and the leader's status after the faults.
+    pub fn check(
+        &mut self,
+        env: &mut Env<'_>,
+        facts: &Facts,
+        hooks: &HookRuns,
+        status: &Status,
+    ) -> Verdict {
+        let verdict = check_status(env, hooks, status).and_then(|()| check_servers(env, facts));
+        self.is_impossible = is_impossible(env, status);
+        if verdict.is_err() && !self.is_impossible {
+            self.settled_us = None;
+        }
+        let settled_us = *self.settled_us.get_or_insert(env.now_us);
+        if self.is_impossible {
+            self.is_reached = env.now_us >= settled_us + IMPOSSIBLE_US;
+            env.probes
+                .hit_if(self.is_reached, "excused_no_usable_server");
+            return Ok(());
+        }
+        let is_stored = source_lag(env.sources, env.oracles).is_none();
+        self.is_reached = facts.tenure.written_us >= settled_us + CONVERGED_US && is_stored;
+        if env.now_us > env.timeline.healed_us.unwrap_or(env.now_us) + DEADLINE_US {
+            verdict?;
+            require!(self.is_reached, "writes are not acknowledged and stored");
+        }
+        Ok(())
+    }
+
+    /// Whether an alert may outlast the faults, because nobody repairs the servers.
+    pub fn explains(&self, env: &Env<'_>, alert: &AlertStatus) -> bool {
+        let is = |kind: Kind| alert.name == kind.name();
+        let any = |test: &dyn Fn(&Host) -> bool| env.servers.hosts.iter().any(test);
+        let stored = env.oracles.history.executed();
+        self.is_impossible
+            || is(Kind::CandidateDiverged)
+                && any(&|host| !stored.contains_set(&host.mysql.received()))
+            || is(Kind::ReplicaIdConflict) && any(&|host| host.has(Quirk::SameServerId))
+            || is(Kind::CandidateNotReplicating)
+            || is(Kind::SourceMisconfigured)
+    }
+}
+
+fn check_status(env: &Env<'_>, hooks: &HookRuns, status: &Status) -> Verdict {
+    let primary = env.servers.primary;
+    let names_it = |address: &Option<String>| address.as_deref().map(ServerId::at) == Some(primary);
+    let source = &status.source;
+    require!(names_it(&source.host), "{primary} is not the source");
+    require!(source.state == SourceState::Streaming, "ingest is down");
+    let failover = source.failover_state.as_ref();
+    let is_idle = failover.is_some_and(|failover| failover.operation.is_none());
+    require!(is_idle, "an operation never finishes");
+    require!(names_it(&status.writer), "{primary} is not the writer");
+    require!(hooks.announced() == primary, "no hook announces {primary}");
+    Ok(())
+}
+
+fn check_servers(env: &mut Env<'_>, facts: &Facts) -> Verdict {
+    let primary = env.servers.primary;
+    for server in env.servers.ids() {
+        let host = &env.servers[server];
+        if host.mysql.is_up() {
+            require!(server == primary || host.is_fenced(), "{server} is a rival");
+            require!(!host.mysql.is_on("offline_mode"), "{server} is offline");
+        }
+    }
+    let host = &env.servers[primary];
+    require!(host.mysql.is_writable(), "{primary} is not writable");
+    let wanted = semi_sync_variables(env.settings);
+    let waits = host.mysql.is_on("rpl_semi_sync_source_enabled");
+    require!(waits != wanted.is_empty(), "semi-sync is toggled");
+    for (name, value) in wanted {
+        require!(host.mysql.variable(name) == value, "{name} has changed");
+    }
+    // A promoted server starts writable, and an abandoned switchover leaves the source as it was.
+    let started_writable = host.has(Quirk::StartsWritable) && !host.has(Quirk::PersistsReadOnly);
+    let is_managed =
+        host.can_persist() && host.mysql.group.is_none() && FENCE_HOOK.get(env.settings) == 0;
+    if is_managed
+        && host.mysql.starts_read_only()
+        && (facts.tenure.since_us > 0 || started_writable)
+    {
+        let is_unfinished = facts.tenure.is_unfinished;
+        env.probes.hit_if(is_unfinished, "excused_full_disk");
+        let is_excused = is_unfinished || facts.excuses_missing_privileges(env);
+        require!(is_excused, "{primary} would restart read-only");
+    }
+    Ok(())
+}
+
+/// Whether no server is writable or fit to be the source, and an operator is being called.
+fn is_impossible(env: &Env<'_>, status: &Status) -> bool {
+    let is_fit = |host: &Host| {
+        let mysql = &host.mysql;
+        let is_sound = env.oracles.history.executed().contains_set(mysql.logged())
+            && mysql.logged().contains_set(&status.purged)
+            && !mysql.channels.iter().any(|channel| channel.has_conflict);
+        mysql.is_writable() || mysql.is_up() && is_sound && host.is_promotable()
+    };
+    let is_critical = |alert: &AlertStatus| alert.severity == Severity::Critical;
+    !env.servers.hosts.iter().any(is_fit) && status.alerts.iter().any(is_critical)
+}
