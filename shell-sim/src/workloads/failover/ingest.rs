@@ -1,0 +1,247 @@
+//! Plays the shell's part of a node's replication connection, and of its probes of the source.
+
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_node::io::{Effect, Input, SourceEffect, SourceInput};
+use kingbus_source::Failure;
+
+use super::connections::Route;
+use super::servers::{TICK_US, mirror};
+use crate::engine::{Channel, Env, PerNode, Workload};
+use crate::models::fleet::{Outage, Quirk, ServerId};
+use crate::models::server::SessionId;
+use crate::oracles::{self, Verdict};
+use crate::schedule::CLUSTER;
+use crate::workloads::source::give_chunks;
+use crate::workloads::source::ingest::{self, current};
+
+/// The shell's limit for silence on a connection. It is twice as long for a dump from MySQL 5.7.
+const TIMEOUT_MS: u64 = 5_000;
+
+#[derive(Default)]
+pub(super) struct Ingest {
+    /// A node has one exactly while it has a link.
+    connections: PerNode<Option<Connection>>,
+    /// When each times out, by its node's clock.
+    deadlines_ms: PerNode<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Connection {
+    route: Route,
+    epoch: Epoch,
+    session: Option<SessionId>,
+}
+
+impl Workload for Ingest {
+    fn on_effect(&mut self, env: &mut Env<'_>, node: usize, effect: &Effect) -> Verdict {
+        let Effect::Source(effect) = effect else {
+            return Ok(());
+        };
+        let open = |epoch| self.connections[node].filter(|open| open.epoch == epoch);
+        match effect.clone() {
+            SourceEffect::Connect {
+                epoch, definition, ..
+            } => self.connect(env, Route::new(env, node, &definition.host), epoch)?,
+            SourceEffect::Probe { epoch, definition } => {
+                probe(env, Route::new(env, node, &definition.host), epoch)
+            }
+            SourceEffect::Dump {
+                epoch,
+                executed,
+                doubtful,
+                stored,
+            } => {
+                let Some((connection, link)) = open(epoch).zip(env.nodes[node].link.as_mut())
+                else {
+                    return Ok(());
+                };
+                let source = env.sources.history(link.history);
+                oracles::no_silent_merge(link.number, link.facts.as_ref(), &executed, &doubtful)?;
+                oracles::check_dump_request(&executed, source.purged(), &env.oracles.history)?;
+                let (_, known) = link.dump(source, (executed, doubtful), stored);
+                connection.request_dump(env);
+                connection.acknowledge(env, known);
+            }
+            SourceEffect::Committed { epoch, seq } => {
+                let link = current(&mut env.nodes[node].link, epoch);
+                oracles::acks_use_the_delivering_connection(node, epoch, link.is_some())?;
+                let before = link.and_then(|link| link.committed(seq));
+                if let Some((connection, before)) = open(epoch).zip(before) {
+                    ingest::check_acknowledgement(env, connection.route.server.0, before)?;
+                    connection.acknowledge(env, before);
+                }
+            }
+            SourceEffect::Disconnect { epoch } if open(epoch).is_some() => self.close(env, node),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn before_status(&mut self, env: &mut Env<'_>, node: usize) -> Verdict {
+        if env.clock_ms(node) > self.deadlines_ms[node] {
+            return self.fail(env, node, "timed out".into());
+        }
+        Ok(())
+    }
+
+    fn on_stop(&mut self, env: &mut Env<'_>, node: usize) {
+        self.close(env, node);
+    }
+}
+
+impl Ingest {
+    fn connect(&mut self, env: &mut Env<'_>, route: Route, epoch: Epoch) -> Verdict {
+        let node = route.process.node;
+        self.close(env, node);
+        ingest::open_link(env, node, epoch, route.server.0 as u64 + 1)?;
+        let mut connection = Connection {
+            route,
+            epoch,
+            session: None,
+        };
+        self.connections[node] = Some(connection);
+        self.deadlines_ms[node] = env.clock_ms(node) + TIMEOUT_MS;
+        route.log_in(env, true, move |_: &mut Self, env, login| {
+            let facts = facts(env, route.server);
+            route.reply(env, move |this: &mut Self, env| {
+                if this.connections[node] != Some(connection) {
+                    route.close(env, login.ok());
+                    return Ok(());
+                }
+                match login {
+                    Ok(session) => connection.session = Some(session),
+                    Err(failure) => return this.fail(env, node, failure),
+                }
+                this.connections[node] = Some(connection);
+                let link = env.nodes[node].link.as_mut().expect("it is open");
+                link.history = route.server.0;
+                link.facts = Some(facts.clone());
+                env.oracles.history.may_begin_after(GtidSet::new());
+                let established = SourceInput::Established { epoch, facts };
+                env.tell(node, Input::Source(established));
+                Ok(())
+            })
+        });
+        Ok(())
+    }
+
+    /// Reads what the server has sent, or notices that the connection has ended.
+    fn read(&mut self, env: &mut Env<'_>, connection: Connection) -> Verdict {
+        let Connection { route, epoch, .. } = connection;
+        let node = route.process.node;
+        if self.connections[node] != Some(connection) {
+            return Ok(());
+        }
+        let read = move |this: &mut Self, env: &mut Env<'_>| this.read(env, connection);
+        env.deliver(route.process, Channel::FromSource, TICK_US, read);
+        if !route.is_open(env) {
+            return Ok(());
+        }
+        mirror(env, route.server);
+        let host = &env.servers[route.server];
+        if !host.mysql.is_connected(connection.session()) || host.has(Quirk::RefusesDumps) {
+            return self.fail(env, node, "the server closed the connection".into());
+        }
+        let timeouts = if host.can_persist() { 1 } else { 2 };
+        self.deadlines_ms[node] = env.clock_ms(node) + timeouts * TIMEOUT_MS;
+        let link = env.nodes[node].link.as_mut().expect("it is open");
+        if !std::mem::replace(&mut link.begun, true) {
+            super::reach(env, "ingest_began", route.server);
+            env.tell(node, Input::Source(SourceInput::Begun { epoch }));
+        } else if !host.suffers(Outage::StalledDump) {
+            let pumped = link.pump(env.sources.history(link.history), u64::MAX);
+            let pumped = pumped.map_err(|error| oracles::the_source_is_understood(error.text))?;
+            connection.acknowledge(env, pumped.known_before.unwrap_or(0));
+            env.defer(move |env| give_chunks(env, node, epoch));
+        }
+        Ok(())
+    }
+
+    fn fail(&mut self, env: &mut Env<'_>, node: usize, mut failure: Failure) -> Verdict {
+        if let Some(Connection { epoch, session, .. }) = self.connections[node] {
+            failure.answered |= session.is_some();
+            self.close(env, node);
+            env.tell(node, Input::Source(SourceInput::Failed { epoch, failure }));
+        }
+        Ok(())
+    }
+
+    fn close(&mut self, env: &mut Env<'_>, node: usize) {
+        if let Some(connection) = self.connections[node].take() {
+            ingest::close_link(env, node, connection.epoch);
+            connection.route.close(env, connection.session);
+        }
+    }
+}
+
+impl Connection {
+    fn session(self) -> SessionId {
+        self.session.expect("it has logged in")
+    }
+
+    fn request_dump(self, env: &mut Env<'_>) {
+        let route = self.route;
+        route.send(env, move |_: &mut Ingest, env| {
+            let host = &mut env.servers[route.server];
+            if host.mysql.is_connected(self.session()) && !host.has(Quirk::RefusesDumps) {
+                host.mysql.begin_dump(self.session(), CLUSTER, true);
+            }
+            route.reply(env, move |ingest: &mut Ingest, env| ingest.read(env, self))
+        });
+    }
+
+    /// Acknowledges the first `count` transactions of the server's binlog.
+    fn acknowledge(self, env: &mut Env<'_>, count: usize) {
+        let server = self.route.server;
+        if let Some(last) = env.sources.history(server.0).transactions()[..count].last() {
+            // Each rotation is an entry too.
+            let entries = count + last.file;
+            self.route.send(env, move |_: &mut Ingest, env| {
+                let mysql = &mut env.servers[server].mysql;
+                mysql.acknowledge(self.session(), entries);
+                Ok(())
+            });
+        }
+    }
+}
+
+fn probe(env: &mut Env<'_>, route: Route, epoch: Epoch) {
+    let node = route.process.node;
+    let deadline_ms = env.clock_ms(node) + TIMEOUT_MS;
+    let is_follower = epoch == Epoch(0);
+    route.log_in(env, is_follower, move |_: &mut Ingest, env, login| {
+        let input = match login {
+            Ok(session) => {
+                env.servers[route.server].mysql.disconnect(session);
+                let facts = facts(env, route.server);
+                SourceInput::Probed { epoch, facts }
+            }
+            Err(failure) if is_follower && failure.answered => {
+                SourceInput::Failed { epoch, failure }
+            }
+            Err(_) => return Ok(()),
+        };
+        route.reply(env, move |_: &mut Ingest, env| {
+            if env.clock_ms(node) < deadline_ms {
+                env.tell(node, Input::Source(input));
+            }
+            Ok(())
+        })
+    });
+}
+
+fn facts(env: &mut Env<'_>, server: ServerId) -> SourceFacts {
+    mirror(env, server);
+    let mysql = &env.servers[server].mysql;
+    let semi_sync = mysql.options.has_semi_sync;
+    SourceFacts {
+        semi_sync,
+        semi_sync_enabled: semi_sync.then(|| mysql.is_on("rpl_semi_sync_source_enabled")),
+        owned: mysql.logged().minus(mysql.executed()),
+        executed: mysql.executed().clone(),
+        read_only: !mysql.is_writable(),
+        ..env.sources.history(server.0).facts()
+    }
+}
