@@ -1,0 +1,152 @@
+//! Plays the operator, who configures the cluster and requests switchovers. After the faults, the operator
+//! does what an alert says, and only where kingbus cannot be expected to.
+
+use kingbus_api::alert::{AlertStatus, Kind};
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::Status;
+use kingbus_failover::{Request, Switchover};
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy};
+use kingbus_node::io::AdminInput;
+
+use super::checks::{Checks, checks};
+use super::{ATTACHES, BROKEN_AFTER_HOOK, FAILOVER_MS, semi_sync_variables};
+use crate::engine::trace::Note;
+use crate::engine::{Env, Workload, refusal};
+use crate::models::fleet::{KINGBUS, Quirk, ServerId};
+use crate::oracles::Verdict;
+use crate::oracles::failover::leader;
+
+/// The operator reacts to an alert once it is this old, and looks at this interval.
+const REACTION_S: u64 = 3;
+
+#[derive(Default)]
+pub(super) struct Operator {
+    /// The number of requests that have succeeded: one for each server, and then the policy.
+    configured: usize,
+    /// The node that has not answered the next one. A repeat that arrived late would undo a failover.
+    asked: Option<usize>,
+}
+
+impl Workload for Operator {
+    fn on_status(&mut self, env: &mut Env<'_>, node: usize, status: &Status) -> Verdict {
+        if status.role != NodeRole::Leader {
+            return Ok(());
+        }
+        self.configure(env, node);
+        if checks(env).is_healed(env) && env.now_us.is_multiple_of(REACTION_S * 1_000_000) {
+            for alert in status.alerts.iter().filter(|old| old.for_s >= REACTION_S) {
+                env.note(Note::Text(format!("alert {}: {}", alert.name, alert.text)));
+                follow_alert(env, alert, status);
+            }
+        }
+        Ok(())
+    }
+
+    fn on_stop(&mut self, _: &mut Env<'_>, node: usize) {
+        self.asked.take_if(|asked| *asked == node);
+    }
+}
+
+impl Operator {
+    pub fn is_done(&self, env: &Env<'_>) -> bool {
+        self.configured > env.servers.hosts.len()
+    }
+
+    fn configure(&mut self, env: &mut Env<'_>, node: usize) {
+        if self.asked.is_some() || self.is_done(env) || !env.is_awake(node) {
+            return;
+        }
+        self.asked = Some(node);
+        let step = self.configured;
+        let after_ms = Some(FAILOVER_MS.get(env.settings)).filter(|ms| *ms > 0);
+        let change = if step < env.servers.hosts.len() {
+            FailoverChange::Add(Box::new(Candidate {
+                definition: definition(ServerId(step)),
+                priority: step as u32,
+                named_by: None,
+            }))
+        } else {
+            FailoverChange::Policy(Policy {
+                after_ms,
+                promotes: after_ms.is_some(),
+                attaches: after_ms.is_some() && ATTACHES.get(env.settings) > 0,
+            })
+        };
+        let definition = Some(definition(ServerId::FIRST));
+        let request = |token| match step {
+            0 => AdminInput::SetSource { token, definition },
+            _ => AdminInput::ChangeFailover { token, change },
+        };
+        env.request(node, 1, request, move |this: &mut Self, env, reply| {
+            this.asked = None;
+            if refusal(&reply).is_none() && this.configured == step {
+                this.configured += 1;
+                this.configure(env, node);
+            }
+            Ok(())
+        });
+    }
+}
+
+pub(super) fn switch_over(env: &mut Env<'_>, to: Option<ServerId>, attaches: bool, force: bool) {
+    let switchover = Switchover {
+        to: to.map(|server| definition(server).server()),
+        force,
+        attaches,
+        is_dry_run: false,
+    };
+    ask_leader(env, Request::Switchover(switchover));
+}
+
+fn ask_leader(env: &mut Env<'_>, request: Request) {
+    let Some(node) = leader(env) else { return };
+    let request = |token| AdminInput::Failover { token, request };
+    env.request(node, 1, request, |_: &mut Operator, env, reply| {
+        env.note(Note::Text(format!("the operator gets {reply:?}")));
+        Ok(())
+    });
+}
+
+fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
+    let is = |kind: Kind| alert.name == kind.name();
+    let primary = env.servers.primary;
+    let is_alive = env.servers[primary].mysql.is_up();
+    let is_manual = FAILOVER_MS.get(env.settings) == 0;
+    // Without --promote, kingbus only reports that a restart has changed the source.
+    let only_reports = is_alive && is_manual && checks(env).has_primary_restarted();
+    let is_gone =
+        !is_alive && (alert.text.contains("--force") || is(Kind::SourceLost) && is_manual);
+    let failover = status.source.failover_state.as_ref();
+    if is_gone && let Some(next) = failover.and_then(|failover| failover.next.as_ref()) {
+        env.after(0, Checks::forced);
+        switch_over(env, Some(ServerId::at(next)), false, true);
+    } else if is(Kind::HookFailed) && BROKEN_AFTER_HOOK.get(env.settings) > 0 {
+        env.after(0, Checks::hook_skipped);
+        ask_leader(env, Request::SkipHook);
+    } else if is(Kind::NoWritable) && only_reports {
+        env.servers[primary].administer("SET GLOBAL read_only = OFF");
+    } else if is(Kind::SemiSyncLost) && only_reports {
+        for (name, value) in semi_sync_variables(env.settings) {
+            env.servers[primary].mysql.assign(name, &value);
+        }
+    } else if alert.text.contains("GRANT ") {
+        for host in &mut env.servers.hosts {
+            host.quirks.retain(|quirk| *quirk != Quirk::MinimalGrants);
+            if is(Kind::MultipleWritable) && host.mysql.is_writable() {
+                host.quirks.retain(|quirk| *quirk != Quirk::Unprivileged);
+            }
+            host.update_account();
+        }
+    } else {
+        return;
+    }
+    env.probes.hit("operator_intervened");
+}
+
+fn definition(server: ServerId) -> SourceDefinition {
+    SourceDefinition {
+        user: KINGBUS.to_owned(),
+        ..crate::models::operator::server(server.to_string(), &Default::default())
+    }
+}
