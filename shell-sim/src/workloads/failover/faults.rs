@@ -1,0 +1,307 @@
+//! Declares and injects the faults of the MySQL servers.
+
+use kingbus_binlog::gtid::{Gtid, Tsid};
+
+use super::SERVERS;
+use super::applications::{write_in_transaction, write_slowly};
+use super::checks::{Checks, checks};
+use super::operator::{Operator, switch_over};
+
+use crate::engine::{Env, Workload};
+use crate::models::fleet::{Host, KINGBUS, Outage, Quirk, ROOT, ServerId};
+use crate::models::server::{Server, SessionId, Slots};
+use crate::oracles::Verdict;
+use crate::schedule::{Fault, Target, What, syntax};
+
+#[derive(Clone, Copy)]
+pub(super) enum ServerFault {
+    Mysql(Which, Mishap),
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Which {
+    Primary,
+    Involved,
+    Number(u64),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mishap {
+    Kill,
+    /// Connections time out instead of being refused.
+    PowerOff,
+    Freeze,
+    StallDump,
+    Revoke,
+    ChangePassword,
+    /// The server never comes back.
+    Destroy,
+    Partition(Side),
+    FillDisk,
+    FillSlots,
+    FillUnreservedSlots,
+    ResetConnections,
+    LongWrite,
+    IdleTransaction,
+    Xa,
+    IdleAdministrator,
+    ReadLock,
+    BackupLock,
+    ErrantWrite,
+    /// The applier fails at its next transaction.
+    Conflict,
+    Rotate,
+    /// To this server, or from the primary to the best one. With 1, the old source is attached.
+    Switchover(u64),
+    Quirk(Quirk),
+}
+
+/// Whom a partition separates from a server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Leader,
+    Followers,
+    Nodes,
+    NodesAndReplicas,
+}
+
+syntax! {
+    ServerFault, "fault";
+    "mysql" [which mishap] => Mysql(which, mishap),
+}
+
+syntax! {
+    Which, "server";
+    "primary" [] => Primary,
+    "involved" [] => Involved,
+    "db" [number] => Number(number),
+}
+
+syntax! {
+    Mishap, "fault of a server";
+    "kill" [] => Kill,
+    "power-off" [] => PowerOff,
+    "freeze" [] => Freeze,
+    "stall-dump" [] => StallDump,
+    "revoke" [] => Revoke,
+    "change-password" [] => ChangePassword,
+    "destroy" [] => Destroy,
+    "partition" ["from" side] => Partition(side),
+    "fill-disk" [] => FillDisk,
+    "fill-slots" [] => FillSlots,
+    "fill-unreserved-slots" [] => FillUnreservedSlots,
+    "reset-connections" [] => ResetConnections,
+    "long-write" [] => LongWrite,
+    "idle-transaction" [] => IdleTransaction,
+    "xa" [] => Xa,
+    "idle-administrator" [] => IdleAdministrator,
+    "read-lock" [] => ReadLock,
+    "backup-lock" [] => BackupLock,
+    "errant-write" [] => ErrantWrite,
+    "conflict" [] => Conflict,
+    "rotate" [] => Rotate,
+    "switchover" ["attach" attach] => Switchover(attach),
+    else Quirk(Quirk),
+}
+
+syntax! {
+    Side, "side of a partition";
+    "leader" [] => Leader,
+    "followers" [] => Followers,
+    "nodes" [] => Nodes,
+    "all" [] => NodesAndReplicas,
+}
+
+impl Which {
+    pub fn resolve(self, env: &Env<'_>) -> ServerId {
+        let count = SERVERS.get(env.settings);
+        match self {
+            Which::Primary => env.servers.primary,
+            Which::Involved => env.servers.involved,
+            Which::Number(number) => ServerId((number.saturating_sub(1) % count) as usize),
+        }
+    }
+}
+
+pub(super) struct Faults;
+
+impl Workload for Faults {
+    fn admits(&self, env: &Env<'_>, what: &What) -> bool {
+        mishap(env, what).is_none_or(|(server, mishap)| is_admissible(env, server, mishap))
+    }
+
+    fn strike(&mut self, env: &mut Env<'_>, fault: &Fault) -> Verdict {
+        if let Some((server, mishap)) = mishap(env, &fault.what) {
+            strike(env, fault, server, mishap);
+        }
+        Ok(())
+    }
+}
+
+/// Returns what a fault does to which server.
+pub(super) fn mishap(env: &Env<'_>, what: &What) -> Option<(ServerId, Mishap)> {
+    let ServerFault::Mysql(which, mishap) = match what {
+        What::SourceCrash => ServerFault::Mysql(Which::Primary, Mishap::Kill),
+        _ => what.downcast()?,
+    };
+    Some((which.resolve(env), mishap))
+}
+
+fn is_admissible(env: &Env<'_>, server: ServerId, mishap: Mishap) -> bool {
+    let host = &env.servers[server];
+    let intents = checks(env).intents();
+    let operator = env.workload::<Operator>().expect("it is enabled");
+    let is_down = |host: &Host| !host.mysql.is_up();
+    let is_standalone = host.mysql.group.is_none();
+    match mishap {
+        // A group has to keep its quorum.
+        Mishap::Destroy if !is_standalone && env.servers.hosts.iter().any(is_down) => false,
+        // kingbus cannot restore a role that it has never seen.
+        Mishap::Kill | Mishap::PowerOff | Mishap::Destroy | Mishap::Switchover(_) => {
+            operator.is_done(env) && (intents.last_id > 0 || intents.source.uuid.is_some())
+        }
+        // Nothing can notice a write between the last check of a candidate and its promotion.
+        Mishap::ErrantWrite => {
+            let is_calm = intents.operation.is_none() && intents.promotion.is_none();
+            is_calm && is_standalone && host.is_running() && server != env.servers.primary
+        }
+        // Without the recommended privileges, kingbus can neither see nor stop it.
+        Mishap::Xa => is_standalone && !host.has(Quirk::MinimalGrants),
+        Mishap::FillDisk | Mishap::ReadLock | Mishap::BackupLock => is_standalone,
+        Mishap::Rotate => host.mysql.waiting_commits() == 0,
+        Mishap::Quirk(quirk) => host.has(quirk),
+        _ => true,
+    }
+}
+
+fn strike(env: &mut Env<'_>, fault: &Fault, server: ServerId, mishap: Mishap) {
+    let host = &mut env.servers[server];
+    match mishap {
+        Mishap::Kill => impose(env, fault, server, Outage::Killed),
+        Mishap::PowerOff => {
+            impose(env, fault, server, Outage::Killed);
+            impose(env, fault, server, Outage::Silent);
+        }
+        Mishap::Freeze => impose(env, fault, server, Outage::Silent),
+        Mishap::StallDump => impose(env, fault, server, Outage::StalledDump),
+        Mishap::Revoke => impose(env, fault, server, Outage::Revoked),
+        Mishap::ChangePassword => impose(env, fault, server, Outage::ChangedPassword),
+        Mishap::Destroy => begin_outage(env, server, Outage::Killed),
+        Mishap::Partition(side) => partition(env, fault, server, side),
+        Mishap::FillDisk => {
+            host.mysql.is_disk_full = true;
+            undo(env, fault, server, |mysql| mysql.is_disk_full = false);
+        }
+        Mishap::FillSlots => fill_slots(env, fault, server, Slots::None),
+        Mishap::FillUnreservedSlots => fill_slots(env, fault, server, Slots::Reserved),
+        Mishap::ResetConnections => host.mysql.disconnect_user(KINGBUS),
+        Mishap::LongWrite => write_slowly(env, server, fault.for_ms),
+        Mishap::IdleTransaction => write_in_transaction(env, server, fault.for_ms, false),
+        Mishap::Xa => write_in_transaction(env, server, fault.for_ms, true),
+        Mishap::IdleAdministrator => _ = host.log_in(ROOT),
+        Mishap::ReadLock | Mishap::BackupLock => {
+            if let Some(session) = start_backup(host, mishap == Mishap::ReadLock) {
+                undo(env, fault, server, move |mysql| mysql.kill_session(session));
+            }
+        }
+        Mishap::ErrantWrite => {
+            let tsid = Tsid::untagged(host.mysql.uuid());
+            let gno = host.mysql.logged().of_uuid(tsid.uuid).count() + 1;
+            host.mysql.apply(Gtid { tsid, gno });
+        }
+        Mishap::Conflict => {
+            for channel in &mut host.mysql.channels {
+                channel.has_conflict = true;
+            }
+        }
+        Mishap::Rotate => host.administer("FLUSH LOCAL BINARY LOGS"),
+        Mishap::Switchover(attach) => {
+            let to = Some(server).filter(|server| *server != env.servers.primary);
+            switch_over(env, to, attach > 0, false);
+        }
+        Mishap::Quirk(Quirk::ReadLocked) => _ = start_backup(host, true),
+        Mishap::Quirk(Quirk::BackupLocked) => _ = start_backup(host, false),
+        Mishap::Quirk(Quirk::Hanging) => {
+            host.mysql.apply_ms = 1 << 40;
+            // From this write on, it lags visibly.
+            write_slowly(env, env.servers.primary, 0);
+        }
+        Mishap::Quirk(_) => {}
+    }
+}
+
+fn partition(env: &mut Env<'_>, fault: &Fault, server: ServerId, side: Side) {
+    let leader = env.machine_of(env.resolve(Target::Leader));
+    for machine in 0..env.machines.len() {
+        let is_cut = match side {
+            Side::Leader => machine == leader,
+            Side::Followers => machine != leader,
+            Side::Nodes | Side::NodesAndReplicas => true,
+        };
+        if is_cut {
+            impose(env, fault, server, Outage::CutFromMachine(machine));
+        }
+    }
+    if side == Side::NodesAndReplicas {
+        impose(env, fault, server, Outage::CutFromReplicas);
+    }
+}
+
+fn fill_slots(env: &mut Env<'_>, fault: &Fault, server: ServerId, left: Slots) {
+    env.servers[server].mysql.slots = left;
+    env.servers[server].mysql.disconnect_user(KINGBUS);
+    undo(env, fault, server, |mysql| mysql.slots = Slots::Free);
+}
+
+/// MySQL 5.7 has only the lock that stops commits.
+fn start_backup(host: &mut Host, stops_commits: bool) -> Option<SessionId> {
+    let session = host.log_in(ROOT)?;
+    if stops_commits || !host.can_persist() {
+        host.execute(session, "FLUSH TABLES WITH READ LOCK");
+    } else {
+        host.execute(session, "LOCK INSTANCE FOR BACKUP");
+    }
+    Some(session)
+}
+
+fn undo(env: &mut Env<'_>, fault: &Fault, server: ServerId, act: impl Fn(&mut Server) + 'static) {
+    env.when_over(fault, move |_: &mut Faults, env| {
+        act(&mut env.servers[server].mysql);
+        Ok(())
+    });
+}
+
+fn impose(env: &mut Env<'_>, fault: &Fault, server: ServerId, outage: Outage) {
+    begin_outage(env, server, outage);
+    env.when_over(fault, move |_: &mut Faults, env| {
+        end_outage(env, server, outage)
+    });
+}
+
+pub(super) fn begin_outage(env: &mut Env<'_>, server: ServerId, outage: Outage) {
+    let host = &mut env.servers[server];
+    host.outages.push(outage);
+    host.update_account();
+    match outage {
+        Outage::Killed => host.mysql.kill(),
+        Outage::ChangedPassword => host.mysql.disconnect_user(KINGBUS),
+        _ => {}
+    }
+}
+
+pub(super) fn end_outage(env: &mut Env<'_>, server: ServerId, outage: Outage) -> Verdict {
+    let host = &mut env.servers[server];
+    let at = host.outages.iter().position(|other| *other == outage);
+    host.outages.remove(at.expect("it has begun"));
+    host.update_account();
+    if !host.mysql.is_up() && !host.suffers(Outage::Killed) {
+        let was_read_only = host.mysql.is_on("read_only");
+        host.mysql.advance(env.now_us / 1_000);
+        host.mysql.restart();
+        host.restarts += 1;
+        env.after(0, move |checks: &mut Checks, env| {
+            checks.restarted(env, server, was_read_only)
+        });
+    }
+    Ok(())
+}
