@@ -40,8 +40,9 @@ fn an_oracle_is_in_the_file_of_its_name() {
 
 #[test]
 fn every_oracle_is_documented() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/oracles.md");
-    let text = fs::read_to_string(file).expect("it is there");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals");
+    let read = |page| fs::read_to_string(docs.join(page)).expect("it is there");
+    let text = read("oracles.md") + &read("failover-simulation.md");
     for (name, _) in oracles() {
         assert!(text.contains(&format!("`{name}`")), "{name} is not told of");
     }

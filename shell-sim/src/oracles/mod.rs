@@ -11,6 +11,7 @@ mod all;
 pub(crate) mod archive;
 mod configurations;
 pub mod convergence;
+pub(crate) mod failover;
 pub mod health;
 pub mod ingest;
 mod logs;

@@ -4,12 +4,14 @@ use kingbus_api::retention::Limits;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
+use kingbus_failover::HookOptions;
 use kingbus_log::members::Members;
 use kingbus_node::Config;
 use kingbus_node::config::{NodeOptions, SCRUB_S_DEFAULT};
 
 use super::{BadReads, Hardware, Schedule, Settings, What};
 use crate::rng::Rng;
+use crate::workloads::failover::{FENCE_HOOK, PROMOTE_HOOK};
 
 /// The cluster's UUID.
 pub const CLUSTER: Uuid = Uuid([0x0c; 16]);
@@ -54,6 +56,10 @@ impl Schedule {
                 rejoins: settings.rejoins > 0,
 
                 has_archive: settings.archiver_ms > 0,
+                hooks: HookOptions {
+                    promotes: PROMOTE_HOOK.get(settings) > 0,
+                    fences: FENCE_HOOK.get(settings) > 0,
+                },
                 ..NodeOptions::default()
             },
             supported_version: Version::LAST,

@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod archive;
 pub(crate) mod consumer;
 pub(crate) mod dba;
+pub mod failover;
 pub(crate) mod health;
 pub(crate) mod mariadb;
 pub(crate) mod members;
@@ -20,6 +21,7 @@ use crate::schedule::{FaultSyntax, Profile, Setting};
 /// All workloads, in the order in which they are called.
 pub const ALL: &[Registration] = &[
     source::WORKLOAD,
+    failover::WORKLOAD,
     members::WORKLOAD,
     repair::WORKLOAD,
     replicas::WORKLOAD,

@@ -14,6 +14,7 @@ use crate::oracles::{
     NodeReport, Observed, Verdict, an_unreachable_node_is_reported, check_wrong_positions,
     node_lag, the_status_is_accurate,
 };
+use crate::workloads::failover;
 
 /// A node counts as lagging far behind when another has applied this many more entries.
 const FAR_BEHIND: u64 = 100;
@@ -128,7 +129,7 @@ impl NodeView {
         self.alerts = status
             .alerts
             .iter()
-            .filter(|alert| !is_lasting(alert))
+            .filter(|alert| !is_lasting(alert) && !failover::explains_alert(env, alert))
             .map(|alert| alert.text.clone())
             .collect();
         env.oracles.slow_commits.watch(env.now_us, &status.alerts)?;

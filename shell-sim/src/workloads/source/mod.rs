@@ -9,9 +9,13 @@ mod operator;
 mod servers;
 mod wire;
 
+pub use self::dump::give_chunks;
 use super::Registration;
 
 pub const WORKLOAD: Registration = Registration::new(|env| {
+    if super::failover::SERVERS.get(env.settings) > 0 {
+        return;
+    }
     if env.settings.lease > 0 {
         env.add_workload(lease::Leases::default());
     }

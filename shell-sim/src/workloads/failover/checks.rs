@@ -1,0 +1,316 @@
+//! Tells the failover oracles what happens, at the moment when it does.
+
+use kingbus_api::alert::AlertStatus;
+use kingbus_api::status::Status;
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Gtid;
+use kingbus_failover::{Hook, HookEvent};
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::index::Content;
+use kingbus_log::state::intents::{Intents, Phase, Stage};
+use kingbus_node::io::{Effect, Event, Input, SourceEffect, SourceInput};
+
+use super::applications::XA_RECOVERY_MS;
+use super::faults::{Mishap, mishap};
+use super::reach;
+use crate::engine::trace::Note;
+use crate::engine::{AppliedEntry, Channel, Env, Workload, node_id};
+use crate::models::fleet::ServerId;
+use crate::models::server::Change;
+use crate::oracles::Verdict;
+use crate::oracles::failover::*;
+use crate::schedule::{Fault, Target};
+
+#[derive(Default)]
+pub(super) struct Checks {
+    facts: Facts,
+    fences: one_server_is_writable::Fences,
+    writes: no_write_is_lost::Writes,
+    stalls: write_stalls_are_short::Stalls,
+    hooks: hooks_are_steps::HookRuns,
+    tasks: tasks_are_current::RunningTasks,
+    convergence: failover_converges::Convergence,
+
+    /// The probe of the current step, and the server that is to take over.
+    step: Option<(&'static str, ServerId)>,
+}
+
+pub(super) fn checks<'a>(env: &'a Env<'_>) -> &'a Checks {
+    env.workload().expect("it is enabled")
+}
+
+/// Whether the state of the servers justifies an alert that outlasts the faults.
+pub(crate) fn explains_alert(env: &Env<'_>, alert: &AlertStatus) -> bool {
+    env.workload::<Checks>()
+        .is_some_and(|checks| checks.convergence.explains(env, alert))
+}
+
+impl Workload for Checks {
+    fn strike(&mut self, env: &mut Env<'_>, fault: &Fault) -> Verdict {
+        match mishap(env, &fault.what).map(|(_, mishap)| mishap) {
+            Some(Mishap::LongWrite | Mishap::IdleTransaction | Mishap::IdleAdministrator) => Ok(()),
+            Some(Mishap::Quirk(_) | Mishap::ErrantWrite | Mishap::Conflict) => Ok(()),
+            Some(Mishap::Rotate | Mishap::Switchover(_)) => Ok(()),
+            Some(Mishap::Xa) => self.disturb(env, fault.for_ms + XA_RECOVERY_MS),
+            Some(_) | None => self.disturb(env, fault.for_ms),
+        }
+    }
+
+    fn pending(&mut self, _: &mut Env<'_>) -> Option<String> {
+        (!self.has_converged()).then(|| "the servers have not converged".to_owned())
+    }
+
+    fn on_status(&mut self, env: &mut Env<'_>, node: usize, status: &Status) -> Verdict {
+        if self.is_healed(env) && leader(env) == Some(node) {
+            self.convergence
+                .check(env, &self.facts, &self.hooks, status)?;
+        }
+        one_server_is_writable::check_writer(env, &self.facts, status)
+    }
+
+    fn on_stop(&mut self, _: &mut Env<'_>, node: usize) {
+        self.tasks.stopped(node);
+    }
+
+    fn on_input(&mut self, env: &mut Env<'_>, node: usize, input: &Input) {
+        match input {
+            Input::Source(SourceInput::AwaitsPermit { number }) => {
+                self.tasks.asked(env, node, *number)
+            }
+            Input::Source(SourceInput::TaskFinished { number, result }) => {
+                if let Some(server) = self.tasks.finished(node, *number) {
+                    self.writes.observed(node, server, result);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn on_effect(&mut self, env: &mut Env<'_>, node: usize, effect: &Effect) -> Verdict {
+        let source = self.facts.source;
+        match effect {
+            Effect::Source(SourceEffect::Task { number, task }) => {
+                self.tasks.started(node, *number, task)?
+            }
+            Effect::Source(SourceEffect::Permit { number, is_granted }) if *is_granted => {
+                self.tasks.permitted(env, &self.facts, node, *number)?
+            }
+            // A cluster that replicates from a writable server has adopted it, whoever made it writable.
+            Effect::Source(SourceEffect::Dump { .. })
+                if env.servers[source].mysql.is_writable() =>
+            {
+                self.became_writable(env, source)?
+            }
+            Effect::Event(Event::RoleChanged { .. }) => {
+                self.tasks.role_changed(node);
+                self.writes.forget_observations(node);
+            }
+            Effect::Event(Event::SourceError(text) | Event::Failover { text, .. }) => {
+                env.note(Note::Text(format!("node {}: {text}", node_id(node))))
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_proposal(&mut self, env: &mut Env<'_>, leader: usize, _: u64, body: &[u8]) -> Verdict {
+        match Command::decode(body, Version::LAST) {
+            Ok(Command::SetIntents(next)) => {
+                self.writes.proposed(env, &self.facts, leader, &next);
+                Ok(())
+            }
+            Ok(Command::SetSource { .. }) => self.writes.check_decision(env, &self.facts, leader),
+            _ => Ok(()),
+        }
+    }
+
+    fn on_applied(&mut self, env: &mut Env<'_>, entry: &AppliedEntry<'_>) -> Verdict {
+        if let Some(Command::SetIntents(_)) = entry.command {
+            let node = entry.node;
+            env.in_process(env.process(node), Channel::Local, 1, move |env| {
+                one_server_is_writable::check_detached(env, node)
+            });
+        }
+        if !entry.is_first {
+            return Ok(());
+        }
+        let facts = &mut self.facts;
+        if let Content::Chunk(chunk) = &entry.row.content
+            && !chunk.void
+            && !chunk.gtids.is_empty()
+        {
+            facts.delivered();
+            self.fences.delivered(facts.source);
+            return no_errant_transaction_spreads::check_stored(env, &chunk.gtids);
+        }
+        match &entry.command {
+            Some(Command::SetIntents(intents)) => {
+                let is_abandoned = facts.intents.operation.is_some() && intents.operation.is_none();
+                env.probes.hit_if(is_abandoned, "operation_abandoned");
+            }
+            Some(Command::SetSource {
+                definition: Some(new),
+                ..
+            }) => {
+                let server = ServerId::at(&new.host);
+                self.writes.source_changes(env, facts, server)?;
+                if facts.source != env.servers.primary {
+                    env.probes.hit("promotion_superseded");
+                    env.probes
+                        .hit_if(server == env.servers.primary, "old_source_restored");
+                }
+                facts.source = server;
+            }
+            _ => return Ok(()),
+        }
+        facts.intents = env.oracles.commands.behind(entry.row.index).intents.clone();
+        self.check_step(env)
+    }
+}
+
+impl Checks {
+    pub fn intents(&self) -> &Intents {
+        &self.facts.intents
+    }
+
+    /// Whether the faults are over, including hooks and transactions that have outlasted their phase.
+    pub fn is_healed(&self, env: &Env<'_>) -> bool {
+        env.timeline.is_healed() && env.now_us > self.facts.disturbed_us
+    }
+
+    pub fn has_converged(&self) -> bool {
+        self.convergence.is_reached()
+    }
+
+    pub fn has_primary_restarted(&self) -> bool {
+        self.facts.tenure.has_restarted
+    }
+
+    pub fn disturb(&mut self, env: &mut Env<'_>, ms: u64) -> Verdict {
+        self.facts.disturbed_us = self.facts.disturbed_us.max(env.now_us + ms * 1_000);
+        Ok(())
+    }
+
+    pub fn forced(&mut self, _: &mut Env<'_>) -> Verdict {
+        self.facts.tenure.is_forced = true;
+        Ok(())
+    }
+
+    pub fn hook_skipped(&mut self, env: &mut Env<'_>) -> Verdict {
+        self.hooks.skipped(env);
+        Ok(())
+    }
+
+    pub fn hook_ended(&mut self, env: &mut Env<'_>, hook: &Hook, is_ok: bool) -> Verdict {
+        if is_ok && hook.event == HookEvent::Before {
+            self.fences.operation_started(env, &self.facts);
+        }
+        self.hooks.ended(hook, is_ok)?;
+        self.changes(env)
+    }
+
+    pub fn tick(&mut self, env: &mut Env<'_>) -> Verdict {
+        self.facts.tick(env);
+        self.writes.tick(env, &self.facts);
+        self.fences.tick(env, &self.facts)?;
+        self.stalls.tick(env, &self.facts)
+    }
+
+    pub fn restarted(&mut self, env: &mut Env<'_>, server: ServerId, was_fenced: bool) -> Verdict {
+        env.note(Note::Text(format!("{server} restarts")));
+        self.facts.tenure.has_restarted |= server == env.servers.primary;
+        if was_fenced {
+            self.fences.restarted(env, server);
+        }
+        self.disturb(env, 0)
+    }
+
+    /// Checks a commit that a server has acknowledged to an application.
+    pub fn acknowledged(&mut self, env: &mut Env<'_>, server: ServerId, gtid: Gtid) -> Verdict {
+        if server != env.servers.primary {
+            return self.fences.check_write(env, server, gtid);
+        }
+        self.facts.tenure.written_us = env.now_us;
+        self.writes.acknowledged(env, &self.facts, gtid)
+    }
+
+    /// Checks what statements have changed on the servers.
+    pub fn changes(&mut self, env: &mut Env<'_>) -> Verdict {
+        for server in env.servers.ids() {
+            for (user, change) in std::mem::take(&mut env.servers[server].mysql.changes) {
+                only_our_channel_changes::check(env, server, &user, &change)?;
+                no_side_effects::check_change(server, &change)?;
+                match change {
+                    Change::Variable("read_only", value) if value == "OFF" => {
+                        one_server_is_writable::check_unfence(&self.facts, server, &user)?;
+                        self.became_writable(env, server)?;
+                        self.facts.tenure.unfenced_us = env.now_us;
+                    }
+                    Change::Variable("super_read_only", value) if value == "ON" => {
+                        self.writes.fenced(env, server)
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub fn set_primary(&mut self, env: &mut Env<'_>, server: ServerId) -> Verdict {
+        env.note(Note::Text(format!("{server} is the primary")));
+        env.servers.primary = server;
+        env.sources.return_to(server.0 as u64 + 1);
+        self.facts.promoted(env);
+        self.fences.promoted(server);
+        self.writes = Default::default();
+        Ok(())
+    }
+
+    fn became_writable(&mut self, env: &mut Env<'_>, server: ServerId) -> Verdict {
+        if server == env.servers.primary || env.servers[server].mysql.group.is_some() {
+            return Ok(());
+        }
+        let Checks { facts, fences, .. } = self;
+        reach(env, "server_promoted", server);
+        env.probes
+            .hit_if(facts.tenure.since_us > 0, "server_promoted_again");
+        fences.check_promotion(env, facts, server)?;
+        self.writes.check_promotion(env, facts, fences, server)?;
+        no_errant_transaction_spreads::check_promotion(env, fences, server)?;
+        self.hooks.check_promotion(server)?;
+        self.set_primary(env, server)
+    }
+
+    /// Checks the step that the intents have reached, if it is new.
+    fn check_step(&mut self, env: &mut Env<'_>) -> Verdict {
+        let before = std::mem::replace(&mut self.step, step(&self.facts));
+        let Some((probe, server)) = self.step.filter(|step| Some(*step) != before) else {
+            return Ok(());
+        };
+        // A follower may have applied the entry first.
+        env.probes.machine = env.machine_of(env.resolve(Target::Leader));
+        reach(env, probe, server);
+        let Some(operation) = &self.facts.intents.operation else {
+            return outcome_is_proved::check(env, &self.facts);
+        };
+        self.hooks.check_step(operation)?;
+        self.writes.check_step(env, &self.facts, operation)
+    }
+}
+
+fn step(facts: &Facts) -> Option<(&'static str, ServerId)> {
+    if let Some(operation) = &facts.intents.operation {
+        let probe = match operation.phase {
+            Phase::Preparing => "step_preparing",
+            Phase::Fencing => "step_fencing",
+            Phase::Detached => "step_detached",
+        };
+        return Some((probe, ServerId::at(&operation.to.host)));
+    }
+    let probe = match facts.intents.promotion.as_ref()?.stage {
+        Stage::Connecting => "step_connecting",
+        Stage::Promoting => "step_promoting",
+        Stage::Finishing => "step_finishing",
+    };
+    Some((probe, facts.source))
+}
