@@ -2,6 +2,7 @@
 
 mod command_line;
 mod explaining;
+mod failover;
 #[cfg(feature = "injected-bugs")]
 mod injected_bugs;
 mod model_bugs;

@@ -1,20 +1,29 @@
 //! Tests that the schedules under `scenarios/` meet their expectations.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kingbus_sim::engine::trace::Print;
 use kingbus_sim::runner::run::run;
 use kingbus_sim::schedule::Schedule;
 
+fn scenarios_in(directory: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory).expect("a directory of scenarios") {
+        let path = entry.expect("an entry of it").path();
+        if path.is_dir() {
+            files.extend(scenarios_in(&path));
+        } else if path.extension().is_some_and(|end| end == "txt") {
+            files.push(path);
+        }
+    }
+    files
+}
+
 #[test]
 fn every_scenario_holds() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    let mut files: Vec<_> = fs::read_dir(&directory)
-        .expect("the directory of scenarios")
-        .map(|entry| entry.expect("an entry of it").path())
-        .filter(|path| path.extension().is_some_and(|end| end == "txt"))
-        .collect();
+    let mut files = scenarios_in(&directory);
     files.sort();
     assert!(files.len() >= 25, "scenarios are missing: {files:?}");
     let mut failed = Vec::new();
