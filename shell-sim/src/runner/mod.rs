@@ -1,5 +1,6 @@
 //! Runs, soaks, shrinks and replays, for the command line and the tests.
 
+pub mod cli;
 #[cfg(feature = "injected-bugs")]
 pub mod injected;
 pub mod output;
