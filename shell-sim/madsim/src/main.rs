@@ -1,131 +1,120 @@
-//! `kingbus-sim-madsim` runs the simulator's schedules on madsim's network and clock.
+//! `kingbus-sim-madsim` is `kingbus-sim` with madsim's network and clock between the nodes.
 //!
-//! The core simulation (`kingbus-sim`) has its own models for everything, including the network and
-//! time, and a bug in those could hide bugs in the nodes. Here the same nodes are driven by async
-//! tasks over a third-party network, timers and scheduler; the disks, source, replicas and oracles
-//! are those of the core simulation. Each run executes twice, and madsim compares every random draw
-//! and its timing.
-//!
-//! Build it with `ci/madsim`, because madsim needs a compiler flag.
-
-#![allow(clippy::print_stdout)]
+//! A bias in our own network model could hide bugs in the nodes. madsim's delivers each frame as an independent
+//! datagram. Build it with `ci/madsim`, because madsim needs a compiler flag.
 
 #[cfg(not(madsim))]
 compile_error!("madsim needs a compiler flag: use ci/madsim, or RUSTFLAGS='--cfg madsim'");
 
-mod address;
-mod armed;
-mod budget;
-mod connections;
-mod disk;
-mod driver;
-mod faults;
-mod hardware;
-mod host;
-mod members;
-mod monitor;
-mod peers;
-mod purge;
-mod replica;
-mod run;
-mod serve;
-mod soak;
-mod source;
-mod source_connection;
-mod start;
-mod upgrades;
-mod upstream;
-mod wire;
-mod world;
-
-use std::fs;
-use std::ops::Range;
-use std::path::PathBuf;
+use std::net::SocketAddr;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use clap::Parser;
-use kingbus_sim::models::bugs::ModelBug;
+use kingbus_sim::engine::Transport;
+use kingbus_sim::runner::cli;
+use kingbus_sim::runner::run::{BACKEND, Backend};
 use kingbus_sim::schedule::Schedule;
+use madsim::Config;
+use madsim::net::{Endpoint, NetSim};
+use madsim::runtime::{NodeHandle, Runtime};
+use madsim::time::{TimeHandle, timeout};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use self::soak::{RunRequest, soak};
-
-/// The exit code for an invalid request.
-const EXIT_CANNOT_RUN: u8 = 2;
-
-/// Runs the simulator's fault schedules on madsim's network and clock.
-///
-/// Exit codes: 10 a node panicked, or a second run differed from the first; 11 liveness failure;
-/// 12 oracle violation.
-#[derive(Debug, Parser)]
-#[command(name = "kingbus-sim-madsim", version)]
-struct Arguments {
-    /// The schedules of these seeds, as FIRST..END.
-    #[arg(long, value_parser = seeds, default_value = "0..50")]
-    seeds: Range<u64>,
-    /// The schedule of this seed alone.
-    #[arg(long, conflicts_with_all = ["seeds", "file"])]
-    seed: Option<u64>,
-    /// The schedule in this file.
-    #[arg(long, conflicts_with = "seeds")]
-    file: Option<PathBuf>,
-    /// How many nodes there are, with seeds, instead of what each seed says.
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=7))]
-    nodes: Option<u64>,
-    /// Threads.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
-    jobs: u64,
-    /// Injects this bug into the models.
-    #[arg(long)]
-    plant: Option<ModelBug>,
-    /// Runs it once, without the determinism check, and prints the key events.
-    #[arg(long)]
-    story: bool,
-}
-
-fn seeds(text: &str) -> Result<Range<u64>, String> {
-    let (first, end) = text.split_once("..").ok_or("expected FIRST..END")?;
-    let number = |text: &str| text.parse::<u64>().map_err(|e| format!("{text}: {e}"));
-    let range = number(first)?..number(end)?;
-    if range.is_empty() {
-        return Err("the range is empty".to_owned());
-    }
-    Ok(range)
-}
-
-impl Arguments {
-    fn run_requests(&self) -> Result<Vec<RunRequest>, String> {
-        let plant = self.plant;
-        let injected = plant.map_or_else(String::new, |plant| format!(" --plant {}", plant.name()));
-        if let Some(file) = &self.file {
-            let name = file.display();
-            let text = fs::read_to_string(file).map_err(|error| format!("{name}: {error}"))?;
-            let schedule = Schedule::parse(&text).map_err(|error| format!("{name}: {error}"))?;
-            let again = format!("ci/madsim --file {name}{injected}");
-            return Ok(vec![RunRequest {
-                schedule,
-                plant,
-                again,
-            }]);
-        }
-        let seeds = self.seed.map_or(self.seeds.clone(), |seed| seed..seed + 1);
-        let nodes = self.nodes;
-        let said = nodes.map_or_else(String::new, |nodes| format!(" --nodes {nodes}"));
-        let order = |seed| RunRequest {
-            schedule: budget::keep_quorum(Schedule::mixed(seed, nodes)),
-            plant,
-            again: format!("ci/madsim --seed {seed}{said}{injected}"),
-        };
-        Ok(seeds.map(order).collect())
-    }
-}
+const TAG: u64 = 0;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    match arguments.run_requests() {
-        Ok(run_requests) => soak(&run_requests, arguments.jobs, arguments.story),
-        Err(text) => {
-            eprintln!("kingbus-sim-madsim: {text}");
-            ExitCode::from(EXIT_CANNOT_RUN)
+    BACKEND.get_or_init(|| Backend {
+        command: "ci/madsim",
+        transport: |schedule| Box::new(Madsim::new(schedule)),
+    });
+    cli::main()
+}
+
+struct Madsim {
+    machines: Vec<(NodeHandle, Endpoint)>,
+    /// The time and the number of each datagram that has arrived.
+    arrivals: UnboundedReceiver<(u64, u64)>,
+    runtime: Runtime,
+}
+
+impl Madsim {
+    fn new(schedule: &Schedule) -> Madsim {
+        let settings = &schedule.settings;
+        let mut config = Config::default();
+        config.net.packet_loss_rate = settings.loss_ppm as f64 / 1e6;
+        config.net.send_latency = Duration::from_micros(settings.delay_us_min)
+            ..Duration::from_micros(settings.delay_us_max + 1);
+        let runtime = Runtime::with_seed_and_config(schedule.seed, config);
+        let (sender, arrivals) = unbounded_channel();
+        let mut machines = Vec::new();
+        for address in (0..schedule.nodes as usize).map(address) {
+            let node = runtime.create_node().ip(address.ip()).build();
+            let bound = runtime.block_on(node.spawn(Endpoint::bind(address)));
+            let endpoint = bound.expect("the task ends").expect("the port is free");
+            node.spawn(listen(endpoint.clone(), sender.clone()));
+            machines.push((node, endpoint));
+        }
+        Madsim {
+            machines,
+            arrivals,
+            runtime,
         }
     }
+}
+
+impl Transport for Madsim {
+    fn send(&mut self, from: usize, to: usize, number: u64) {
+        let (node, endpoint) = &self.machines[from];
+        let endpoint = endpoint.clone();
+        node.spawn(async move {
+            endpoint
+                .send_to(address(to), TAG, &number.to_le_bytes())
+                .await
+        });
+    }
+
+    fn receive(&mut self, deadline_us: u64) -> Option<(u64, u64)> {
+        self.runtime.block_on(async {
+            let Some(left_us) = deadline_us.checked_sub(now_us()) else {
+                return self.arrivals.try_recv().ok();
+            };
+            timeout(Duration::from_micros(left_us), self.arrivals.recv())
+                .await
+                .ok()?
+        })
+    }
+
+    fn heal(&mut self) {
+        self.runtime.block_on(async {
+            NetSim::current().update_config(|config| config.packet_loss_rate = 0.0)
+        });
+    }
+}
+
+/// Tasks and timers refer to each other, so a runtime would leak those that still run.
+impl Drop for Madsim {
+    fn drop(&mut self) {
+        self.runtime.block_on(async {
+            for (node, _) in self.machines.drain(..) {
+                self.runtime.handle().kill(node.id());
+            }
+        });
+    }
+}
+
+async fn listen(endpoint: Endpoint, arrivals: UnboundedSender<(u64, u64)>) {
+    let mut number = [0; 8];
+    while endpoint.recv_from(TAG, &mut number).await.is_ok() {
+        arrivals
+            .send((now_us(), u64::from_le_bytes(number)))
+            .expect("the run continues");
+    }
+}
+
+fn address(machine: usize) -> SocketAddr {
+    ([10, 0, 0, machine as u8 + 1], 7_307).into()
+}
+
+fn now_us() -> u64 {
+    TimeHandle::current().elapsed().as_micros() as u64
 }

@@ -12,6 +12,7 @@ use super::queue::Queue;
 use super::shell::recorded::Recorded;
 use super::timeline::Timeline;
 use super::trace::{Note, Trace};
+use super::transport::Datagrams;
 use super::workload::Workloads;
 use super::world::{SimulatedStream, StreamFacts};
 use crate::models::bugs::ModelBug;
@@ -53,6 +54,7 @@ pub struct Env<'a> {
     pub(super) faults: &'a mut Faults,
     pub(super) trace: &'a mut Trace,
     pub(super) recorded: Option<&'a mut Recorded>,
+    pub(super) datagrams: Option<&'a mut Datagrams>,
     pub(super) acting: &'a mut Option<usize>,
 }
 

@@ -161,6 +161,9 @@ pub(super) fn heal(env: &mut Env<'_>) -> Verdict {
     env.timeline.healed_us = Some(env.now_us);
     env.note(Note::Healed);
     env.network.heal();
+    if let Some(datagrams) = &mut env.datagrams {
+        datagrams.transport.heal();
+    }
     env.for_neighbors(0, |env, _| heal_stream(env));
     heal_stream(env)
 }

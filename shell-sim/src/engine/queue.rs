@@ -51,6 +51,10 @@ impl Queue {
         self.heap.extend(events.drain(..));
     }
 
+    pub fn next_us(&self) -> u64 {
+        self.heap.peek().map_or(0, |event| event.at_us)
+    }
+
     pub fn pop(&mut self) -> Option<Event> {
         self.heap.pop()
     }

@@ -13,6 +13,7 @@ use super::queue::Queue;
 use super::shell::recorded::Recorded;
 use super::timeline::Timeline;
 use super::trace::{Note, Trace};
+use super::transport::{Datagrams, Transport};
 use super::workload::Workloads;
 use super::{faults, watch};
 use crate::engine::shell::process;
@@ -30,6 +31,7 @@ pub struct World {
     queue: Queue,
     machines: Vec<Machine>,
     network: Network,
+    datagrams: Option<Datagrams>,
     /// The default stream is the first.
     streams: Vec<SimulatedStream>,
     faults: Faults,
@@ -139,12 +141,19 @@ impl World {
             faults: Faults::default(),
             timeline: Timeline::default(),
             recorded: None,
+            datagrams: None,
             steps: 0,
             acting: None,
             trace,
             probes: Probes::default(),
             schedule,
         }
+    }
+
+    /// Leaves the delay, order and loss of frames to a transport. Call it before the first step.
+    pub fn use_transport(&mut self, transport: Box<dyn Transport>) {
+        self.network.healed = true;
+        self.datagrams = Some(Datagrams::new(transport));
     }
 
     /// Records the nodes' inputs. Call it before the first step.
@@ -161,6 +170,9 @@ impl World {
 
     /// Processes the next event.
     pub fn step(&mut self) -> Result<Progress, Violation> {
+        if let Some(datagrams) = &mut self.datagrams {
+            datagrams.advance(&mut self.queue);
+        }
         let event = self.queue.pop().expect("polling never ends");
         self.now_us = self.now_us.max(event.at_us);
         self.steps += 1;
@@ -254,6 +266,7 @@ impl World {
             trace: &mut self.trace,
             recorded: self.recorded.as_mut().filter(|_| at == 0),
             acting: &mut self.acting,
+            datagrams: self.datagrams.as_mut(),
         };
         let mut result = task(env).and_then(|value| env.run_deferred().map(|()| value));
         if let Err(violation) = &mut result

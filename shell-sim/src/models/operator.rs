@@ -1,4 +1,4 @@
-//! Models the operator that every simulation has. The operator configures the source, retrying
+//! Models the operator of a cluster. The operator configures the source, retrying
 //! until that succeeds, and makes membership changes one at a time, retrying each until it succeeds
 //! or has been refused too often.
 
@@ -19,54 +19,8 @@ use crate::schedule::{Change, Settings, address};
 /// The token of status requests.
 pub const STATUS_TOKEN: u64 = 0;
 
-/// The first tokens of membership changes, purges and leadership transfers. Lower tokens are for
-/// configuring the source.
-const MEMBERS_TOKENS: u64 = 1 << 32;
-const PURGE_TOKEN: u64 = 1 << 40;
-const TRANSFER_LEADERSHIP_TOKEN: u64 = 1 << 41;
-
 /// A step is abandoned after this many refusals.
 const TRIES_MAX: u32 = 8;
-
-/// The kind of an admin request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestKind {
-    /// Configure the source.
-    Source,
-    /// Change the membership.
-    Members,
-    /// Purge binlog.
-    Purge,
-    /// Transfer leadership.
-    TransferLeadership,
-}
-
-impl RequestKind {
-    /// Returns the kind of the request with this token.
-    pub fn of(token: u64) -> RequestKind {
-        match token {
-            TRANSFER_LEADERSHIP_TOKEN.. => RequestKind::TransferLeadership,
-            PURGE_TOKEN.. => RequestKind::Purge,
-            MEMBERS_TOKENS.. => RequestKind::Members,
-            _ => RequestKind::Source,
-        }
-    }
-}
-
-/// Builds a request to purge everything before a file. `nth` makes its token unique.
-pub fn purge(to: String, nth: u64) -> AdminInput {
-    AdminInput::Purge {
-        token: PURGE_TOKEN + nth,
-        to,
-    }
-}
-
-/// Builds a leadership transfer request.
-pub fn transfer_leadership() -> AdminInput {
-    AdminInput::TransferLeadership {
-        token: TRANSFER_LEADERSHIP_TOKEN,
-    }
-}
 
 /// Tracks the operator's attempts to configure the source.
 #[derive(Debug, Default)]
@@ -214,7 +168,7 @@ impl PendingMemberChanges {
             return None;
         }
         let changes = self.steps.front()?.clone();
-        let token = MEMBERS_TOKENS + self.asked + 1;
+        let token = self.asked + 1;
         Some(AdminInput::ChangeMembers { token, changes })
     }
 
@@ -244,7 +198,7 @@ impl PendingMemberChanges {
 
     /// Handles a reply. Returns whether it answers the outstanding request.
     pub fn answered(&mut self, token: u64, done: bool) -> bool {
-        if token != MEMBERS_TOKENS + self.asked || self.waits.take().is_none() {
+        if token != self.asked || self.waits.take().is_none() {
             return false;
         }
         self.tries += 1;

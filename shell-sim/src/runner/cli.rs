@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 
+use super::run::BACKEND;
 use crate::engine::trace::Print;
 use crate::models::bugs::ModelBug;
 use crate::runner::output::{put, say};
@@ -154,7 +155,10 @@ fn command(which: &str, plant: Option<ModelBug>) -> String {
         Some(bug) => format!("{plant} --bug {}", bug.name()),
         None => plant,
     };
-    format!("kingbus-sim {which}{plant}")
+    let program = BACKEND
+        .get()
+        .map_or("kingbus-sim", |backend| backend.command);
+    format!("{program} {which}{plant}")
 }
 
 fn seeds(text: &str) -> Result<Range<u64>, String> {

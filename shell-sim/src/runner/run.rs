@@ -2,13 +2,22 @@
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Mutex, Once};
+use std::sync::{Mutex, Once, OnceLock};
 
 use crate::engine::probe::Probes;
 use crate::engine::trace::{Print, Trace};
-use crate::engine::{Progress, World};
+use crate::engine::{Progress, Transport, World};
 use crate::models::bugs::ModelBug;
 use crate::schedule::Schedule;
+
+/// Another simulator that carries the frames of all runs in this process.
+pub static BACKEND: OnceLock<Backend> = OnceLock::new();
+
+pub struct Backend {
+    /// The command that repeats a run.
+    pub command: &'static str,
+    pub transport: fn(&Schedule) -> Box<dyn Transport>,
+}
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -122,6 +131,9 @@ pub fn run(schedule: &Schedule, plant: Option<ModelBug>, print: Print) -> Outcom
     let mut world = None;
     let played = guarded(|| {
         let world = world.insert(World::new(schedule.clone(), plant, trace));
+        if let Some(backend) = BACKEND.get() {
+            world.use_transport((backend.transport)(schedule));
+        }
         play(world)
     });
     let found = played.unwrap_or_else(|text| Some((FailureKind::Crash, text)));

@@ -35,7 +35,7 @@ pub const ALL: &[Registration] = &[
     mariadb::WORKLOAD,
 ];
 
-/// What a workload adds to the simulator. The settings and faults that madsim shares are in [`crate::schedule`] instead.
+/// What a workload adds to the simulator. The settings and faults that several workloads share are in [`crate::schedule`] instead.
 pub struct Registration {
     /// Adds its components to a new stream, if the stream's settings ask for them.
     pub start: fn(&mut Env<'_>),

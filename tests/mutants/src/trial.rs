@@ -144,7 +144,14 @@ impl Trial {
     fn survey_schedules(&self) -> Result<Vec<Case>, String> {
         let files = fs::read_dir(&self.scenarios).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let mut files = files.map_err(failed(&self.scenarios))?;
-        files.retain(|file| file.path().is_file());
+        let directories: Vec<_> = files.extract_if(.., |file| file.path().is_dir()).collect();
+        for directory in directories {
+            files.extend(
+                fs::read_dir(directory.path())
+                    .map_err(failed(&self.scenarios))?
+                    .flatten(),
+            );
+        }
         let mut cases = self.each(&files, |file| self.survey_scenario(&file.path()));
         let seeds: Vec<_> = (0..self.seeds)
             .map(|seed| format!("--seed={seed}"))

@@ -66,13 +66,8 @@ fn transmit(env: &mut Env<'_>, from: usize, envelope: Envelope) -> Delivery {
         return Delivery::Lost { noticed: true };
     };
     let was_armed = env.network.is_armed_to_break(ends);
-    let delivery = send(
-        env.network,
-        env.now_us,
-        ends,
-        frame.len() as u64,
-        env.settings,
-    );
+    let len = frame.len() as u64;
+    let delivery = send(env.network, env.now_us, ends, len, env.settings);
     if was_armed && !env.network.is_armed_to_break(ends) {
         env.probes.hit("connection_died_inside_a_frame");
         env.timeline.mark_unreliable(env.now_us + UNNOTICED_US_MAX);
@@ -95,8 +90,13 @@ fn transmit(env: &mut Env<'_>, from: usize, envelope: Envelope) -> Delivery {
                 }
                 receive(env, from, to, frame, connection, is_copy)
             });
-            env.queue
-                .push(at_us, env.stream.id, Some((ends.1, Channel::Peer)), task);
+            if let Some(datagrams) = &mut env.datagrams {
+                env.network.arrived(ends, len);
+                datagrams.send(env.stream.id, ends, task);
+            } else {
+                env.queue
+                    .push(at_us, env.stream.id, Some((ends.1, Channel::Peer)), task);
+            }
         }
     }
     delivery
