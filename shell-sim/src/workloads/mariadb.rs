@@ -1,6 +1,7 @@
 //! Makes the source and the replicas MariaDB servers, and adds the faults that only those have.
 
 use super::Registration;
+use super::failover::SERVERS;
 use super::replicas::Replicas;
 use crate::engine::probe::Rate;
 use crate::engine::{Env, Workload};
@@ -96,7 +97,7 @@ impl Workload for Mariadb {
 }
 
 fn extend(schedule: &mut Schedule, rng: &mut Rng) {
-    if !rng.chance(SCHEDULES_PPM) {
+    if SERVERS.get(&schedule.settings) > 0 || !rng.chance(SCHEDULES_PPM) {
         return;
     }
     let settings = &mut schedule.settings;
