@@ -50,7 +50,7 @@ pub(crate) struct Liveness {
     /// The length of the recent suspensions that were each short enough to be tolerated. No tick has
     /// counted them, so they are added to a gap that follows.
     suspended_ms: u64,
-    /// When the first of them ended.
+    /// When the last of them ended.
     suspended_at: Tick,
 }
 
@@ -106,9 +106,7 @@ impl Liveness {
             if missed_ms > gap_ms_max(view) {
                 (self.current_at, self.resumed_at) = (None, Some(view.now));
             } else if missed_ms > CLOCK_RESOLUTION_MS {
-                if self.suspended_ms == 0 {
-                    self.suspended_at = view.now;
-                }
+                self.suspended_at = view.now;
                 self.suspended_ms += missed_ms - CLOCK_RESOLUTION_MS;
             }
         }
@@ -145,6 +143,9 @@ impl Liveness {
     /// Records that the cluster has everything that the source had in an observation requested at
     /// `asked_at` and received at `at`.
     pub(crate) fn proven(&mut self, view: &View<'_>, asked_at: Tick, at: Tick) {
+        if self.suspended_at < asked_at {
+            self.suspended_ms = 0;
+        }
         if self.resumed_at < Some(asked_at) {
             self.set_current(view, at);
         }
