@@ -458,11 +458,12 @@ impl Planner<'_> {
                 "its settings could not be completed. Check its persisted variables and replication channels"
             }
         };
-        if self.view.intents.failure.is_none() {
-            self.intents().set_failure(&format!(
-                "{source} is the source and is writable, but {text}."
-            ));
+        // The warning comes first, because a long failure is truncated.
+        let mut failure = format!("{source} is the source and is writable, but {text}.");
+        if let Some(earlier) = &self.view.intents.failure {
+            failure = format!("{failure} Earlier: {earlier}");
         }
+        self.intents().set_failure(&failure);
         true
     }
 
