@@ -118,7 +118,8 @@ fn check_servers(env: &mut Env<'_>, facts: &Facts) -> Verdict {
     {
         let is_unfinished = facts.tenure.is_unfinished;
         env.probes.hit_if(is_unfinished, "excused_full_disk");
-        let is_excused = is_unfinished || facts.excuses_missing_privileges(env);
+        let is_excused =
+            is_unfinished || facts.tenure.was_unprivileged || facts.excuses_missing_privileges(env);
         require!(is_excused, "{primary} would restart read-only");
     }
     Ok(())

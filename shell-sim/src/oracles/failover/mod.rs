@@ -23,10 +23,9 @@ pub mod statements_are_known;
 pub mod tasks_are_current;
 pub mod write_stalls_are_short;
 
-use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::intents::Intents;
 
-use crate::engine::trace::Note;
 use crate::engine::{Channel, Env, node_id, node_index};
 use crate::models::fleet::{Quirk, ServerId, TICK_MS};
 use crate::workloads::failover::SERVERS;
@@ -63,6 +62,8 @@ pub struct Tenure {
     pub is_forced: bool,
     /// Whether its disk was full at the end of its latest promotion, whose stages time out.
     is_unfinished: bool,
+    /// Whether kingbus lacked privileges on it right after it was made writable, even before a restart.
+    was_unprivileged: bool,
     inherited: GtidSet,
 }
 
@@ -86,6 +87,10 @@ impl Facts {
         if self.intents.promotion.is_some() {
             self.tenure.is_unfinished = env.servers[self.source].mysql.is_disk_full;
         }
+        let is_recent =
+            self.tenure.unfenced_us > 0 && env.now_us < self.tenure.unfenced_us + NOTICE_MS * 1_000;
+        self.tenure.was_unprivileged |=
+            is_recent && !env.servers[env.servers.primary].is_privileged();
         let mut machines = env.machines.iter();
         if machines.any(|machine| machine.stopped > 0 || !machine.held.is_empty()) {
             self.delayed_us = env.now_us;
@@ -191,9 +196,4 @@ fn has_semi_sync_fence(env: &Env<'_>, server: ServerId) -> bool {
 /// Measures, tick by tick, for how long a condition has held.
 fn count_while(ms: &mut u64, holds: bool) {
     *ms = if holds { *ms + TICK_MS } else { 0 };
-}
-
-fn excuse(env: &mut Env<'_>, probe: &'static str, gtid: Gtid) {
-    env.probes.hit(probe);
-    env.note(Note::Text(format!("{probe}: {gtid} may be lost")));
 }

@@ -9,7 +9,7 @@ use kingbus_log::state::intents::{Cause, Intents, Operation, Phase, Stage};
 
 use super::one_server_is_writable::Fences;
 use super::{
-    Facts, NOTICE_MS, PerServer, count_while, excuse, has_semi_sync_fence, is_watching, must_wait,
+    Facts, NOTICE_MS, PerServer, count_while, has_semi_sync_fence, is_watching, must_wait,
 };
 use crate::engine::{Env, PerNode};
 use crate::models::fleet::{KINGBUS, ServerId, TICK_MS};
@@ -199,7 +199,7 @@ impl Writes {
         let loss = format!("a promotion loses {gtid}, although");
         require!(!has_semi_sync_fence(env, primary), "{loss} it had to wait");
         if facts.tenure.is_forced && !env.servers[primary].mysql.is_up() {
-            excuse(env, "excused_forced_loss", gtid);
+            env.excuse("excused_forced_loss", gtid);
             return Ok(());
         }
         for server in env.servers.ids().filter(|server| *server != primary) {
@@ -207,7 +207,7 @@ impl Writes {
             require!(!has_copy, "{loss} {server} has it");
         }
         if fences.forgotten(primary).covers(gtid) {
-            excuse(env, "excused_forgotten_fence", gtid);
+            env.excuse("excused_forgotten_fence", gtid);
             return Ok(());
         }
         let was_unreachable = facts.contacts[primary.0].was_unreachable;
@@ -218,7 +218,7 @@ impl Writes {
         require!(self.blind_ms <= BLIND_MS_MAX, "{loss} the leader lagged");
         let was_watched = self.unwatched_ms <= UNWATCHED_MS_MAX;
         require!(was_watched, "{loss} no leader was watching");
-        excuse(env, "excused_asynchronous_lag", gtid);
+        env.excuse("excused_asynchronous_lag", gtid);
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use kingbus_api::status::Status;
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 
-use super::{Facts, PerServer, count_while, excuse, has_semi_sync_fence};
+use super::{Facts, PerServer, count_while, has_semi_sync_fence};
 use crate::engine::Env;
 use crate::models::fleet::{KINGBUS, Quirk, ServerId};
 use crate::oracles::Verdict;
@@ -146,13 +146,13 @@ impl Fences {
             return Ok(());
         }
         if exposure.no_fence.covers(gtid) {
-            excuse(env, "excused_no_fence", gtid);
+            env.excuse("excused_no_fence", gtid);
         } else if exposure.forgotten_fence.covers(gtid) {
-            excuse(env, "excused_forgotten_fence", gtid);
+            env.excuse("excused_forgotten_fence", gtid);
         } else {
             let is_xa = exposure.may_commit_xa && !env.servers[server].mysql.is_writable();
             require!(is_xa, "{server} acknowledges {gtid} beside {primary}");
-            excuse(env, "excused_xa_before_contact", gtid);
+            env.excuse("excused_xa_before_contact", gtid);
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ pub(super) struct Idle {
 impl Workload for Idle {
     /// A request that is still in flight on a slow link would be mistaken for idle activity.
     fn may_end(&self, env: &Env<'_>) -> bool {
-        env.network.late_us > env.now_us || idle_us(env) >= IDLE_US
+        env.stream.is_deleted || env.network.late_us > env.now_us || idle_us(env) >= IDLE_US
     }
 
     fn before_poll(&mut self, env: &mut Env<'_>) -> Verdict {
@@ -75,6 +75,7 @@ impl Workload for Idle {
 fn idle_us(env: &Env<'_>) -> u64 {
     env.timeline
         .converged_us
+        .filter(|_| !env.stream.is_deleted)
         .map_or(0, |us| env.now_us.saturating_sub(us + SETTLED_US))
 }
 
