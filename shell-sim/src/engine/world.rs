@@ -92,7 +92,9 @@ impl SimulatedStream {
         mut settings: Settings,
         founders: Members,
     ) -> SimulatedStream {
-        crate::workloads::mariadb::restrict(&mut settings);
+        for workload in crate::workloads::ALL {
+            (workload.configure)(id, &mut settings);
+        }
         let mut oracles = Oracles::new(founders);
         oracles.steady = Steady::new(settings.steady > 0 && settings.link_kib_s == 0);
         oracles.slow_commits = SlowCommits::new(settings.steady * settings.link_kib_s);

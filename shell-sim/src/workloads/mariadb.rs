@@ -34,6 +34,7 @@ pub const WORKLOAD: Registration = Registration {
         ("sequence_numbers_skipped", Rate::Expected),
     ],
     extend: Some(extend),
+    configure: |_, settings| restrict(settings),
     ..Registration::new(|env| {
         if DOMAINS.get(env.settings) > 0 {
             env.add_workload(Mariadb);
@@ -56,7 +57,7 @@ syntax! {
 }
 
 /// Turns off the settings that apply only to MySQL, if the flavor is MariaDB.
-pub fn restrict(settings: &mut Settings) {
+fn restrict(settings: &mut Settings) {
     if DOMAINS.get(settings) > 0 {
         settings.overtake_ppm = 0;
         settings.replica_holes = 0;

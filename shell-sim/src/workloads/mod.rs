@@ -14,9 +14,11 @@ pub(crate) mod retention;
 pub(crate) mod source;
 pub(crate) mod streams;
 
+use kingbus_base::types::StreamId;
+
 use crate::engine::Env;
 use crate::engine::probe::Rate;
-use crate::schedule::{FaultSyntax, Profile, Setting};
+use crate::schedule::{FaultSyntax, Profile, Setting, Settings};
 
 /// All workloads, in the order in which they are called.
 pub const ALL: &[Registration] = &[
@@ -39,6 +41,8 @@ pub const ALL: &[Registration] = &[
 pub struct Registration {
     /// Adds its components to a new stream, if the stream's settings ask for them.
     pub start: fn(&mut Env<'_>),
+    /// Adapts the schedule's settings to one stream.
+    pub configure: fn(StreamId, &mut Settings),
     pub settings: &'static [Setting],
     pub faults: Option<FaultSyntax>,
     pub probes: &'static [(&'static str, Rate)],
@@ -52,6 +56,7 @@ impl Registration {
     pub const fn new(start: fn(&mut Env<'_>)) -> Registration {
         Registration {
             start,
+            configure: |_, _| {},
             settings: &[],
             faults: None,
             probes: &[],

@@ -73,6 +73,8 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
     }
     if generator.is_mixed {
         mix(schedule, rng);
+    } else if rng.chance(130_000) {
+        crate::workloads::streams::run_in_a_moving_stream(schedule, rng);
     }
 }
 

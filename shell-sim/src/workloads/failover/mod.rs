@@ -24,6 +24,7 @@ use crate::schedule::{FaultSyntax, Setting};
 pub const WORKLOAD: Registration = Registration {
     settings: &[
         SERVERS,
+        FAILOVER_STREAM,
         GROUP,
         FAILOVER_MS,
         ATTACHES,
@@ -35,12 +36,19 @@ pub const WORKLOAD: Registration = Registration {
     ],
     faults: Some(FaultSyntax::of::<faults::ServerFault>()),
     probes: PROBES,
+    configure: |stream, settings| {
+        if stream.0 != FAILOVER_STREAM.get(settings) {
+            SERVERS.set(settings, 0);
+        }
+    },
     profile: Some((generate::profile, 20)),
     ..Registration::new(start)
 };
 
 /// The number of MySQL servers, or 0 for a source that only an operator replaces.
 pub const SERVERS: Setting = setting("servers", 0, 9);
+/// The ID of the stream that has them.
+pub const FAILOVER_STREAM: Setting = setting("failover_stream", 0, 1);
 /// 1: they form a replication group.
 pub(crate) const GROUP: Setting = setting("group", 0, 1);
 /// The delay of an automatic failover, or 0 for none.

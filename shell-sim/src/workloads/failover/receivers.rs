@@ -7,6 +7,7 @@ use kingbus_base::types::ReplicaId;
 use kingbus_binlog::gtid::Gtid;
 use kingbus_node::io::{Effect, Input, ReplicaEffect, ReplicaInput};
 
+use super::FAILOVER_STREAM;
 use super::connections::LATENCY_US;
 use super::servers::{NODE_PORT, origin_id};
 use crate::engine::shell::corruption::read_slice;
@@ -112,7 +113,15 @@ impl Receivers {
             (None, CLUSTER)
         } else {
             let number: usize = channel.host["node".len()..].parse().expect("it is a node");
-            let node = env.node_on(number - 1);
+            let mut node = env.node_on(number - 1);
+            // The replicas of a stream that moves list all nodes, as the manual advises.
+            if FAILOVER_STREAM.get(env.settings) > 0 && !env.takes_part(node) {
+                node = env
+                    .nodes
+                    .indexes()
+                    .find(|other| env.takes_part(*other))
+                    .unwrap_or(node);
+            }
             (dump_from_node(env, server, node), CLUSTER)
         };
         let channel = &mut env.servers[server].mysql.channels[at];

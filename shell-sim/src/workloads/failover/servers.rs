@@ -30,7 +30,7 @@ pub(super) fn start(env: &mut Env<'_>) {
     let versions = hosts.map(|host| host.mysql.options.version.text());
     *env.sources = Sources::of_versions(env.seed, versions);
     mirror(env, ServerId::FIRST);
-    env.schedule_task(TICK_US, None, tick);
+    env.schedule_task(TICK_US - env.now_us % TICK_US, None, tick);
 }
 
 fn tick(env: &mut Env<'_>) -> Verdict {

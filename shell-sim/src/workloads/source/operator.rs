@@ -10,6 +10,7 @@ use crate::models::operator::SourceSetup;
 use crate::oracles::Verdict;
 use crate::schedule::{Fault, What};
 use crate::workloads::admin::is_confirmed;
+use crate::workloads::streams::has_initial_source;
 
 const FIRST_ATTEMPT_US: u64 = 50_000;
 const RETRY_US: u64 = 1_000_000;
@@ -52,9 +53,10 @@ impl SourceOperator {
     pub(super) fn start(env: &mut Env<'_>) {
         let mut operator = SourceOperator::default();
         // A named stream is created with its source.
-        operator
-            .setup
-            .answered(0, env.stream.id != StreamId::DEFAULT);
+        operator.setup.answered(
+            0,
+            env.stream.id != StreamId::DEFAULT && has_initial_source(env),
+        );
         env.add_workload(operator);
         env.after(FIRST_ATTEMPT_US, SourceOperator::retry);
     }

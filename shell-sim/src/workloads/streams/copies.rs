@@ -28,7 +28,7 @@ pub(super) fn create_stream(env: &mut Env<'_>, id: StreamId, founders: &Addresse
         rejoins: 0,
         steady: 0,
         stops_nodes: 0,
-        ..env.settings.clone()
+        ..env.schedule.settings.clone()
     };
     let stream = SimulatedStream::new(id, env.seed ^ id.0 << 48, settings, voters(founders));
     env.new_streams.push(stream);
@@ -79,8 +79,9 @@ impl Copies {
                 settings.admin,
             ]
         };
-        let is_checked =
-            env.stream.id != StreamId::DEFAULT && timing(env.settings) == timing(&usual);
+        let is_checked = env.stream.id != StreamId::DEFAULT
+            && env.servers.hosts.is_empty()
+            && timing(env.settings) == timing(&usual);
         Copies {
             isolation: is_checked.then(|| Isolation::new(env.now_us)),
         }

@@ -12,7 +12,10 @@ use crate::schedule::{
     BadReads, Change, Fault, Hardware, IndexLoss, MemberChanges, Moment, Schedule, Settings, Sides,
     Target, What,
 };
+use crate::workloads::failover::FAILOVER_STREAM;
 
+/// The first stream usually exists by this time.
+const CREATED_MS: u64 = 4_000;
 const NAMES: [Name; 3] = [Name::A, Name::B, Name::C];
 
 pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
@@ -63,6 +66,45 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
     if !tests_isolation {
         add_machine_faults(schedule, rng);
     }
+}
+
+/// Turns a failover schedule into one for a named stream, which moves at the steps of the failover.
+pub fn run_in_a_moving_stream(schedule: &mut Schedule, rng: &mut Rng) {
+    schedule.nodes = 4;
+    STREAMS.set(&mut schedule.settings, 1);
+    FAILOVER_STREAM.set(&mut schedule.settings, 1);
+    schedule.settings.commit_us = 2_000_000;
+    schedule.settings.faults_ms += CREATED_MS;
+    for fault in &mut schedule.faults {
+        fault.at_ms += CREATED_MS;
+        fault.stream = Some(1);
+    }
+    let name = Name::A;
+    let create = StreamFault::Create {
+        name,
+        copies: 3,
+        first: 1,
+    };
+    schedule
+        .faults
+        .push(Fault::new(2_500, 0, What::of_workload(create)));
+    schedule.repeat(rng, 8_000, |rng, at_ms| {
+        let what = What::of_workload(StreamFault::Move {
+            name,
+            copies: 3,
+            first: rng.range(1, 4),
+        });
+        let when = *rng.pick(&[
+            None,
+            Some("step_preparing"),
+            Some("step_detached"),
+            Some("step_connecting"),
+        ]);
+        vec![Fault {
+            when,
+            ..Fault::new(at_ms + CREATED_MS, 0, what)
+        }]
+    });
 }
 
 fn change_or_fault(rng: &mut Rng, name: Name, nodes: u64) -> What {

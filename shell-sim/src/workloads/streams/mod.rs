@@ -12,7 +12,9 @@ use kingbus_base::types::StreamId;
 use kingbus_log::members::MemberChange;
 
 use self::faults::StreamFault;
+pub use self::generate::run_in_a_moving_stream;
 use super::Registration;
+use super::failover::FAILOVER_STREAM;
 use crate::engine::probe::Rate;
 use crate::engine::{Env, SimulatedStream};
 use crate::schedule::{FaultSyntax, Setting};
@@ -65,6 +67,11 @@ fn start(env: &mut Env<'_>) {
         env.add_workload(operator::StreamOperator::new(env.seed));
     }
     env.add_workload(copies::Copies::new(env));
+}
+
+/// Whether streams are created with their source. The failover workload configures its own.
+pub fn has_initial_source(env: &Env<'_>) -> bool {
+    FAILOVER_STREAM.get(env.settings) == 0
 }
 
 /// Whether a node's admin port refuses a membership change because of a stream.

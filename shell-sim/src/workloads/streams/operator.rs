@@ -12,7 +12,7 @@ use kingbus_node::io::AdminInput;
 use super::copies::Copies;
 use super::faults::StreamFault;
 use super::hosts::Hosts;
-use super::simulated;
+use super::{has_initial_source, simulated};
 use crate::engine::trace::Note;
 use crate::engine::{AppliedEntry, Env, Workload, may_lose_data, node_id, node_index, refusal};
 use crate::models::operator::server;
@@ -81,7 +81,9 @@ impl Workload for StreamOperator {
         let is_progress = matches!(change, StreamChange::Progress { .. });
         if let Some(stream) = simulated(env, *id) {
             if is_progress {
-                check_founded(stream)?;
+                if has_initial_source(env) {
+                    check_founded(stream)?;
+                }
             } else {
                 env.in_stream(*id, |env| env.call(Copies::disturb));
             }
@@ -218,7 +220,7 @@ impl StreamOperator {
                 view.plan_create(
                     Stream {
                         name: name.to_string(),
-                        source: Some(source),
+                        source: has_initial_source(env).then_some(source),
                         ..Stream::default()
                     },
                     &on(copies, first),
