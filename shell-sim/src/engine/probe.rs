@@ -466,7 +466,8 @@ mod tests {
 
     #[test]
     fn a_probe_must_be_reached_by_enough_seeds() {
-        let (mut run, mut seeds) = (Probes::default(), Probes::default());
+        let mut run = Probes::default();
+        let mut seeds = Probes::default();
         (0..100).for_each(|_| run.hit(EXPECTED[3]));
         seeds.add_run(&run);
         assert!(!seeds.too_rare(1_000).contains(&EXPECTED[3]));

@@ -377,7 +377,8 @@ pub fn mark(bytes: &[u8]) -> u32 {
 
 /// Formats an event with its time in milliseconds.
 pub(crate) fn line(now_us: u64, note: &Note) -> String {
-    let (ms, us) = (now_us / 1_000, now_us % 1_000);
+    let ms = now_us / 1_000;
+    let us = now_us % 1_000;
     format!("{ms:>7}.{us:03} {note}")
 }
 

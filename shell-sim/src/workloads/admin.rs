@@ -124,8 +124,10 @@ impl Workload for Admin {
 
 impl Admin {
     fn any_request(&mut self, env: &mut Env<'_>, token: u64, status: &Status) -> AdminInput {
-        let (settings, unix_s) = (env.settings, env.unix_s());
-        let (rng, history) = (&mut self.rng, &env.oracles.history);
+        let settings = env.settings;
+        let unix_s = env.unix_s();
+        let rng = &mut self.rng;
+        let history = &env.oracles.history;
         let stored = history.transactions();
         let at = rng.below(stored.len() as u64);
         let stored = stored.get(at as usize);
@@ -184,13 +186,14 @@ impl Admin {
             (12, _) if rng.chance(300_000) => AdminInput::StepDown { token },
             (13 | 14, _) => AdminInput::ChangeFailover {
                 token,
-                change: match rng.chance(600_000) {
-                    true => FailoverChange::Add(Box::new(Candidate {
+                change: if rng.chance(600_000) {
+                    FailoverChange::Add(Box::new(Candidate {
                         definition: server(NOBODY.to_string(), settings),
                         priority: 0,
                         named_by: None,
-                    })),
-                    false => FailoverChange::Remove(named(NOBODY)),
+                    }))
+                } else {
+                    FailoverChange::Remove(named(NOBODY))
                 },
             },
             (15, _) => AdminInput::Failover {
@@ -206,9 +209,10 @@ impl Admin {
             },
             (22, _) => {
                 // Some updates are meant for a server that is not the source.
-                let definition = match self.polls % 3 == 1 {
-                    true => server(NOBODY.to_string(), settings),
-                    false => definition(settings, env.sources, &mut env.oracles.history),
+                let definition = if self.polls % 3 == 1 {
+                    server(NOBODY.to_string(), settings)
+                } else {
+                    definition(settings, env.sources, &mut env.oracles.history)
                 };
                 let update = Box::new(SourceUpdate {
                     definition: Some(definition),

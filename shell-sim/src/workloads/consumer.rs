@@ -135,10 +135,8 @@ impl Workload for Consumer {
     /// Describes what the consumer is still missing, if anything.
     fn pending(&mut self, env: &mut Env<'_>) -> Option<String> {
         let history = &env.oracles.history;
-        let (has, all) = (
-            self.has.scn.number(),
-            history.purged().count() + history.transactions().len() as u64,
-        );
+        let has = self.has.scn.number();
+        let all = history.purged().count() + history.transactions().len() as u64;
         (has < all).then(|| format!("the consumer has {has} of {all} transactions"))
     }
 }
@@ -172,7 +170,8 @@ impl Consumer {
         if let Some(request) = &mut self.request {
             request.executed.clone_from(&executed);
         }
-        let (replica, request) = (self.dump, resume::request("consumer", executed, false));
+        let replica = self.dump;
+        let request = resume::request("consumer", executed, false);
         self.send(env, Input::Replica(ReplicaInput::Dump { replica, request }));
     }
 
@@ -185,13 +184,15 @@ impl Consumer {
             lines.truncate(self.rng.below(lines.len() as u64 + 1) as usize);
         }
         self.has.feed(&lines, &env.oracles.history)?;
-        let (replica, bytes) = (self.dump, (pieces[0].len() + pieces[1].len()) as u64);
-        match dies {
-            true => self.disconnect(env),
-            false => self.send(
+        let replica = self.dump;
+        let bytes = (pieces[0].len() + pieces[1].len()) as u64;
+        if dies {
+            self.disconnect(env)
+        } else {
+            self.send(
                 env,
                 Input::Replica(ReplicaInput::Drained { replica, bytes }),
-            ),
+            )
         }
         Ok(())
     }

@@ -144,7 +144,8 @@ impl Workload for Dba {
             return Ok(());
         }
         let client = self.log_in(env, node).map_err(clients_are_understood)?;
-        let (at, since_us) = (self.rng.below(stored as u64) as usize, env.now_us);
+        let at = self.rng.below(stored as u64) as usize;
+        let since_us = env.now_us;
         let visit = DbaSession {
             node,
             life: env.nodes[node].life,
@@ -203,7 +204,8 @@ impl Workload for Dba {
 impl Dba {
     /// Tries to log in with a replicated account, then logs in as the operator.
     fn log_in(&mut self, env: &mut Env<'_>, node: usize) -> Result<Client, String> {
-        let (member, rng) = (&env.nodes[node], &mut self.rng);
+        let member = &env.nodes[node];
+        let rng = &mut self.rng;
         let password = *rng.pick(&["it's", "its", ""]);
         let may = password == "it's" && member.process.shell.accounts.all().contains_key("app");
         env.probes.hit_if(may, "account_of_the_log_used");
@@ -278,7 +280,8 @@ impl Dba {
     /// Requests a dump from the start of one of the transaction's events, or from one byte after
     /// it.
     fn dump(&mut self, env: &mut Env<'_>, mut visit: DbaSession) -> Result<(), String> {
-        let (history, rng) = (&env.oracles.history, &mut self.rng);
+        let history = &env.oracles.history;
+        let rng = &mut self.rng;
         let stored = &history.transactions()[visit.at];
         let mut due = stored.bytes.clone();
         while event_len(&due) < due.len() && rng.chance(700_000) {
@@ -384,7 +387,9 @@ impl Dba {
 /// Picks a statement that is answered from the status. Returns it with the expected values of its
 /// single row.
 fn status_statement(status: &Status, rng: &mut Rng) -> (String, Vec<String>) {
-    let (executed, purged, binlog) = (&status.executed, &status.purged, &status.binlog);
+    let executed = &status.executed;
+    let purged = &status.purged;
+    let binlog = &status.binlog;
     let position = mariadb::position(executed);
     if !position.is_empty() {
         return (

@@ -331,7 +331,8 @@ fn can_be_repaired(env: &Env<'_>, node: usize, status: &Status) -> bool {
 
 /// Whether the archive has an entry of a node's log.
 fn is_archived(env: &Env<'_>, node: usize, entry: u64) -> bool {
-    let (index, entry) = (&env.nodes[node].disk.index, Index(entry));
+    let index = &env.nodes[node].disk.index;
+    let entry = Index(entry);
     let is_binlog = |row: &Row| row.chunk().is_some();
     env.settings.archive > 0 && index.rows(entry, entry.next(), 1).iter().any(is_binlog)
 }

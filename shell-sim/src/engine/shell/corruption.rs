@@ -170,8 +170,9 @@ pub fn check_disk_state(env: &mut Env<'_>, node: usize, status: &Status) -> Verd
         give_up(env, node, status.disk.error.as_deref().unwrap_or_default());
     }
     let member = &env.nodes[node];
-    match member.corrupt || (member.wiped && says) {
-        true => a_corrupt_disk_is_reported(status),
-        false => check_intact_disk_accepted(status),
+    if member.corrupt || (member.wiped && says) {
+        a_corrupt_disk_is_reported(status)
+    } else {
+        check_intact_disk_accepted(status)
     }
 }

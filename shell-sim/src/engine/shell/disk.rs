@@ -273,7 +273,8 @@ fn row_applied(env: &mut Env<'_>, node: usize, row: &Row) -> Verdict {
     if env.nodes[node].is_running() && !env.nodes[node].disk.lies {
         applied_is_durable(node, row, &env.oracles.logs)?;
     }
-    let (index, term) = (row.index.0, row.term.0);
+    let index = row.index.0;
+    let term = row.term.0;
     let crc = env.oracles.state.crc(row.index);
     env.probes.hit_if(
         env.oracles.history.aborted > aborted,

@@ -109,7 +109,8 @@ fn check_message(env: &mut Env<'_>, node: usize, envelope: &Envelope) -> Verdict
 
     probe_emptied(env, node, &envelope.message);
     let message = &envelope.message;
-    let (kind, term) = (message.msg_type, message.term);
+    let kind = message.msg_type;
+    let term = message.term;
     let refused = match kind {
         MessageType::MsgAppendResponse => "append_rejected",
         MessageType::MsgRequestVoteResponse => "vote_refused",
@@ -186,9 +187,10 @@ pub(super) fn report_links(env: &mut Env<'_>, process: ProcessId) -> Verdict {
 }
 
 fn check_vote(env: &Env<'_>, node: usize, term: u64, candidate: u64) -> Verdict {
-    match env.nodes[node].disk.lies {
-        true => Ok(()),
-        false => vote_is_durable(node, term, candidate, &env.oracles.logs),
+    if env.nodes[node].disk.lies {
+        Ok(())
+    } else {
+        vote_is_durable(node, term, candidate, &env.oracles.logs)
     }
 }
 

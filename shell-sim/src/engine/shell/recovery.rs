@@ -98,7 +98,8 @@ fn applied_at_the_start(env: &mut Env<'_>, node: usize, opened: &Opened) -> Verd
 /// Returns the recovered rows that the node did not apply while running, if no node has applied
 /// some of them.
 fn unseen_rows(env: &Env<'_>, node: usize, opened: &Opened) -> Vec<Row> {
-    let (state, applied) = (&env.oracles.state, opened.recovered.applied.index);
+    let state = &env.oracles.state;
+    let applied = opened.recovered.applied.index;
     if state.last().is_some_and(|(last, _)| applied <= last) {
         return Vec::new();
     }

@@ -31,7 +31,8 @@ pub(super) fn drill(env: &mut Env<'_>, node: usize) -> Verdict {
     inject_lost_tail(env, node)?;
     let disk = &mut env.nodes[node].disk;
     let from = disk.read_from(CLUSTER, env.settings.checkpoint_bytes);
-    let (harm, count) = (*rng.pick(&CorruptionKind::ALL), rng.range(1, COUNT_MAX));
+    let harm = *rng.pick(&CorruptionKind::ALL);
+    let count = rng.range(1, COUNT_MAX);
     disk.segments.corrupt_from(&mut rng, from, harm, count);
     let Some(corrupt_range) = disk.segments.visible_corruption(from) else {
         disk.segments.repair();
@@ -64,7 +65,8 @@ pub(super) fn drill(env: &mut Env<'_>, node: usize) -> Verdict {
     let is_wrong = found
         .is_some_and(|(passed, state)| passed.is_none() || recover(disk) != Some((None, state)));
     let missed = is_wrong.then(|| {
-        let (segment, from) = (corrupt_range.segment, corrupt_range.from);
+        let segment = corrupt_range.segment;
+        let from = corrupt_range.from;
         format!("a bad record in segment {segment} at {from}: {harm} {count}")
     });
     corruption_is_detected_at_startup(node, missed)

@@ -215,10 +215,8 @@ impl NodeArchiver {
             file.parts = step.kept_parts().to_vec();
             env.probes
                 .hit_if(!file.parts.is_empty(), "archive_part_added");
-            let (start, end) = (
-                file.parts.last().map_or(0, |last| last.end),
-                step.file.bytes,
-            );
+            let start = file.parts.last().map_or(0, |last| last.end);
+            let end = step.file.bytes;
             file.bytes = end;
             file.parts.push(Part {
                 id,
@@ -241,10 +239,8 @@ impl NodeArchiver {
         let keep_s = Some(env.settings.archive_keep_s).filter(|keep_s| *keep_s > 0);
         let age = (keep_s, env.wall_clock_s(node));
         let now_ms = env.clock_ms(node);
-        let (contents, log) = (
-            &self.tasks[0].contents,
-            self.log.as_ref().expect("a status"),
-        );
+        let contents = &self.tasks[0].contents;
+        let log = self.log.as_ref().expect("a status");
         let is_current = self
             .round
             .as_ref()

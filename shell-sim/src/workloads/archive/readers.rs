@@ -34,13 +34,15 @@ enum Reader {
 
 /// May serve a whole dump from the archive, up to the log of the node that reported this status.
 pub(super) fn read_archive(env: &mut Env<'_>, bucket: &Bucket, status: &Status) -> Verdict {
-    let (settings, history) = (env.settings, &env.oracles.history);
+    let settings = env.settings;
+    let history = &env.oracles.history;
     let rng = &mut Rng::new(env.seed, "archive reader", env.now_us + status.node);
     // The model's gaps may hide a multiple of 4 GiB from the positions in a file.
     if !status.serving || settings.gap_ppm > 0 || !rng.chance(READS_PPM) {
         return Ok(());
     }
-    let (first, stored) = (Index(status.first), history.transactions());
+    let first = Index(status.first);
+    let stored = history.transactions();
     let purged = stored.partition_point(|one| one.index < first);
     if purged == 0 {
         return Ok(());
@@ -48,7 +50,8 @@ pub(super) fn read_archive(env: &mut Env<'_>, bucket: &Bucket, status: &Status) 
     let mut next = purged.saturating_sub(rng.range(1, LAG_MAX) as usize);
     extracts_are_exact(stored[next].file, history, rng)?;
     let (mut reader, request) = Reader::new(next, history, rng);
-    let (inventory, oldest) = (readable_files(bucket, rng), RetainedStart::from(status));
+    let inventory = readable_files(bucket, rng);
+    let oldest = RetainedStart::from(status);
     let replay = Replay::new(request, 1, &oldest);
     let mut replay = replay.ok_or_else(|| replay_failed("the archive is not used".to_owned()))?;
     loop {
@@ -107,7 +110,8 @@ fn readable_files(bucket: &Bucket, rng: &mut Rng) -> Inventory {
 impl Reader {
     /// Creates a reader that has the first `count` stored transactions, and its request.
     fn new(count: usize, history: &OneHistory, rng: &mut Rng) -> (Reader, DumpRequest) {
-        let (stored, mut have) = (history.transactions(), ReplicaProgress::default());
+        let stored = history.transactions();
+        let mut have = ReplicaProgress::default();
         have.executed = history.never_had();
         for one in &stored[..count] {
             have.executed.add(one.recipe.gtid);

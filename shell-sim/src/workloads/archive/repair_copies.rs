@@ -32,7 +32,8 @@ impl Workload for RepairCopies {
 /// Answers a node's request for the bodies of these entries.
 fn answer(env: &mut Env<'_>, node: usize, first: Index, rows: &[Row]) {
     env.probes.hit("archive_asked");
-    let (mut repair_copies, mut us) = (Some(Vec::new()), 0);
+    let mut repair_copies = Some(Vec::new());
+    let mut us = 0;
     let disk = &env.nodes[node].disk;
     let in_bucket = |file: BinlogFile| {
         env.workload::<Store>()

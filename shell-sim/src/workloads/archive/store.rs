@@ -146,7 +146,8 @@ impl Workload for Store {
     /// Describes what the nodes have and the archive alone cannot restore, if anything. Silent
     /// corruption is excused, since it is only found before a purge.
     fn pending(&mut self, env: &mut Env<'_>) -> Option<String> {
-        let (history, bucket) = (&env.oracles.history, &self.bucket);
+        let history = &env.oracles.history;
+        let bucket = &self.bucket;
         let retained = history.executed().minus(&history.never_had());
         let retained = retained.minus(&history.executed_before(furthest_purge(env).1));
         let missing = retained
@@ -240,9 +241,10 @@ impl Store {
     }
 
     pub(super) fn latency_us(&mut self, env: &mut Env<'_>) -> u64 {
-        match self.fails(env, "archive_hangs") {
-            true => HANG_US,
-            false => self.rng.below(LATENCY_US_MAX),
+        if self.fails(env, "archive_hangs") {
+            HANG_US
+        } else {
+            self.rng.below(LATENCY_US_MAX)
         }
     }
 

@@ -4,7 +4,7 @@ use kingbus_base::types::{Index, NodeId};
 use kingbus_base::version::Version;
 use kingbus_log::members::Role;
 
-use crate::engine::{Env, PerNode, WATCH_US, Workload, node_index};
+use crate::engine::{Env, PerNode, WATCH_US, Workload, node_id, node_index};
 use crate::oracles::{
     Backlog, Lag, QuorumAvailability, Verdict, check_serves_while_fresh,
     check_stuck_leader_transfers,
@@ -44,7 +44,7 @@ impl Workload for Availability {
         );
         let Env { nodes, oracles, .. } = &*env;
         let refuses = |node: usize| {
-            let member = oracles.members.last().get(NodeId(node as u64 + 1));
+            let member = oracles.members.last().get(node_id(node));
             // At a learner's rate, a few long entries take many seconds.
             let is_learner = member.is_some_and(|member| member.role == Role::Learner);
             let slack = if is_learner { 0 } else { 20 };
@@ -96,9 +96,10 @@ impl Availability {
             env.oracles.state.last().unwrap_or_default().0,
         );
         self.lags[node].check(node, member.process.ticks, indexes, must_be_current)?;
-        match serves {
-            true => check_serves_while_fresh(node, env.now_us, member.process.heard_us),
-            false => Ok(()),
+        if serves {
+            check_serves_while_fresh(node, env.now_us, member.process.heard_us)
+        } else {
+            Ok(())
         }
     }
 
@@ -160,9 +161,10 @@ fn healthy_quorum(env: &Env<'_>) -> Option<Vec<usize>> {
             && (is_heard || all.clone().count() == 1)
     };
     let nodes: Vec<usize> = all.clone().filter(takes_part).collect();
-    let ids: Vec<NodeId> = nodes.iter().map(|node| NodeId(*node as u64 + 1)).collect();
+    let ids: Vec<NodeId> = nodes.iter().map(|node| node_id(*node)).collect();
     let is_healthy = |node: &usize| {
-        let (member, known) = (&env.nodes[*node], members.of(*node));
+        let member = &env.nodes[*node];
+        let known = members.of(*node);
         let is_reached = nodes.iter().all(|to| !env.is_cut(*node, *to));
         let reads =
             member.supported_version == Version::LAST || env.oracles.history.is_first_version();

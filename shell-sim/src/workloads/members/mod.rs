@@ -176,7 +176,7 @@ impl Membership {
         let gone = before.iter().any(|old| after.get(old.id).is_none());
         probes.hit_if(gone, "member_removed");
         if after.is_joint() {
-            let leaves = leader.is_some_and(|(_, node)| !after.is_voter(NodeId(node as u64 + 1)));
+            let leaves = leader.is_some_and(|(_, node)| !after.is_voter(node_id(node)));
             let kept = after.outgoing().any(|id| after.is_voter(id));
             probes.hit("joint_entered");
             probes.hit_if(leaves, "leader_leaves");
@@ -239,7 +239,8 @@ fn transfer_answered(env: &mut Env<'_>, node: usize, done: bool) -> Verdict {
 }
 
 fn check_new_members(env: &mut Env<'_>, leader: usize, members: &Members) -> Verdict {
-    let (before, settings) = (env.oracles.members.of(leader), env.settings);
+    let before = env.oracles.members.of(leader);
+    let settings = env.settings;
     if before.is_joint() || env.nodes[leader].reported.cluster_version < 2 {
         return Ok(());
     }
@@ -261,8 +262,9 @@ fn check_new_members(env: &mut Env<'_>, leader: usize, members: &Members) -> Ver
     let is_old = |us: u64| us + DOWN_US <= env.now_us;
     let is_down = |node: &usize| env.nodes[*node].impaired.silent_us.is_some_and(is_old);
     let down: Vec<NodeId> = env.nodes.indexes().filter(is_down).map(node_id).collect();
-    match is_old(env.nodes[leader].impaired.unresponsive_us) {
-        true => check_quorum_is_left(members, &down),
-        false => Ok(()),
+    if is_old(env.nodes[leader].impaired.unresponsive_us) {
+        check_quorum_is_left(members, &down)
+    } else {
+        Ok(())
     }
 }

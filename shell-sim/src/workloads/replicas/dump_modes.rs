@@ -41,7 +41,8 @@ impl Replicas {
 
     /// Checks that a replica has read everything when its dump ends without an error.
     pub(super) fn check_end_of_dump(&mut self, env: &mut Env<'_>, replica: usize) -> Verdict {
-        let (model, history) = (&mut self.replicas[replica], &env.oracles.history);
+        let model = &mut self.replicas[replica];
+        let history = &env.oracles.history;
         let missing = history.transactions().get(model.have.next(history));
         env.probes.hit("non_blocking_dump_ended");
         check_dump_is_complete(model.conn.as_ref().and_then(|conn| conn.ends_at), missing)
@@ -57,7 +58,8 @@ impl Replicas {
     ) -> Verdict {
         let model = &mut self.replicas[replica];
         model.position = None;
-        let (conn, oracles) = (model.conn.as_ref().expect("it is connected"), &*env.oracles);
+        let conn = model.conn.as_ref().expect("it is connected");
+        let oracles = &*env.oracles;
         let place = conn.by_position.as_ref();
         let Some(file) = place.and_then(|place| oracles.history.files.named(&place.file)) else {
             return place_is_refused(text);
@@ -75,9 +77,10 @@ impl Replicas {
             !is_true && conn.ends_at.is_none(),
             "excused_position_on_a_lagging_node",
         );
-        match is_true || lags && has_waited {
-            true => Ok(()),
-            false => place_is_refused(text),
+        if is_true || lags && has_waited {
+            Ok(())
+        } else {
+            place_is_refused(text)
         }
     }
 }

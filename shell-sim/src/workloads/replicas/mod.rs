@@ -163,7 +163,8 @@ impl Workload for Replicas {
                 acknowledgements_are_reported(status, &replica.client(), told)?;
             }
             if let Some(conn) = conn.filter(|conn| conn.has.is_some()) {
-                let (has, arrived) = (&replica.have.executed, conn.arrives_us < env.now_us);
+                let has = &replica.have.executed;
+                let arrived = conn.arrives_us < env.now_us;
                 let all = arrived && env.machine(node).held.is_empty() && conn.outstanding == 0;
                 missing_gtids_are_reported(status, &replica.client(), has, all)?;
             }
@@ -244,15 +245,14 @@ impl Replicas {
             return Ok(());
         }
         self.excuse_forks(env);
-        let (request, semi_sync) = (
-            self.dump_request(env, replica),
-            self.replicas[replica].is_semi_sync(),
-        );
+        let request = self.dump_request(env, replica);
+        let semi_sync = self.replicas[replica].is_semi_sync();
         let conn = self.replicas[replica].conn.as_mut().expect("it was there");
         conn.ask(&request, semi_sync)
             .map_err(clients_are_understood)?;
         let node = conn.node;
-        let (number, at) = (self.replicas[replica].number, node as u64 + 1);
+        let number = self.replicas[replica].number;
+        let at = node as u64 + 1;
         let model = &self.replicas[replica];
         env.probes.hit_if(model.conns > 1, "replica_resumed");
         let own = model.have.executed.contains(&model.own());
@@ -279,9 +279,12 @@ impl Replicas {
         let Some(found) = self.replicas[replica].conn.as_mut() else {
             return Ok(());
         };
-        let (node, life, id) = (found.node, found.life, found.id);
+        let node = found.node;
+        let life = found.life;
+        let id = found.id;
         let inside = found.stream.inside();
-        let (is_drained, arrives_us) = (found.outstanding == 0, found.arrives_us);
+        let is_drained = found.outstanding == 0;
+        let arrives_us = found.arrives_us;
         env.probes.hit_if(
             is_drained && arrives_us > env.now_us,
             "drained_bytes_never_arrived",

@@ -171,13 +171,15 @@ impl Replicas {
             oracle,
             text: format!("replica {} at node {}: {text}", replica + 1, conn.node + 1),
         })?;
-        let (inside, node) = (conn.stream.inside(), conn.node);
+        let inside = conn.stream.inside();
+        let node = conn.node;
         for transaction in got {
             env.oracles
                 .steady
                 .served(env.now_us, node, transaction as u64);
             env.oracles.replica_got(replica, transaction)?;
-            let (replica, transaction) = (replica as u64 + 1, transaction as u64);
+            let replica = replica as u64 + 1;
+            let transaction = transaction as u64;
             env.note(Note::ReplicaGot {
                 replica,
                 transaction,

@@ -21,10 +21,8 @@ pub(super) fn pending_purge(env: &Env<'_>) -> Option<String> {
         .nodes
         .indexes()
         .find(|node| env.nodes[*node].reported.leads)?;
-    let (first, in_force) = (
-        oracles.purges.first(leader),
-        oracles.commands.behind(Index(u64::MAX)),
-    );
+    let first = oracles.purges.first(leader);
+    let in_force = oracles.commands.behind(Index(u64::MAX));
     let limits = in_force.limits.unwrap_or(env.settings.limits());
     limits.bytes.or(limits.seconds)?;
     let cuts = || {
@@ -45,7 +43,8 @@ pub(super) fn pending_purge(env: &Env<'_>) -> Option<String> {
     let kept_from = |entry: Index| oracles.bytes_after(Index(entry.0 - 1));
     let file = cuts().find(|file| {
         let holders: Vec<_> = pins.iter().filter(|pin| pin.needs < file.first).collect();
-        let (grace, kept) = (u64::from(!holders.is_empty()), kept_from(file.first));
+        let grace = u64::from(!holders.is_empty());
+        let kept = kept_from(file.first);
         let frees_a_segment = kept_from(first) - kept >= settings.segment_bytes;
         let is_too_big = |bytes| frees_a_segment && kept >= bytes + grace * limits.held_bytes;
         let is_too_old = |seconds: u64| {
@@ -80,7 +79,8 @@ pub(super) fn pending_deletion(env: &Env<'_>) -> Option<String> {
         .indexes()
         .filter(|node| env.takes_part(*node))
         .find_map(|node| {
-            let (disk, first) = (&env.nodes[node].disk, env.oracles.purges.first(node));
+            let disk = &env.nodes[node].disk;
+            let first = env.oracles.purges.first(node);
             let needed = disk.index.file(first)?.span.segment;
             let (oldest, _) = *disk.segments.list().first()?;
             let row = disk.index.rows(Index(1), first, 1).pop();
@@ -106,8 +106,9 @@ pub(super) fn check_space(env: &Env<'_>, leader: usize, since_us: u64, body: &[u
         .filter(is_nearly_full)
         .map(node_id)
         .collect();
-    match nearly_full.is_empty() || Chunk::parse(body).is_err() {
-        true => Ok(()),
-        false => space_is_left_for_a_purge(env.oracles.members.of(leader), &nearly_full),
+    if nearly_full.is_empty() || Chunk::parse(body).is_err() {
+        Ok(())
+    } else {
+        space_is_left_for_a_purge(env.oracles.members.of(leader), &nearly_full)
     }
 }

@@ -39,7 +39,8 @@ pub(super) fn dump_source(
     let Some(link) = current(&mut member.link, epoch) else {
         return Ok(());
     };
-    let (history, has_wire) = (link.history, link.wire.is_some());
+    let history = link.history;
+    let has_wire = link.wire.is_some();
     let source = env.sources.history(history);
     let mut excluded = executed.clone();
     if let Some(facts) = link.facts.as_ref().filter(|_| source.is_mariadb()) {
@@ -53,7 +54,9 @@ pub(super) fn dump_source(
     let refusal = source.refuses(&executed).or(busy);
     link.refused = refusal.is_some();
     if has_wire {
-        let (executed, doubtful, stored) = (executed.clone(), doubtful.clone(), stored.clone());
+        let executed = executed.clone();
+        let doubtful = doubtful.clone();
+        let stored = stored.clone();
         step_session(
             env,
             node,
@@ -178,7 +181,8 @@ fn maybe_garble(env: &mut Env<'_>, node: usize) {
 /// Checks an error that a node detected in its source's stream.
 pub(super) fn stream_failed(env: &mut Env<'_>, node: usize, failure: Failure) -> Verdict {
     let link = env.nodes[node].link.as_ref().expect("it was read");
-    let (source, history) = (env.sources.history(link.history), &env.oracles.history);
+    let source = env.sources.history(link.history);
+    let history = &env.oracles.history;
     match &failure.mismatch {
         Some(HistoryMismatch::Lost(_)) => {
             check_loss(source.uuid(), env.sources, history)?;
@@ -230,7 +234,8 @@ pub(super) fn acknowledge(env: &mut Env<'_>, node: usize, before: Option<usize>)
 /// source infers it from skipping transactions in the dump request.
 fn acknowledge_soon(env: &mut Env<'_>, node: usize, before: Option<usize>, by_itself: bool) {
     if let Some((before, link)) = before.zip(env.nodes[node].link.as_ref()) {
-        let (history, over) = (link.history, link.wire.as_ref().map(|_| (node, link.epoch)));
+        let history = link.history;
+        let over = link.wire.as_ref().map(|_| (node, link.epoch));
         let us = source_latency_us(env, node);
         env.send(
             node,

@@ -89,7 +89,8 @@ pub fn give_chunk(env: &mut Env<'_>, node: usize, seq: u64, body: Bytes) -> Verd
     env.probes
         .hit_if(chunk.end_position >> 32 > 0, "file_beyond_4_gib");
     env.oracles.history.given(&body, link.history);
-    let (epoch, crc) = (link.epoch, crate::engine::trace::mark(&body));
+    let epoch = link.epoch;
+    let crc = crate::engine::trace::mark(&body);
     env.note(Note::Chunk {
         node: node as u64 + 1,
         epoch: epoch.0,

@@ -268,9 +268,10 @@ impl Leases {
             return;
         };
         let claim = Claim {
-            standing: match is_stray {
-                true => Standing::Stray,
-                false => Standing::Established,
+            standing: if is_stray {
+                Standing::Stray
+            } else {
+                Standing::Established
             },
             succeeds_holder: false,
             ..claim

@@ -311,11 +311,13 @@ fn repair_source(env: &mut Env<'_>) {
 }
 
 fn reset_under_dumps(env: &mut Env<'_>) {
-    let (old, settings) = (env.sources.primary_history(), env.settings);
+    let old = env.sources.primary_history();
+    let settings = env.settings;
     env.sources
         .rewrite(|source, seed, life| source.reset(seed, settings, life));
     env.note(Note::Source { up: true });
-    let (new, number) = (env.sources.primary_history(), env.sources.primary().number);
+    let new = env.sources.primary_history();
+    let number = env.sources.primary().number;
     for node in env.nodes.indexes() {
         let Some(link) = env.nodes[node]
             .link
