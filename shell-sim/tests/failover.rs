@@ -89,3 +89,14 @@ fn new_leader_falls_back_at_once_and_keeps_semi_sync() {
     let disabled = times_ms("db1:3306: disable semi-sync");
     assert!(disabled.iter().all(|ms| *ms > restored_ms));
 }
+
+#[test]
+fn unfinished_promotion_is_reported_after_an_earlier_failure() {
+    assert!(
+        !times_ms(
+            "new-source-fills-its-disk",
+            "its settings could not be completed"
+        )
+        .is_empty()
+    );
+}

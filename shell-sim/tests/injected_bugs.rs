@@ -9,6 +9,7 @@ use kingbus_base::injected::{Bug, plant};
 use kingbus_sim::engine::trace::Print;
 use kingbus_sim::runner::injected::{bug, caught, caught_by_seed};
 use kingbus_sim::runner::run::{FailureKind, run};
+use kingbus_sim::runner::shrink::shrink;
 use kingbus_sim::schedule::Schedule;
 
 const TABLE: &str = include_str!("injected_bugs.tsv");
@@ -75,4 +76,15 @@ fn a_panic_says_which_node_it_was() {
         text.starts_with("node ") && text.contains("panicked at"),
         "{text}"
     );
+}
+
+#[test]
+fn a_failover_in_a_moving_stream_shrinks_to_a_scenario() {
+    plant(Some(Bug::SemiSyncNotCarriedOver));
+    let shrunk = shrink(&schedule("streams/switchover-during-a-move"), None).expect("it fails");
+    let read = Schedule::parse(&shrunk.schedule.to_string()).unwrap();
+    let failure = run(&read, None, Print::Nothing).failure;
+    plant(None);
+    assert_eq!(read.faults.len(), 2, "{read}");
+    assert_eq!(failure.unwrap().text, shrunk.failure.text);
 }

@@ -59,6 +59,8 @@ fn the_shrink_command_writes_a_scenario() {
             "forgotten-disk",
             "--seed",
             &seed,
+            "--nodes",
+            "3",
             "--out",
         ])
         .arg(&file)

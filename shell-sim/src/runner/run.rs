@@ -51,7 +51,12 @@ impl Failure {
     fn what(&self) -> &str {
         match self.kind {
             FailureKind::Crash => self.text.lines().next().unwrap_or_default(),
-            FailureKind::Liveness => "",
+            // The first long word says what is pending.
+            FailureKind::Liveness => self
+                .text
+                .split([' ', ':'])
+                .find(|word| word.len() > 6 && word.chars().all(char::is_alphabetic))
+                .unwrap_or_default(),
             FailureKind::Correctness => self.text.split(':').next().unwrap_or_default(),
             FailureKind::Expectation => &self.text,
         }

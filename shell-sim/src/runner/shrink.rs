@@ -130,7 +130,11 @@ impl Shrinking {
 
     /// Resets settings to their defaults, first all at once and then one by one.
     fn settings(&mut self) {
-        let usual = Settings::default();
+        // A shorter deadline would cause failures of its own.
+        let usual = Settings {
+            heal_ms_max: self.best.schedule.settings.heal_ms_max,
+            ..Settings::default()
+        };
         let less = Schedule {
             settings: usual.clone(),
             ..self.best.schedule.clone()
