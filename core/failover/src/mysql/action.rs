@@ -42,6 +42,8 @@ pub enum Action {
     Stop(String, Threads),
     /// Point a stopped or new channel at the node that executes the action.
     Connect(String),
+    /// Like `Connect`, for a server that may have been a source.
+    Attach(String),
     /// Point only the stopped receiver of a channel at that node. On MySQL, a running applier keeps its
     /// relay log.
     Redirect {
@@ -53,8 +55,6 @@ pub enum Action {
         channel: String,
         keeps_certificate: bool,
     },
-    /// Make a stopped MariaDB channel skip what the server has written as a source.
-    ResumeAfterBinlog(String),
     /// Remove a stopped channel.
     Remove(String),
     /// Start a new binlog file, so that a later dump need not scan the current one.
@@ -167,14 +167,17 @@ impl Action {
             Action::Stop(name, threads) => {
                 format!("STOP {replica}{}{}", threads.sql(), dialect.channel(name))
             }
-            Action::Connect(name) => {
-                let position = if dialect.release.flavor().is_mariadb() {
-                    ("USE_GTID", "slave_pos")
-                } else {
-                    ("AUTO_POSITION", "1")
-                };
+            Action::Connect(name) | Action::Attach(name) => {
                 let mut options = login_options(dialect, store);
-                options.push((position.0, position.1.to_owned()));
+                if dialect.release.flavor().is_mariadb() {
+                    options.push(("USE_GTID", "slave_pos".to_owned()));
+                    // This skips what it wrote as a source. A separate statement might never be executed.
+                    if matches!(self, Action::Attach(_)) {
+                        options.push(("DEMOTE_TO_SLAVE", "1".to_owned()));
+                    }
+                } else {
+                    options.push(("AUTO_POSITION", "1".to_owned()));
+                }
                 change_source(name, dialect, store, options)
             }
             Action::Redirect {
@@ -184,10 +187,6 @@ impl Action {
             Action::Redirect { channel, .. } => {
                 change_source(channel, dialect, store, login_options(dialect, store))
             }
-            Action::ResumeAfterBinlog(name) => format!(
-                "CHANGE MASTER TO MASTER_DEMOTE_TO_SLAVE = 1{}",
-                dialect.channel(name)
-            ),
             Action::Remove(name) => format!("RESET {replica} ALL{}", dialect.channel(name)),
             Action::RotateBinlog => "FLUSH LOCAL BINARY LOGS".to_owned(),
             Action::ElectPrimary(uuid) => {
@@ -344,11 +343,10 @@ impl fmt::Display for Action {
             }
             Action::Start(name, _) => write!(f, "start channel {name:?}"),
             Action::Stop(name, _) => write!(f, "stop channel {name:?}"),
-            Action::Connect(name) | Action::Redirect { channel: name, .. } => {
+            Action::Connect(name)
+            | Action::Attach(name)
+            | Action::Redirect { channel: name, .. } => {
                 write!(f, "point channel {name:?} at this node")
-            }
-            Action::ResumeAfterBinlog(name) => {
-                write!(f, "set MASTER_DEMOTE_TO_SLAVE for channel {name:?}")
             }
             Action::Remove(name) => write!(f, "remove channel {name:?}"),
             Action::RotateBinlog => f.write_str("rotate the binlog"),
@@ -398,6 +396,13 @@ mod tests {
             sql(disable, "5.7.44"),
             "SET GLOBAL rpl_semi_sync_master_enabled = OFF"
         );
+    }
+
+    #[test]
+    fn only_attaching_moves_the_position_of_mariadb() {
+        let moves = |action| sql(action, "11.8.9-MariaDB").contains("MASTER_DEMOTE_TO_SLAVE = 1");
+        assert!(moves(Action::Attach(String::new())));
+        assert!(!moves(Action::Connect(String::new())));
     }
 
     #[test]

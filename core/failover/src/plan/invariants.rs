@@ -36,10 +36,12 @@ impl Planner<'_> {
                 self.stage_of(server).is_some(),
                 "only a promotion configures semi-sync: {server}"
             ),
-            Action::Fence | Action::Connect(_) | Action::Redirect { .. } => assert!(
-                *server != self.source() || intents.operation.is_some(),
-                "the source is not demoted without an operation: {server}"
-            ),
+            Action::Fence | Action::Connect(_) | Action::Attach(_) | Action::Redirect { .. } => {
+                assert!(
+                    *server != self.source() || intents.operation.is_some(),
+                    "the source is not demoted without an operation: {server}"
+                )
+            }
             Action::SetOffline(_) => assert!(
                 intents
                     .demoted(server)
@@ -63,7 +65,6 @@ impl Planner<'_> {
             | Action::Start(..)
             | Action::Stop(..)
             | Action::ClearTls { .. }
-            | Action::ResumeAfterBinlog(_)
             | Action::Remove(_)
             | Action::RotateBinlog => {}
         }

@@ -23,7 +23,7 @@ impl Planner<'_> {
         } else {
             actions.push(Action::Stop(channel.name.clone(), Threads::Both));
             actions.extend(self.clear_tls(channel));
-            actions.extend(connect(channel.name.clone(), seen));
+            actions.extend(connect(channel.name.clone()));
         }
         actions
     }

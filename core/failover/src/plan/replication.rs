@@ -137,7 +137,7 @@ fn towards(goal: ChannelGoal, seen: &Observation, channel: Option<&Channel>) -> 
                 Action::Remove(name.clone()),
             ]);
         }
-        (ChannelGoal::RUNNING, None) => actions.extend(connect(Topology::new_channel(seen), seen)),
+        (ChannelGoal::RUNNING, None) => actions.extend(connect(Topology::new_channel(seen))),
         (_, None) => {}
         (ChannelGoal::Threads { receiver, applier }, Some(channel)) => {
             let threads = [
@@ -168,12 +168,9 @@ pub(super) fn unblock_applier(seen: &Observation) -> Vec<Action> {
         .collect()
 }
 
-pub(super) fn connect(name: String, seen: &Observation) -> Vec<Action> {
-    let mut actions = vec![Action::Connect(name.clone())];
-    actions.extend(
-        seen.is_mariadb()
-            .then(|| Action::ResumeAfterBinlog(name.clone())),
-    );
-    actions.push(Action::Start(name, Threads::Both));
-    actions
+pub(super) fn connect(name: String) -> [Action; 2] {
+    [
+        Action::Attach(name.clone()),
+        Action::Start(name, Threads::Both),
+    ]
 }
