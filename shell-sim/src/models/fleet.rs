@@ -96,6 +96,8 @@ syntax! {
     "8.0" [] => Version(Version::V8_0),
     "8.4" [] => Version(Version::V8_4),
     "9.7" [] => Version(Version::V9_7),
+    // Flavors do not mix, so only `mariadb_domains` selects it.
+    "11.8" [] => Version(Version::MariaDb),
     "starts-writable" [] => StartsWritable,
     "persists-read-only" [] => PersistsReadOnly,
     "old-plugin" [] => OldPlugin,
@@ -203,8 +205,9 @@ impl Host {
 
     /// Sets the password and the privileges of kingbus's account from the quirks and outages.
     pub fn update_account(&mut self) {
+        let needs_super = self.mysql.options.version == Version::V5_7;
         let mut privileges = vec!["REPLICATION SLAVE", "REPLICATION CLIENT"];
-        if self.is_privileged() && self.can_persist() {
+        if self.is_privileged() && !needs_super {
             privileges.extend(["RELOAD", "REPLICATION_SLAVE_ADMIN"]);
             privileges.extend(["SYSTEM_VARIABLES_ADMIN", "GROUP_REPLICATION_ADMIN"]);
         } else if self.is_privileged() {
@@ -212,7 +215,7 @@ impl Host {
         }
         if !self.has(Quirk::MinimalGrants) && !self.suffers(Outage::Revoked) {
             privileges.extend(["PROCESS", "EVENT"]);
-            privileges.extend(self.can_persist().then_some("CONNECTION_ADMIN"));
+            privileges.extend((!needs_super).then_some("CONNECTION_ADMIN"));
         }
         let is_changed = self.suffers(Outage::ChangedPassword);
         let account = self.mysql.accounts.get_mut(KINGBUS).expect("it exists");

@@ -24,7 +24,7 @@ pub use hardware::{BadReads, CorruptionKind, Hardware, Structure};
 pub use limits::NODES_MAX;
 pub use members::address;
 pub use misbehavior::Misbehavior;
-pub use node::CLUSTER;
+pub use node::{CLUSTER, STORE_SERVER_ID};
 pub use settings::Settings;
 pub use suggestions::unknown;
 pub(crate) use syntax::syntax;

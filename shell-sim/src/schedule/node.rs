@@ -15,6 +15,8 @@ use crate::workloads::failover::{FENCE_HOOK, PROMOTE_HOOK};
 
 /// The cluster's UUID.
 pub const CLUSTER: Uuid = Uuid([0x0c; 16]);
+/// The `server_id` of every node.
+pub const STORE_SERVER_ID: u32 = 33_070;
 
 impl Schedule {
     /// Returns the configuration for one start of a node (zero-based). A spare starts with no
@@ -36,7 +38,7 @@ impl Schedule {
             id,
             members,
             cluster: CLUSTER,
-            server_id: 33_070,
+            server_id: STORE_SERVER_ID,
             seed,
             opening: opening.draw() as u32,
             segment_bytes: settings.segment_bytes,

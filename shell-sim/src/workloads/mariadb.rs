@@ -1,7 +1,7 @@
 //! Makes the source and the replicas MariaDB servers, and adds the faults that only those have.
 
 use super::Registration;
-use super::failover::SERVERS;
+use super::failover::{GROUP, SERVERS};
 use super::replicas::Replicas;
 use crate::engine::probe::Rate;
 use crate::engine::{Env, Workload};
@@ -63,6 +63,7 @@ fn restrict(settings: &mut Settings) {
         settings.replica_holes = 0;
         settings.tagged_ppm = 0;
         settings.wire = 0;
+        GROUP.set(settings, 0);
     }
 }
 
@@ -98,12 +99,12 @@ impl Workload for Mariadb {
 }
 
 fn extend(schedule: &mut Schedule, rng: &mut Rng) {
-    if SERVERS.get(&schedule.settings) > 0 || !rng.chance(SCHEDULES_PPM) {
+    if GROUP.get(&schedule.settings) > 0 || !rng.chance(SCHEDULES_PPM) {
         return;
     }
     let settings = &mut schedule.settings;
     DOMAINS.set(settings, rng.range(1, DOMAINS.max));
-    if settings.steady > 0 {
+    if settings.steady > 0 || SERVERS.get(settings) > 0 {
         return;
     }
     for _ in 0..rng.below(16) {

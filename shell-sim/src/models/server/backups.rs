@@ -21,7 +21,7 @@ impl Server {
         let lock = match sql {
             "FLUSH TABLES WITH READ LOCK" => return Some(Ok(Some(Work::Locking))),
             "LOCK INSTANCE FOR BACKUP" | "UNLOCK INSTANCE"
-                if self.options.version == Version::V5_7 =>
+                if self.options.version <= Version::V5_7 =>
             {
                 return Some(Err(syntax_error()));
             }

@@ -15,7 +15,7 @@ pub struct Channel {
     pub host: String,
     pub port: u16,
     pub user: String,
-    /// The UUID of the server that it last connected to at this address.
+    /// The UUID of the server that it last connected to at this address. MariaDB keeps it for a new one.
     pub source_uuid: Option<Uuid>,
     pub receiver: bool,
     pub is_connected: bool,
@@ -69,6 +69,15 @@ impl Channel {
         (self.applier, self.commit) = (false, None);
     }
 
+    pub(super) fn discard_relay_log(&mut self) {
+        self.relay_log.clear();
+        self.retrieved = GtidSet::new();
+    }
+
+    fn is_running(&self) -> bool {
+        self.receiver || self.applier || self.commit.is_some()
+    }
+
     fn stop_receiver(&mut self) {
         (self.receiver, self.is_connected) = (false, false);
     }
@@ -99,6 +108,11 @@ impl Server {
         if due_ms > self.now_ms || self.blocks_writes() || self.is_rotating() {
             return false;
         }
+        if self.is_out_of_order(gtid) {
+            self.channels[at].applier = false;
+            self.channels[at].applier_error = Some(1950);
+            return true;
+        }
         let is_new = !self.logged.contains(&gtid);
         if is_new && channel.has_conflict {
             (self.channels[at].applier, self.channels[at].applier_error) = (false, Some(1062));
@@ -107,6 +121,7 @@ impl Server {
         if is_new && !self.options.replicate_ignore_db.is_empty() {
             self.filtered.add(gtid);
         }
+        self.replicated.add(gtid);
         let commit = is_new.then(|| self.log(gtid));
         let channel = &mut self.channels[at];
         channel.relay_log.pop_front();
@@ -138,6 +153,9 @@ impl Server {
         for at in named {
             let name = self.channels[at].name.clone();
             self.record(id, Change::Channel(name.clone()));
+            if starts && self.is_mariadb() && !self.channels[at].is_running() {
+                self.channels[at].discard_relay_log();
+            }
             match (starts, applier) {
                 (true, _) => self.channels[at].start(receiver, applier),
                 (false, false) => self.channels[at].stop_receiver(),
@@ -186,7 +204,7 @@ impl Server {
         self.channels[at] = Channel {
             source_uuid: old
                 .source_uuid
-                .filter(|_| (old.host.as_str(), old.port) == (host, port)),
+                .filter(|_| self.is_mariadb() || (old.host.as_str(), old.port) == (host, port)),
             receiver_error: old.receiver_error,
             delay_s: old.delay_s,
             has_ca: old.has_ca,
@@ -210,6 +228,9 @@ impl Server {
     ) -> Result<(), Reply> {
         self.require(id, "REPLICATION_SLAVE_ADMIN")?;
         for at in self.named(Some(name))? {
+            if self.is_mariadb() {
+                self.stopped(at)?;
+            }
             let channel = &mut self.channels[at];
             let user = user.clone().unwrap_or_else(|| channel.user.clone());
             if channel.receiver {
@@ -268,7 +289,7 @@ impl Server {
         let named: Vec<usize> = (0..self.channels.len()).filter(is_named).collect();
         match name {
             Some(name) if named.is_empty() && !name.is_empty() => Err(error(
-                3074,
+                if self.is_mariadb() { 1617 } else { 3074 },
                 format!("Replica channel '{name}' does not exist."),
             )),
             Some(_) | None => Ok(named),
@@ -277,9 +298,9 @@ impl Server {
 
     fn stopped(&self, at: usize) -> Result<&Channel, Reply> {
         let channel = &self.channels[at];
-        match channel.receiver || channel.applier || channel.commit.is_some() {
+        match channel.is_running() {
             true => Err(error(
-                3081,
+                if self.is_mariadb() { 1198 } else { 3081 },
                 "This operation cannot be performed with running replication threads",
             )),
             false => Ok(channel),
@@ -288,36 +309,31 @@ impl Server {
 
     /// Executes `SHOW REPLICA STATUS`, with the columns that matter to failover.
     pub(super) fn replica_status(&self) -> Reply {
-        const NEW: [&str; 8] = [
+        const NEW: [&str; 7] = [
             "Source_Retry_Count",
             "Source_SSL_CA_File",
             "Source_Host",
             "Source_Port",
             "Source_User",
-            "Source_UUID",
             "Replica_IO_Running",
             "Replica_SQL_Running",
         ];
-        const OLD: [&str; 8] = [
+        const OLD: [&str; 7] = [
             "Master_Retry_Count",
             "Master_SSL_CA_File",
             "Master_Host",
             "Master_Port",
             "Master_User",
-            "Master_UUID",
             "Slave_IO_Running",
             "Slave_SQL_Running",
         ];
-        const REST: [&str; 10] = [
+        const REST: [&str; 7] = [
             "Last_IO_Errno",
             "Last_IO_Error",
             "Last_SQL_Errno",
             "Last_SQL_Error",
             "SQL_Delay",
             "Replicate_Ignore_DB",
-            "Retrieved_Gtid_Set",
-            "Channel_Name",
-            "Auto_Position",
             "Connect_Retry",
         ];
         let text = |code: Option<u16>, text: &str| code.map_or("", |_| text).to_owned();
@@ -327,15 +343,12 @@ impl Server {
                 (true, false) => "Connecting",
                 (true, true) => "Yes",
             };
-            vec![
+            let mut row = vec![
                 "86400".to_owned(),
                 if one.has_ca { "ca.pem" } else { "" }.to_owned(),
                 one.host.clone(),
                 one.port.to_string(),
                 one.user.clone(),
-                one.source_uuid
-                    .map(|uuid| uuid.to_string())
-                    .unwrap_or_default(),
                 receiver.to_owned(),
                 if one.applier || one.commit.is_some() {
                     "Yes"
@@ -349,19 +362,33 @@ impl Server {
                 text(one.applier_error, "Duplicate entry"),
                 one.delay_s.to_string(),
                 self.options.replicate_ignore_db.clone(),
-                one.retrieved.to_string(),
-                one.name.clone(),
                 "1".to_owned(),
-                "1".to_owned(),
-            ]
+            ];
+            if self.is_mariadb() {
+                row.extend(self.connection_status(one));
+            } else {
+                let uuid = one.source_uuid.map(|uuid| uuid.to_string());
+                row.extend([
+                    uuid.unwrap_or_default(),
+                    one.retrieved.to_string(),
+                    one.name.clone(),
+                    "1".to_owned(),
+                ]);
+            }
+            row
         };
-        let first = if self.options.version == Version::V5_7 {
-            OLD
+        let (first, source) = match self.options.version {
+            Version::MariaDb => (OLD, "Master_Server_Id"),
+            Version::V5_7 => (OLD, "Master_UUID"),
+            Version::V8_0 | Version::V8_4 | Version::V9_7 => (NEW, "Source_UUID"),
+        };
+        let last = if self.is_mariadb() {
+            ["Gtid_IO_Pos", "Connection_name", "Using_Gtid"]
         } else {
-            NEW
+            ["Retrieved_Gtid_Set", "Channel_Name", "Auto_Position"]
         };
         rows(
-            &[&first[..], &REST[..]].concat(),
+            &[&first[..], &REST, &[source], &last].concat(),
             self.channels.iter().map(row).collect(),
         )
     }

@@ -7,8 +7,10 @@ use kingbus_binlog::gtid::{Gtid, Tsid};
 use kingbus_failover::mysql::Lock;
 use kingbus_source::Reply;
 
+use super::mariadb::FLUSH_ENGINE_LOGS;
 use super::variables::{ENABLED, TIMEOUT, WAIT_COUNT, WAIT_NO_REPLICA, WAIT_POINT};
 use super::{Entry, Server, SessionId, error, value};
+use crate::models::source::mariadb::last_in;
 
 /// What a statement is doing or waiting for.
 #[derive(Clone, Debug)]
@@ -107,6 +109,9 @@ impl Server {
         if !self.logged.contains(&gtid) {
             self.log(gtid);
             self.executed.add(gtid);
+            if gtid.tsid.uuid.server() != self.uuid() {
+                self.replicated.add(gtid);
+            }
         }
     }
 
@@ -124,7 +129,10 @@ impl Server {
     /// Whether a write or a commit is in progress.
     pub fn is_writing(&self) -> bool {
         // An empty transaction takes no metadata lock.
-        let mut clients = self.sessions.values().filter(|one| one.gtid_next.is_none());
+        let mut clients = self
+            .sessions
+            .values()
+            .filter(|one| one.gtid_next.is_none() && one.statement != FLUSH_ENGINE_LOGS);
         clients.any(|one| one.work.as_ref().is_some_and(Work::blocks_read_only))
             || self.channels.iter().any(|one| one.commit.is_some())
     }
@@ -168,7 +176,22 @@ impl Server {
 
     /// Whether a rotation, or a commit that waits for disk space, holds the binlog's lock.
     fn is_binlog_locked(&self) -> bool {
-        self.is_rotating() || self.is_disk_full && self.works().any(Work::is_writing_binlog)
+        self.is_commit_queued()
+            || self.is_rotating()
+            || self.is_disk_full && self.works().any(Work::is_writing_binlog)
+    }
+
+    /// Whether a commit of MariaDB holds the binlog's lock until the previous one is acknowledged.
+    pub(super) fn is_commit_queued(&self) -> bool {
+        self.is_mariadb() && self.waiting_commits() > 1 && self.variable(WAIT_POINT) == "AFTER_SYNC"
+    }
+
+    /// On MariaDB, `KILL` ends the wait for an acknowledgement, but not the wait for an earlier commit.
+    fn is_interrupted(&self, id: SessionId, commit: Commit) -> bool {
+        let is_earlier =
+            |work: &Work| matches!(work, Work::Committing(other) if other.end < commit.end);
+        let is_queued = self.is_commit_queued() && self.works().any(is_earlier);
+        self.is_mariadb() && self.sessions[&id].is_killed && !is_queued
     }
 
     pub(super) fn begin_work(
@@ -234,6 +257,10 @@ impl Server {
                 Ok(Work::Flushing { holds_lock: true })
             }
             Work::Flushing { holds_lock: true } => self.flush(id),
+            Work::Committing(commit) if self.is_interrupted(id, commit) => {
+                self.executed.add(commit.gtid);
+                Err(Reply::Done)
+            }
             Work::Committing(commit) if !self.skips_semi_sync(id) && !self.complete(commit) => {
                 return false;
             }
@@ -286,17 +313,28 @@ impl Server {
             (Some(gtid), _) if self.logged.contains(&gtid) => return Err(Reply::Done),
             (Some(gtid), _) => return Ok(Work::Committing(self.log(gtid))),
             (None, Some(_)) => {}
+            (None, None) if self.sessions[&id].statement == FLUSH_ENGINE_LOGS => {}
             (None, None) => self
                 .check_writable(id)
                 .inspect_err(|_| self.session(id).wrote_ms = None)?,
         }
+        let gtid = self.next_gtid((id.0 % self.options.domains) as u32);
+        Ok(Work::Committing(self.log(gtid)))
+    }
+
+    /// Returns the GTID of its next own transaction. MySQL has no domains.
+    pub fn next_gtid(&self, domain: u32) -> Gtid {
+        if self.is_mariadb() {
+            let last = last_in(&self.logged, domain).map_or(0, |last| last.gno);
+            return Gtid::mariadb(domain, self.options.id.into(), last + 1).expect("it is not 0");
+        }
         let group = self.group.as_ref().filter(|group| group.is_online);
         let uuid = group.map_or(self.uuid(), |group| group.name);
         let gno = self.logged.of_uuid(uuid).count() + 1;
-        Ok(Work::Committing(self.log(Gtid {
+        Gtid {
             tsid: Tsid::untagged(uuid),
             gno,
-        })))
+        }
     }
 
     pub(super) fn log(&mut self, gtid: Gtid) -> Commit {
@@ -316,11 +354,8 @@ impl Server {
 
     /// Completes a commit, unless it must still wait for semi-sync. Returns whether it did.
     pub(super) fn complete(&mut self, commit: Commit) -> bool {
-        let has_replicas = || {
-            self.variable(WAIT_COUNT)
-                .parse()
-                .is_ok_and(|count| self.semi_sync_clients().max(1) >= count)
-        };
+        let has_replicas =
+            || self.semi_sync_clients().max(1) >= self.variable(WAIT_COUNT).parse().unwrap_or(1);
         if self.is_semi_sync_active && (self.acknowledged < commit.end || !has_replicas()) {
             if self.now_ms < commit.deadline_ms {
                 return false;

@@ -1,4 +1,4 @@
-//! Models a MySQL server that executes the SQL of the failover reconciler.
+//! Models a MySQL or MariaDB server that executes the SQL of the failover reconciler.
 //!
 //! A statement either has its reply at once, or waits for a lock, a commit or an election. Time passes
 //! only in [`Server::advance`], and [`Server::reply`] returns the replies that were delayed. The model
@@ -7,6 +7,7 @@
 mod backups;
 mod channels;
 mod commits;
+mod mariadb;
 mod queries;
 mod sessions;
 mod statements;
@@ -30,9 +31,11 @@ use self::xa::Xa;
 /// The Unix time at which the model's clock reads 0.
 const FIRST_SECOND: u64 = 1_700_000_000;
 
-/// A release series of MySQL.
+/// A release series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
+    /// MariaDB 11.8. It sorts first, because it has none of the additions of MySQL 8.
+    MariaDb,
     V5_7,
     V8_0,
     V8_4,
@@ -40,11 +43,22 @@ pub enum Version {
 }
 
 impl Version {
+    /// All series of MySQL.
     pub const ALL: [Version; 4] = [Version::V5_7, Version::V8_0, Version::V8_4, Version::V9_7];
+
+    /// Returns the variable that stops the most writes.
+    pub fn fence_variable(self) -> &'static str {
+        if self == Version::MariaDb {
+            "read_only"
+        } else {
+            "super_read_only"
+        }
+    }
 
     /// `VERSION()`.
     pub fn text(self) -> &'static str {
         match self {
+            Version::MariaDb => "11.8.9-MariaDB-log",
             Version::V5_7 => "5.7.44-log",
             Version::V8_0 => "8.0.33",
             Version::V8_4 => "8.4.2",
@@ -59,6 +73,8 @@ pub struct Options {
     pub version: Version,
     /// `server_id`. The server's UUID repeats this byte.
     pub id: u8,
+    /// The number of MariaDB's replication domains, over which the sessions are spread.
+    pub domains: u64,
     /// The global variables in the option file, under their names in MySQL 8.4.
     pub variables: Vec<(&'static str, String)>,
     /// Whether the source-side semi-sync plugin is loaded.
@@ -79,9 +95,10 @@ impl Options {
         Options {
             version,
             id,
+            domains: 1,
             variables: Vec::new(),
             has_semi_sync: true,
-            has_old_semi_sync: version == Version::V5_7,
+            has_old_semi_sync: version <= Version::V5_7,
             replicate_ignore_db: String::new(),
             has_stale_semi_sync: false,
             skips_replica_start: false,
@@ -93,7 +110,7 @@ impl Options {
 #[derive(Clone, Debug)]
 pub struct Account {
     pub password: String,
-    /// Global privileges, as `SHOW GRANTS` spells them.
+    /// Global privileges, as MySQL's `SHOW GRANTS` spells them.
     pub privileges: BTreeSet<String>,
     /// The consecutive logins with a wrong password, after enough of which a server can lock it.
     pub failed_logins: u32,
@@ -165,6 +182,8 @@ pub struct Server {
     /// The GTIDs in the binlog.
     logged: GtidSet,
     executed: GtidSet,
+    /// The transactions up to MariaDB's `gtid_slave_pos`.
+    replicated: GtidSet,
     /// The executed transactions whose rows a filter has dropped.
     filtered: GtidSet,
     /// `Rpl_semi_sync_source_status`.
@@ -196,6 +215,7 @@ impl Server {
             binlog: Vec::new(),
             logged: GtidSet::new(),
             executed: GtidSet::new(),
+            replicated: GtidSet::new(),
             filtered: GtidSet::new(),
             is_semi_sync_active: false,
             acknowledged: 0,
@@ -223,7 +243,7 @@ impl Server {
         }
     }
 
-    /// Kills the process. The binlog and the relay logs are durable.
+    /// Kills the process. The binlog and MySQL's relay logs are durable.
     pub fn kill(&mut self) {
         self.is_up = false;
         self.sessions.clear();
@@ -262,6 +282,12 @@ impl Server {
         self.executed.union(&self.logged);
         self.binlog.push(Entry::Rotation);
         self.load_variables();
+        if self.is_mariadb() {
+            for channel in &mut self.channels {
+                channel.discard_relay_log();
+                channel.source_uuid = None;
+            }
+        }
         if !self.options.skips_replica_start {
             self.channels
                 .iter_mut()
@@ -283,6 +309,9 @@ impl Server {
     }
 
     pub fn uuid(&self) -> Uuid {
+        if self.is_mariadb() {
+            return Uuid::of_mariadb_server(self.options.id.into());
+        }
         Uuid([self.options.id; 16])
     }
 

@@ -3,6 +3,7 @@
 use kingbus_source::Reply;
 
 use super::commits::Work;
+use super::mariadb::privilege_names;
 use super::variables::WAIT_POINT;
 use super::{Entry, FIRST_SECOND, Server, SessionId, Version, error, on_off, rows, value};
 
@@ -20,9 +21,12 @@ impl Server {
     /// Answers a query that never waits, or returns `None` if it is not one of them.
     pub(super) fn query(&self, id: SessionId, sql: &str) -> Option<Result<Reply, Reply>> {
         let starts = |prefix| sql.starts_with(prefix);
-        let reply = if let Some(rest) =
-            sql.strip_prefix("SELECT VERSION(), @@GLOBAL.server_uuid, CURRENT_USER(), ")
-        {
+        let identity = if self.is_mariadb() {
+            "SELECT VERSION(), @@GLOBAL.server_id, CURRENT_USER(), "
+        } else {
+            "SELECT VERSION(), @@GLOBAL.server_uuid, CURRENT_USER(), "
+        };
+        let reply = if let Some(rest) = sql.strip_prefix(identity) {
             let locks = rest
                 .strip_prefix("COALESCE(IS_USED_LOCK('")?
                 .strip_suffix("'))")?;
@@ -40,7 +44,8 @@ impl Server {
             self.pairs(sql, global.chain(group))
         } else if starts("SHOW GLOBAL STATUS WHERE ") {
             self.pairs(sql, self.status(id).into_iter())
-        } else if starts("SELECT VARIABLE_NAME") && self.options.version == Version::V5_7 {
+        } else if sql.contains("FROM performance_schema.") && self.options.version <= Version::V5_7
+        {
             error(1146, "Table doesn't exist")
         } else if starts(
             "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema.persisted_variables ",
@@ -72,7 +77,8 @@ impl Server {
                 &["VARIABLE_NAME"],
                 names.map(|name| vec![self.spelled(name)]).collect(),
             )
-        } else if sql == "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged" {
+        } else if sql == "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged" && !self.is_mariadb()
+        {
             rows(
                 &["executed", "purged"],
                 vec![vec![self.executed.to_string(), String::new()]],
@@ -119,7 +125,11 @@ impl Server {
     fn identity<'a>(&self, id: SessionId, mut locks: impl Iterator<Item = &'a str>) -> Reply {
         let row = vec![
             self.options.version.text().to_owned(),
-            self.uuid().to_string(),
+            if self.is_mariadb() {
+                self.options.id.to_string()
+            } else {
+                self.uuid().to_string()
+            },
             format!("{}@%", self.sessions[&id].user),
             locks
                 .find_map(|lock| self.user_locks.get(lock))
@@ -138,9 +148,9 @@ impl Server {
         let now_s = self.sessions[&id]
             .timestamp
             .unwrap_or(FIRST_SECOND + self.now_ms / 1_000);
-        // Only the leader of a commit group waits in the plugin, except after the commit in 5.7.
+        // Only the leader of a commit group waits in the plugin, except after the commit in 5.7 and MariaDB.
         let waiting = match (self.variable(WAIT_POINT), self.options.version) {
-            ("AFTER_COMMIT", Version::V5_7) => self.waiting_commits(),
+            ("AFTER_COMMIT", Version::V5_7 | Version::MariaDb) => self.waiting_commits(),
             _ => self.waiting_commits().min(1),
         };
         let mut all = vec![("Uptime", now_s.saturating_sub(self.started_s).to_string())];
@@ -173,7 +183,13 @@ impl Server {
             .get(user)
             .into_iter()
             .flat_map(|one| &one.privileges)
-            .map(String::as_str);
+            .filter_map(|name| {
+                if self.is_mariadb() {
+                    privilege_names(name)
+                } else {
+                    Some(name.as_str())
+                }
+            });
         let (dynamic, fixed): (Vec<&str>, Vec<&str>) =
             all.partition(|name| name.ends_with("_ADMIN"));
         let fixed = if fixed.is_empty() {

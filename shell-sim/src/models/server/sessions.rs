@@ -179,7 +179,7 @@ impl Server {
                 .is_some_and(|one| one.privileges.contains(name))
         };
         let is_dynamic = privilege.ends_with("_ADMIN");
-        let exists = !is_dynamic || self.options.version > Version::V5_7;
+        let exists = !is_dynamic || self.options.version != Version::V5_7;
         exists && has(privilege)
             || has("ALL PRIVILEGES")
             || (is_dynamic || privilege == "REPLICATION CLIENT") && has("SUPER")
@@ -213,10 +213,11 @@ impl Server {
     /// Closes the connection. What cannot be interrupted, such as a wait for semi-sync, continues.
     pub fn kill_session(&mut self, id: SessionId) {
         // With a full disk, a real server aborts instead. This is the harder case of a disk that hangs.
+        let is_binlog_stuck = self.is_disk_full || self.is_commit_queued();
         let survives = |work: &Work| {
             let needs_binlog =
                 work.is_writing_binlog() || matches!(work, Work::ReadingBinlogStatus);
-            work.survives_kill() || self.is_disk_full && needs_binlog
+            work.survives_kill() || is_binlog_stuck && needs_binlog
         };
         match self.sessions.get_mut(&id) {
             Some(session) if session.work.as_ref().is_some_and(survives) => {

@@ -10,7 +10,7 @@ use super::{Server, SessionId, Version, error, rows, syntax_error};
 pub struct UnknownStatement(pub String);
 
 /// What a statement has to wait for, if anything, or its error or result.
-type Outcome = Result<Option<Work>, Reply>;
+pub(super) type Outcome = Result<Option<Work>, Reply>;
 
 impl Server {
     /// Executes a statement on a connected session that is idle. Returns `None` if it has to wait.
@@ -37,6 +37,11 @@ impl Server {
         let (verb, rest) = sql.split_once(' ').unwrap_or((sql, ""));
         let argument = |prefix: &str, suffix: &str| rest.strip_prefix(prefix)?.strip_suffix(suffix);
         if let Some(outcome) = self.lock_statement(id, sql) {
+            return Some(outcome);
+        }
+        if self.is_mariadb()
+            && let Some(outcome) = self.mariadb_statement(id, sql)
+        {
             return Some(outcome);
         }
         Some(match (verb, rest) {
@@ -196,11 +201,19 @@ impl Server {
                 );
                 let user = option("_USER = ").and_then(unquoted);
                 let name = channel.unwrap_or_default();
-                let result = if rest.contains("_AUTO_POSITION = ") {
+                let by_gtid = if self.is_mariadb() {
+                    "_USE_GTID = slave_pos"
+                } else {
+                    "_AUTO_POSITION = "
+                };
+                let result = if rest.contains(by_gtid) {
                     self.change_source(id, name, (&host, port), user?)
                 } else {
                     self.redirect(id, name, (&host, port), user)
                 };
+                if result.is_ok() && rest.contains("MASTER_DEMOTE_TO_SLAVE = 1") {
+                    self.replicated.union(&self.logged);
+                }
                 return Some(result.map(|()| None));
             }
             ("START" | "STOP", "") => (true, true),

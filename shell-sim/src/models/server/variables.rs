@@ -31,6 +31,11 @@ const DEFAULTS_8: [(&str, &str); 2] = [
     ("binlog_row_metadata", "MINIMAL"),
     ("persisted_globals_load", "ON"),
 ];
+const DEFAULTS_MARIADB: [(&str, &str); 2] = [
+    ("binlog_row_metadata", "NO_LOG"),
+    ("gtid_strict_mode", "ON"),
+];
+const ONLY_IN_MYSQL: [&str; 4] = ["super_read_only", "offline_mode", "gtid_mode", WAIT_COUNT];
 /// MySQL 8.3 removed these.
 const DEFAULTS_REPOSITORIES: [(&str, &str); 2] = [
     ("master_info_repository", "TABLE"),
@@ -85,7 +90,7 @@ impl Server {
         self.variables.is_read_only = self.is_on("read_only");
         match (name, value) {
             ("super_read_only", "ON") => self.assign("read_only", "ON"),
-            ("read_only", "OFF") => self.assign("super_read_only", "OFF"),
+            ("read_only", "OFF") if !self.is_mariadb() => self.assign("super_read_only", "OFF"),
             ("offline_mode", "ON") => self.go_offline(),
             (ENABLED | WAIT_NO_REPLICA, _) => {
                 self.is_semi_sync_active = self.would_wait();
@@ -104,7 +109,7 @@ impl Server {
             .retain(|(name, _)| !name.ends_with("read_only"));
         self.options
             .variables
-            .push(("super_read_only", "ON".to_owned()));
+            .push((self.options.version.fence_variable(), "ON".to_owned()));
     }
 
     /// Whether `read_only` would be on after a restart.
@@ -131,14 +136,17 @@ impl Server {
         let defaults = defaults.chain(
             DEFAULTS_REPOSITORIES
                 .into_iter()
-                .filter(|_| options.version < Version::V8_4),
+                .filter(|_| matches!(options.version, Version::V5_7 | Version::V8_0)),
         );
         let defaults = defaults.chain(
             DEFAULTS_SEMI_SYNC
                 .into_iter()
                 .filter(|_| options.has_semi_sync),
         );
+        let is_mariadb = self.is_mariadb();
         self.variables.global = defaults
+            .chain(DEFAULTS_MARIADB.into_iter().filter(|_| is_mariadb))
+            .filter(|(name, _)| !is_mariadb || !ONLY_IN_MYSQL.contains(name))
             .map(|(name, value)| (name, value.to_owned()))
             .collect();
         self.variables
@@ -162,7 +170,7 @@ impl Server {
     pub fn spelled(&self, name: &str) -> String {
         let is_old = match name.contains("_semi_sync_") {
             true => self.options.has_old_semi_sync,
-            false => self.options.version == Version::V5_7 && name.contains("replica"),
+            false => self.options.version <= Version::V5_7 && name.contains("replica"),
         };
         match is_old {
             true => name.replace("source", "master").replace("replica", "slave"),
@@ -178,7 +186,7 @@ impl Server {
         value: &str,
         persists: bool,
     ) -> Result<Option<Work>, Reply> {
-        if persists && self.options.version == Version::V5_7 {
+        if persists && self.options.version <= Version::V5_7 {
             return Err(super::syntax_error());
         }
         let known = self
@@ -222,7 +230,7 @@ impl Server {
     }
 
     pub(super) fn reset_persisted(&mut self, id: SessionId, name: &str) -> Result<(), Reply> {
-        if self.options.version == Version::V5_7 {
+        if self.options.version <= Version::V5_7 {
             return Err(super::syntax_error());
         }
         self.require(id, "SYSTEM_VARIABLES_ADMIN")?;

@@ -15,7 +15,7 @@ use crate::rng::Rng;
 pub const DOMAIN_WEIGHTS: [u64; 3] = [20, 10, 1];
 
 /// Returns the last GTID of each server in each domain, like `gtid_binlog_state`.
-pub(super) fn state(set: &GtidSet) -> Vec<Gtid> {
+pub fn state(set: &GtidSet) -> Vec<Gtid> {
     let ends = BTreeMap::from_iter(
         set.ranges()
             .map(|(tsid, _, gno)| (tsid, Gtid { tsid, gno })),
@@ -43,7 +43,7 @@ pub fn reached_by(set: &GtidSet, other: &GtidSet) -> GtidSet {
     reached
 }
 
-fn last_in(set: &GtidSet, domain: u32) -> Option<Gtid> {
+pub fn last_in(set: &GtidSet, domain: u32) -> Option<Gtid> {
     let ranges = set
         .ranges()
         .filter(|(tsid, ..)| tsid.domain() == Some(domain));
@@ -62,19 +62,19 @@ pub(super) fn interleave(transactions: &mut [&Transaction], rng: &mut Rng) {
     }
 }
 
+/// Returns as much of a source's [facts](Source::facts) as a node can query.
+pub fn reported(mut facts: SourceFacts) -> SourceFacts {
+    if facts.server_uuid.as_mariadb().is_some() {
+        facts.executed.union(&std::mem::take(&mut facts.owned));
+        facts.executed = state(&facts.executed).into_iter().collect();
+        facts.purged = position(&facts.purged);
+    }
+    facts
+}
+
 impl Source {
     pub fn is_mariadb(&self) -> bool {
         self.context.is_mariadb
-    }
-
-    /// Returns as much of its [facts](Source::facts) as a node can query.
-    pub fn reported_facts(&self) -> SourceFacts {
-        let mut facts = self.facts();
-        if self.is_mariadb() {
-            facts.executed = state(&facts.executed).into_iter().collect();
-            facts.purged = position(&facts.purged);
-        }
-        facts
     }
 
     /// Makes the next transaction skip sequence numbers, as `SET gtid_seq_no` does.

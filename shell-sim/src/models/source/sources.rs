@@ -43,7 +43,9 @@ impl Sources {
             let mut source = Source::empty(seed, number, &settings);
             let (series, patch) = version.rsplit_once('.').expect("it has three parts");
             source.context.series = series;
-            source.context.patch = patch.trim_end_matches("-log").parse().expect("a number");
+            source.context.is_mariadb = patch.contains("MariaDB");
+            let patch = patch.trim_end_matches("-log").trim_end_matches("-MariaDB");
+            source.context.patch = patch.parse().expect("a number");
             source.context.life = number - 1;
             source.begin_file(true);
             histories.push(source);

@@ -190,7 +190,9 @@ fn must_wait(env: &Env<'_>, server: ServerId) -> bool {
 }
 
 fn has_semi_sync_fence(env: &Env<'_>, server: ServerId) -> bool {
-    must_wait(env, server) && env.servers[server].can_persist()
+    let host = &env.servers[server];
+    let starts_waiting = server == ServerId::FIRST || host.has(Quirk::SemiSyncEnabled);
+    must_wait(env, server) && (host.can_persist() || host.mysql.is_mariadb() && starts_waiting)
 }
 
 /// Measures, tick by tick, for how long a condition has held.

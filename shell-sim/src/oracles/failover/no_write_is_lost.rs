@@ -14,6 +14,7 @@ use super::{
 use crate::engine::{Env, PerNode};
 use crate::models::fleet::{KINGBUS, ServerId, TICK_MS};
 use crate::models::server::Slots;
+use crate::models::source::mariadb::state;
 use crate::oracles::Verdict;
 
 const ORACLE: &str = "no_write_is_lost";
@@ -108,6 +109,12 @@ impl Writes {
             sighting.gtids = seen.executed.clone();
             for channel in seen.channels.iter().flatten() {
                 sighting.gtids.union(&channel.retrieved);
+            }
+            // MariaDB names only the last transaction of a server in a domain.
+            if seen.is_mariadb() {
+                for last in state(&sighting.gtids) {
+                    sighting.gtids.add_range(last.tsid, 1, last.gno);
+                }
             }
         }
     }
@@ -225,7 +232,13 @@ impl Writes {
 
 fn check_rows(env: &Env<'_>, server: ServerId) -> Verdict {
     let mysql = &env.servers[server].mysql;
-    let rows = mysql.executed().minus(mysql.filtered());
+    // MariaDB reports a commit that waits for semi-sync like any other. Even a crash completes it.
+    let committed = if mysql.is_mariadb() {
+        mysql.logged()
+    } else {
+        mysql.executed()
+    };
+    let rows = committed.minus(mysql.filtered());
     let missing = env.oracles.history.executed().minus(&rows);
     require!(missing.is_empty(), "{server} takes over without {missing}");
     Ok(())

@@ -31,7 +31,7 @@ pub struct Fences {
 struct Exposure {
     /// What it has committed under the fence `none`.
     no_fence: Unfenced,
-    /// What MySQL 5.7 has committed after it forgot its fence in a restart.
+    /// What MySQL 5.7 or MariaDB has committed after it forgot its fence in a restart.
     forgotten_fence: Unfenced,
     /// Whether it was replaced under the fence `none` while read-only, and has not been reached since.
     may_commit_xa: bool,
@@ -72,8 +72,9 @@ impl Fences {
                 exposure.forgotten_fence.close(host.mysql.executed());
             }
             exposure.may_commit_xa &= !facts.is_noticed(server);
-            // A commit that waits for semi-sync can be ended only with the recommended privileges.
-            let is_stuck = host.has(Quirk::MinimalGrants) && host.mysql.is_writing();
+            // A commit that waits for semi-sync can be ended only on MySQL, with the recommended privileges.
+            let can_evict = !host.has(Quirk::MinimalGrants) && !host.mysql.is_mariadb();
+            let is_stuck = !can_evict && host.mysql.is_writing();
             let is_rival = host.mysql.is_writable() && server != primary;
             let is_due = is_rival && is_calm && host.is_privileged() && !is_stuck;
             count_while(&mut exposure.writable_ms, is_due);

@@ -237,6 +237,7 @@ impl Checks {
     /// Checks what statements have changed on the servers.
     pub fn changes(&mut self, env: &mut Env<'_>) -> Verdict {
         for server in env.servers.ids() {
+            let fence = env.servers[server].mysql.options.version.fence_variable();
             for (user, change) in std::mem::take(&mut env.servers[server].mysql.changes) {
                 only_our_channel_changes::check(env, server, &user, &change)?;
                 no_side_effects::check_change(server, &change)?;
@@ -246,7 +247,7 @@ impl Checks {
                         self.became_writable(env, server)?;
                         self.facts.tenure.unfenced_us = env.now_us;
                     }
-                    Change::Variable("super_read_only", value) if value == "ON" => {
+                    Change::Variable(name, value) if name == fence && value == "ON" => {
                         self.writes.fenced(env, server)
                     }
                     _ => {}

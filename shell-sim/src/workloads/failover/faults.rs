@@ -1,7 +1,5 @@
 //! Declares and injects the faults of the MySQL servers.
 
-use kingbus_binlog::gtid::{Gtid, Tsid};
-
 use super::SERVERS;
 use super::applications::{write_in_transaction, write_slowly};
 use super::checks::{Checks, checks};
@@ -165,6 +163,8 @@ fn is_admissible(env: &Env<'_>, server: ServerId, mishap: Mishap) -> bool {
             let is_calm = intents.operation.is_none() && intents.promotion.is_none();
             is_calm && is_standalone && host.is_running() && server != env.servers.primary
         }
+        // MariaDB has no `offline_mode`, so kingbus can only report it.
+        Mishap::Xa if host.mysql.is_mariadb() => false,
         // Without the recommended privileges, kingbus can neither see nor stop it.
         Mishap::Xa => is_standalone && !host.has(Quirk::MinimalGrants),
         Mishap::FillDisk | Mishap::ReadLock | Mishap::BackupLock => is_standalone,
@@ -204,11 +204,7 @@ fn strike(env: &mut Env<'_>, fault: &Fault, server: ServerId, mishap: Mishap) {
                 undo(env, fault, server, move |mysql| mysql.kill_session(session));
             }
         }
-        Mishap::ErrantWrite => {
-            let tsid = Tsid::untagged(host.mysql.uuid());
-            let gno = host.mysql.logged().of_uuid(tsid.uuid).count() + 1;
-            host.mysql.apply(Gtid { tsid, gno });
-        }
+        Mishap::ErrantWrite => host.mysql.apply(host.mysql.next_gtid(0)),
         Mishap::Conflict => {
             for channel in &mut host.mysql.channels {
                 channel.has_conflict = true;
@@ -253,7 +249,7 @@ fn fill_slots(env: &mut Env<'_>, fault: &Fault, server: ServerId, left: Slots) {
     undo(env, fault, server, |mysql| mysql.slots = Slots::Free);
 }
 
-/// MySQL 5.7 has only the lock that stops commits.
+/// MySQL 5.7 and MariaDB have only the lock that stops commits.
 fn start_backup(host: &mut Host, stops_commits: bool) -> Option<SessionId> {
     let session = host.log_in(ROOT)?;
     if stops_commits || !host.can_persist() {

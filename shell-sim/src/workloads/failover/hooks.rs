@@ -12,7 +12,7 @@ use crate::models::fleet::{FOREIGN_CHANNEL, Outage, ServerId};
 use crate::oracles::Verdict;
 use crate::rng::Rng;
 
-/// A server that the `fence` hook has powered off starts again after this time.
+/// A server that was powered off starts again after this time.
 const POWER_CYCLE_US: u64 = 6_000_000;
 
 pub(super) struct Hooks {
@@ -67,16 +67,21 @@ fn act(env: &mut Env<'_>, node: usize, hook: &Hook) -> bool {
         (HookEvent::Fence, Some(from)) => {
             let server = ServerId::at(&from.host);
             reach(env, "fence_hook_ran", server);
-            begin_outage(env, server, Outage::Killed);
-            env.servers[server].mysql.make_start_read_only();
-            env.after(POWER_CYCLE_US, move |_: &mut Faults, env| {
-                end_outage(env, server, Outage::Killed)
-            });
+            power_cycle(env, server);
             true
         }
         (HookEvent::Promote, _) => promote(env, node, ServerId::at(&hook.to.host)),
         _ => true,
     }
+}
+
+/// Kills a server, and starts it read-only a little later.
+pub(super) fn power_cycle(env: &mut Env<'_>, server: ServerId) {
+    begin_outage(env, server, Outage::Killed);
+    env.servers[server].mysql.make_start_read_only();
+    env.after(POWER_CYCLE_US, move |_: &mut Faults, env| {
+        end_outage(env, server, Outage::Killed)
+    });
 }
 
 fn promote(env: &mut Env<'_>, node: usize, server: ServerId) -> bool {

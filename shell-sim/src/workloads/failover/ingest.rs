@@ -11,6 +11,7 @@ use super::servers::{TICK_US, mirror};
 use crate::engine::{Channel, Env, PerNode, Workload};
 use crate::models::fleet::{Outage, Quirk, ServerId};
 use crate::models::server::SessionId;
+use crate::models::source::mariadb::reported;
 use crate::oracles::{self, Verdict};
 use crate::schedule::CLUSTER;
 use crate::workloads::source::give_chunks;
@@ -119,6 +120,7 @@ impl Ingest {
                 link.history = route.server.0;
                 link.facts = Some(facts.clone());
                 env.oracles.history.may_begin_after(GtidSet::new());
+                let facts = reported(facts);
                 let established = SourceInput::Established { epoch, facts };
                 env.tell(node, Input::Source(established));
                 Ok(())
@@ -144,7 +146,11 @@ impl Ingest {
         if !host.mysql.is_connected(connection.session()) || host.has(Quirk::RefusesDumps) {
             return self.fail(env, node, "the server closed the connection".into());
         }
-        let timeouts = if host.can_persist() { 1 } else { 2 };
+        let timeouts = if host.can_persist() || host.mysql.is_mariadb() {
+            1
+        } else {
+            2
+        };
         self.deadlines_ms[node] = env.clock_ms(node) + timeouts * TIMEOUT_MS;
         let link = env.nodes[node].link.as_mut().expect("it is open");
         if !std::mem::replace(&mut link.begun, true) {
@@ -215,7 +221,7 @@ fn probe(env: &mut Env<'_>, route: Route, epoch: Epoch) {
         let input = match login {
             Ok(session) => {
                 env.servers[route.server].mysql.disconnect(session);
-                let facts = facts(env, route.server);
+                let facts = reported(facts(env, route.server));
                 SourceInput::Probed { epoch, facts }
             }
             Err(failure) if is_follower && failure.answered => {

@@ -10,6 +10,7 @@ use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy};
 use kingbus_node::io::AdminInput;
 
 use super::checks::{Checks, checks};
+use super::hooks::power_cycle;
 use super::{ATTACHES, BROKEN_AFTER_HOOK, FAILOVER_MS, semi_sync_variables};
 use crate::engine::trace::Note;
 use crate::engine::{Env, Workload, refusal};
@@ -130,6 +131,10 @@ fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
         for (name, value) in semi_sync_variables(env.settings) {
             env.servers[primary].mysql.assign(name, &value);
         }
+    } else if is(Kind::MultipleWritable) && alert.text.contains("server with SIGKILL") {
+        let mut words = alert.text.split(' ');
+        let name = words.find(|word| word.starts_with("db"));
+        power_cycle(env, ServerId::at(name.expect("it names the server")));
     } else if alert.text.contains("GRANT ") {
         for host in &mut env.servers.hosts {
             host.quirks.retain(|quirk| *quirk != Quirk::MinimalGrants);

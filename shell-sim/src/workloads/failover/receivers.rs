@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kingbus_api::dump::DumpRequest;
 use kingbus_base::types::ReplicaId;
-use kingbus_binlog::gtid::Gtid;
+use kingbus_binlog::gtid::{Gtid, Uuid};
 use kingbus_node::io::{Effect, Input, ReplicaEffect, ReplicaInput};
 
 use super::FAILOVER_STREAM;
@@ -16,8 +16,9 @@ use crate::engine::trace::Note;
 use crate::engine::{Channel, Env, ProcessId, Workload};
 use crate::models::fleet::{FOREIGN_CHANNEL, Host, Outage, Quirk, ROOT, ServerId};
 use crate::models::server::{Entry, SessionId};
+use crate::models::source::mariadb::position;
 use crate::oracles::{ReplicaProgress, ReplicaStream, Verdict};
-use crate::schedule::CLUSTER;
+use crate::schedule::{CLUSTER, STORE_SERVER_ID};
 
 /// `replica_net_timeout` and `SOURCE_CONNECT_RETRY`.
 const TIMEOUT_US: u64 = 8_000_000;
@@ -105,12 +106,17 @@ impl Receivers {
         if !is_waiting || !is_due || !env.servers[server].is_running() {
             return;
         }
+        let store = if env.servers[server].mysql.is_mariadb() {
+            Uuid::of_mariadb_server(STORE_SERVER_ID)
+        } else {
+            CLUSTER
+        };
         let (upstream, uuid) = if channel.port != NODE_PORT {
             let source = ServerId::at(&channel.host);
             let uuid = env.servers[source].mysql.uuid();
             (dump_from_server(env, server, source), uuid)
         } else if channel.has_ca {
-            (None, CLUSTER)
+            (None, store)
         } else {
             let number: usize = channel.host["node".len()..].parse().expect("it is a node");
             let mut node = env.node_on(number - 1);
@@ -122,7 +128,7 @@ impl Receivers {
                     .find(|other| env.takes_part(*other))
                     .unwrap_or(node);
             }
-            (dump_from_node(env, server, node), CLUSTER)
+            (dump_from_node(env, server, at, node), store)
         };
         let channel = &mut env.servers[server].mysql.channels[at];
         channel.receiver_error = upstream.is_none().then_some(CONNECTION_ERROR);
@@ -147,9 +153,14 @@ impl Receiver {
             mut gtids, error, ..
         } = batch.unwrap_or_default();
         let mysql = &mut env.servers[server].mysql;
-        // A receiver discards the events that have its own `server_id`.
-        gtids.retain(|gtid| mysql.variable("server_id").parse() != Ok(origin_id(*gtid)));
-        gtids.retain(|gtid| !mysql.executed().contains(gtid));
+        if mysql.is_mariadb() {
+            let fetched = mysql.fetched(&mysql.channels[at]);
+            gtids.retain(|gtid| !fetched.contains(gtid));
+        } else {
+            // A receiver discards the events that have its own `server_id`.
+            gtids.retain(|gtid| mysql.variable("server_id").parse() != Ok(origin_id(*gtid)));
+            gtids.retain(|gtid| !mysql.executed().contains(gtid));
+        }
         let channel = &mut mysql.channels[at];
         gtids.retain(|gtid| !channel.retrieved.contains(gtid));
         for gtid in gtids {
@@ -229,12 +240,12 @@ impl Dump {
     }
 }
 
-fn dump_from_node(env: &mut Env<'_>, server: ServerId, node: usize) -> Option<Upstream> {
+fn dump_from_node(env: &mut Env<'_>, server: ServerId, at: usize, node: usize) -> Option<Upstream> {
     if !env.nodes[node].process.serves || !reaches_node(env, server, node) {
         return None;
     }
     let mysql = &env.servers[server].mysql;
-    let request = DumpRequest {
+    let mut request = DumpRequest {
         executed: mysql.received(),
         place: None,
         by_gtid: true,
@@ -243,15 +254,22 @@ fn dump_from_node(env: &mut Env<'_>, server: ServerId, node: usize) -> Option<Up
         server_id: mysql.variable("server_id").parse().expect("a number"),
         ..DumpRequest::from_file(&server.to_string(), "")
     };
+    let mut progress = ReplicaProgress::default();
+    progress.executed = request.executed.clone();
+    if mysql.is_mariadb() {
+        progress.executed = mysql.fetched(&mysql.channels[at]);
+        request.executed = position(&progress.executed);
+        request.by_gtid = false;
+        request.uuid = None;
+    }
     let replica = env.dump_id::<Receivers>();
-    let mut dump = Dump {
+    let dump = Dump {
         process: env.process(node),
         id: replica,
         stream: ReplicaStream::new(request.checksum),
-        progress: ReplicaProgress::default(),
+        progress,
         unread: Batch::default(),
     };
-    dump.progress.executed = request.executed.clone();
     dump.tell(env, ReplicaInput::Dump { replica, request });
     Some(Upstream::Node(Box::new(dump)))
 }

@@ -16,6 +16,7 @@ use crate::models::source::transactions::{Recipe, TransactionKind};
 use crate::models::source::{Sources, source_uuid};
 use crate::oracles::Verdict;
 use crate::schedule::Settings;
+use crate::workloads::mariadb::DOMAINS;
 
 pub(super) const TICK_US: u64 = TICK_MS * 1_000;
 pub(super) const MYSQL_PORT: u16 = 3306;
@@ -73,6 +74,9 @@ pub(super) fn mirror(env: &mut Env<'_>, server: ServerId) {
 
 /// Returns the `server_id` in a transaction's events.
 pub(super) fn origin_id(gtid: Gtid) -> u32 {
+    if let Some((_, server_id)) = gtid.tsid.uuid.as_mariadb() {
+        return server_id;
+    }
     gtid.tsid.uuid.0[0].wrapping_sub(source_uuid(0).0[0]).into()
 }
 
@@ -109,7 +113,7 @@ fn new_host(env: &Env<'_>, server: ServerId) -> Host {
         host.administer("SET PERSIST super_read_only = ON");
     }
     host.mysql.apply_ms = if host.has(Quirk::Slow) { 70 } else { 1 };
-    let tsid = Tsid::untagged(source_uuid(1));
+    let tsid = Tsid::untagged(env.servers.hosts.first().unwrap_or(&host).mysql.uuid());
     (1..=env.settings.history).for_each(|gno| host.mysql.apply(Gtid { tsid, gno }));
     if GROUP.get(env.settings) > 0 {
         host.mysql.group = Some(Group {
@@ -129,6 +133,7 @@ fn new_host(env: &Env<'_>, server: ServerId) -> Host {
 /// Returns a server's quirks, except those that make no sense in its role.
 fn quirks(env: &Env<'_>, server: ServerId) -> Vec<Quirk> {
     let is_group = GROUP.get(env.settings) > 0;
+    let is_mariadb = DOMAINS.get(env.settings) > 0;
     let mut quirks = Vec::new();
     for fault in &env.schedule.faults {
         if let Some((owner, Mishap::Quirk(quirk))) = mishap(env, &fault.what)
@@ -138,6 +143,9 @@ fn quirks(env: &Env<'_>, server: ServerId) -> Vec<Quirk> {
         }
     }
     quirks.retain(|quirk| match quirk {
+        Quirk::Version(_) | Quirk::PersistsReadOnly | Quirk::NoPlugin if is_mariadb => false,
+        // It would make two MariaDB servers indistinguishable.
+        Quirk::SameServerId if is_mariadb => false,
         Quirk::Version(Version::V5_7) => !is_group,
         Quirk::Version(_) | Quirk::PersistsReadOnly => true,
         Quirk::OldPlugin | Quirk::MinimalGrants => true,
@@ -154,6 +162,10 @@ fn options(settings: &Settings, server: ServerId, quirks: &[Quirk]) -> Options {
     let version = version.unwrap_or(Version::V8_4);
     let number = server.0 as u64 + 1;
     let mut options = Options::new(version, source_uuid(number).0[0]);
+    if DOMAINS.get(settings) > 0 {
+        options = Options::new(Version::MariaDb, number as u8);
+        options.domains = DOMAINS.get(settings);
+    }
     options.has_semi_sync = !has(Quirk::NoPlugin);
     options.has_old_semi_sync |= version == Version::V8_0 && has(Quirk::OldPlugin);
     options.has_stale_semi_sync = has(Quirk::StalePlugin) && !options.has_old_semi_sync;
@@ -164,7 +176,8 @@ fn options(settings: &Settings, server: ServerId, quirks: &[Quirk]) -> Options {
     options.variables.push(("server_id", server_id.to_string()));
     let persists = has(Quirk::PersistsReadOnly) && version > Version::V5_7;
     if !has(Quirk::StartsWritable) && !persists {
-        options.variables.push(("super_read_only", "ON".to_owned()));
+        let fence = options.version.fence_variable();
+        options.variables.push((fence, "ON".to_owned()));
     }
     if server == ServerId::FIRST || has(Quirk::SemiSyncEnabled) && options.has_semi_sync {
         options.variables.extend(semi_sync_variables(settings));
@@ -190,7 +203,11 @@ fn add_channels(host: &mut Host, machine: usize) {
     if host.has(Quirk::ForeignChannel) {
         let mut foreign = Channel::new(FOREIGN_CHANNEL, "warehouse", MYSQL_PORT);
         foreign.start(true, true);
-        foreign.source_uuid = Some(Uuid([0xee; 16]));
+        foreign.source_uuid = Some(if host.mysql.is_mariadb() {
+            Uuid::of_mariadb_server(0xee)
+        } else {
+            Uuid([0xee; 16])
+        });
         host.mysql.channels.push(foreign);
     }
 }

@@ -23,11 +23,12 @@ use crate::oracles::failover::tasks_are_current::Authority;
 const PERMIT_MS: u64 = 2_000;
 
 /// Parts of statements, with the probes that are hit before one is sent and after it is executed.
-const STATEMENTS: [(&str, &str, &str); 9] = [
+const STATEMENTS: [(&str, &str, &str); 10] = [
     ("_rescue', 0)", "sending_rescue", "executed_rescue"),
     ("_failover', 0)", "sending_lock", "executed_lock"),
     ("PERSIST super_read", "sending_persist", "executed_persist"),
     ("super_read_only = ON", "sending_fence", "executed_fence"),
+    ("GLOBAL read_only = ON", "sending_fence", "executed_fence"),
     ("GLOBAL read_only", "sending_unfence", "executed_unfence"),
     ("STOP ", "sending_stop", "executed_stop"),
     ("CHANGE ", "sending_redirect", "executed_redirect"),

@@ -14,7 +14,7 @@ use super::wire::{step_session, watch_session};
 use crate::engine::trace::Note;
 use crate::engine::{AppliedEntry, Channel, Env, PerNode, Workload};
 use crate::models::source::Wire;
-use crate::models::source::mariadb::reached_by;
+use crate::models::source::mariadb::{reached_by, reported};
 use crate::oracles::{
     Excuse, PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment, Verdict,
     a_refused_source_is_reported, acks_use_the_delivering_connection, the_source_is_understood,
@@ -207,7 +207,7 @@ impl Connections {
         let link = member.link.as_mut().expect("it has logged in");
         let source = env.sources.history(history);
         let facts = if env.settings.wire == 0 {
-            source.reported_facts()
+            reported(source.facts())
         } else {
             let (wire, facts) = Wire::connect(epoch, source, member.rng.fork())
                 .map_err(the_source_is_understood)?;
@@ -300,7 +300,7 @@ fn probe(env: &mut Env<'_>, node: usize, epoch: Epoch, source: u64) {
         return;
     };
     if !source_misbehaves(env, Misbehavior::RefuseLogins) {
-        let facts = env.sources.history(history).reported_facts();
+        let facts = reported(env.sources.history(history).facts());
         deliver_facts(env, node, SourceInput::Probed { epoch, facts });
     } else if epoch == Epoch(0) {
         // Only a follower is told of a refusal, because that proves the source to be alive.
