@@ -181,6 +181,8 @@ impl Upstream {
         match self {
             Upstream::Node(dump) if reaches_node(env, server, dump.process.node) => {
                 batch = std::mem::take(&mut dump.unread);
+                // Nothing that the node sends after an error arrives.
+                dump.unread.error = batch.error;
                 let bytes = batch.bytes;
                 let replica = dump.id;
                 if !env.runs(dump.process) {
