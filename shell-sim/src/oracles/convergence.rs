@@ -7,7 +7,7 @@ use kingbus_binlog::gtid::GtidSet;
 use super::OneHistory;
 use crate::models::operator::PendingMemberChanges;
 use crate::models::replica::Replica;
-use crate::models::source::Sources;
+use crate::models::source::{Source, Sources};
 use crate::oracles::{Oracles, members_text};
 
 /// The last status that a node reported.
@@ -61,17 +61,25 @@ pub fn membership_lag(oracles: &Oracles, member_changes: &PendingMemberChanges) 
 }
 
 /// Describes a member that differs from the others, or has an alert. `nodes` may include non-members.
+/// If the source is gone for good, the nodes only have to agree on its version.
 pub fn node_lag<'a>(
-    sources: &Sources,
+    source: Option<&Source>,
     oracles: &Oracles,
     nodes: impl Iterator<Item = NodeReport<'a>>,
 ) -> Option<String> {
     let members = oracles.members.last();
     let history = &oracles.history;
-    let (version, checksum) = sources.primary().version_and_checksum();
-    let greeting = Some((version, checksum.to_owned()));
+
     let mut applied = Vec::new();
     let nodes: Vec<NodeReport<'a>> = nodes.collect();
+    let greeting = match source.map(Source::version_and_checksum) {
+        Some((version, checksum)) => Some((version, checksum.to_owned())),
+        None => nodes
+            .iter()
+            .find(|report| members.is_voter(report.id))?
+            .greeting
+            .clone(),
+    };
     // A wiped node reports nothing, so the others must assume that it may run an older binary.
     let all_are_there = !nodes.iter().any(|report| report.given_up);
     for report in nodes {

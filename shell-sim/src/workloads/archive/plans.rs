@@ -166,9 +166,8 @@ impl NodeArchiver {
     }
 
     /// Plans all uploads at once, so that a deposed leader keeps writing for longer than in the shell.
-    fn plan_uploads(&mut self, env: &mut Env<'_>, _: usize) -> NextSteps {
-        let id = Rng::new(env.seed, "part", env.now_us).draw() as u32;
-
+    fn plan_uploads(&mut self, env: &mut Env<'_>, node: usize) -> NextSteps {
+        let id = Rng::new(env.seed ^ env.now_us, "part", node as u64).draw() as u32;
         let (
             Progress {
                 contents, files, ..

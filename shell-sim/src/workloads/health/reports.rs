@@ -118,7 +118,11 @@ impl Workload for Reports {
             cluster_version: member.reported.cluster_version,
             alerts: &self.nodes[node].alerts,
         });
-        node_lag(env.sources, env.oracles, reports).or_else(|| pending_answer(env))
+        let primary = env.servers.hosts.get(env.servers.primary.0);
+        let source = primary
+            .is_none_or(|host| host.mysql.is_up())
+            .then(|| env.sources.primary());
+        node_lag(source, env.oracles, reports).or_else(|| pending_answer(env))
     }
 }
 

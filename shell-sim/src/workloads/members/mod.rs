@@ -44,7 +44,7 @@ struct Membership {
     applied: Members,
     /// The term and the leader when the last joint configuration was entered.
     joint_of: Option<(u64, usize)>,
-    /// The number of voters before the latest wipe.
+    /// The number of voters before the first wipe, including learners that were due for promotion.
     voters_before_wipe: Option<usize>,
 }
 
@@ -57,8 +57,8 @@ impl Workload for Membership {
                 env.defer(move |env| recover::recover(env, env.resolve(target)))
             }
             What::Hardware(Hardware::Wipe { .. }) => {
-                self.voters_before_wipe
-                    .get_or_insert(self.applied.voters().count());
+                let voters = self.applied.voters().chain(self.applied.future_voters());
+                self.voters_before_wipe.get_or_insert(voters.count());
             }
             _ => {}
         }

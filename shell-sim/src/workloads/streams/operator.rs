@@ -120,6 +120,17 @@ impl Workload for StreamOperator {
                 })
         });
         env.probes.hit_if(rebuilds, "copy_rebuilt_after_an_alert");
+        // The copies of a removed node are replaced only on nodes that are not drained.
+        self.plan(env, |_, view| {
+            let members = BTreeSet::from_iter(view.members().keys().copied().map(configured));
+            let registry = view.registry();
+            let is_stranded =
+                |stream: &Stream| stream.is_in_place() && !stream.nodes().is_subset(&members);
+            let drained = registry.drained.first()?;
+            view.plan_drain(*drained, false)
+                .ok()
+                .filter(|_| registry.streams.values().any(is_stranded))
+        });
         // Only an operator reduces the number of copies, even if a removal has left too few nodes.
         self.plan(env, |_, view| {
             let nodes = view.members().len();
