@@ -84,6 +84,8 @@ pub enum Quirk {
     RefusesDumps,
     /// It has the first source's `server_id`.
     SameServerId,
+    /// Its commits wait forever, until an operator sets `ack_timeout_ms` at the time of the fault.
+    ShortensTimeout,
     /// Its applier hangs without an error. This and the next two start at the time of their fault.
     Hanging,
     ReadLocked,
@@ -118,6 +120,7 @@ syntax! {
     "no-plugin" [] => NoPlugin,
     "refuses-dumps" [] => RefusesDumps,
     "same-server-id" [] => SameServerId,
+    "shortens-timeout" [] => ShortensTimeout,
     "hanging" [] => Hanging,
     "read-locked" [] => ReadLocked,
     "backup-locked" [] => BackupLocked,

@@ -32,6 +32,8 @@ pub const WORKLOAD: Registration = Registration::new(|env| {
 
 /// The share of stream pieces after which the consumer is killed.
 const KILLED_PPM: u64 = 30_000;
+/// The share of requests whose GTID set has a gap.
+const EXCLUDES_PPM: u64 = 300_000;
 /// The consumer disconnects from a node that sends nothing for this long.
 const TIMEOUT_US: u64 = 3_000_000;
 
@@ -166,7 +168,20 @@ impl Consumer {
         Ok(())
     }
 
-    fn start_dump(&mut self, env: &mut Env<'_>, executed: GtidSet) {
+    fn start_dump(&mut self, env: &mut Env<'_>, mut executed: GtidSet) {
+        let stored = env.oracles.history.transactions();
+        let missing = Vec::from_iter(
+            stored
+                .iter()
+                .map(|one| one.recipe.gtid)
+                .filter(|gtid| !executed.contains(gtid)),
+        );
+        if !missing.is_empty()
+            && !env.sources.primary().is_mariadb()
+            && self.rng.chance(EXCLUDES_PPM)
+        {
+            executed.add(*self.has.excluded.insert(*self.rng.pick(&missing)));
+        }
         if let Some(request) = &mut self.request {
             request.executed.clone_from(&executed);
         }

@@ -9,7 +9,7 @@ use crate::models::source::mariadb::DOMAIN_WEIGHTS;
 use crate::oracles::Verdict;
 use crate::rng::Rng;
 use crate::schedule::{
-    Fault, FaultSyntax, OldSource, Schedule, Setting, Settings, Upstream, What, syntax,
+    Fault, FaultSyntax, Moment, OldSource, Schedule, Setting, Settings, Upstream, What, syntax,
 };
 
 /// The number of replication domains that clients write to, or 0 for MySQL.
@@ -48,12 +48,15 @@ enum MariadbFault {
     SkipNumbers(u64),
     /// This replica catches up from the source, and then returns to the nodes.
     ReadAhead(u64),
+    /// The source writes the first transactions of this domain.
+    ImportDomain(u64),
 }
 
 syntax! {
     MariadbFault, "fault";
     "source-skip-numbers" [count] => SkipNumbers(count),
     "replica-read-ahead" [replica] => ReadAhead(replica),
+    "source-import-domain" [domain] => ImportDomain(domain),
 }
 
 /// Turns off the settings that apply only to MySQL, if the flavor is MariaDB.
@@ -77,6 +80,7 @@ impl Workload for Mariadb {
             (What::Upstream(Upstream::SetPurged { .. }), _) => false,
             (What::Upstream(Upstream::Promote { .. }), _) => is_start_fixed,
             (_, Some(MariadbFault::SkipNumbers(_))) => is_start_fixed,
+            (_, Some(MariadbFault::ImportDomain(_))) => is_start_fixed && env.sources.primary().up,
             _ => true,
         }
     }
@@ -92,6 +96,9 @@ impl Workload for Mariadb {
                     replicas.read_ahead(env, number)
                 });
             }
+            Some(MariadbFault::ImportDomain(domain)) => {
+                env.sources.primary_mut().import_domain(domain as u32)
+            }
             None => {}
         }
         Ok(())
@@ -106,6 +113,18 @@ fn extend(schedule: &mut Schedule, rng: &mut Rng) {
     DOMAINS.set(settings, rng.range(1, DOMAINS.max));
     if settings.steady > 0 || SERVERS.get(settings) > 0 {
         return;
+    }
+    // A replica names a domain that the nodes have not stored yet.
+    if rng.chance(300_000) {
+        let at_ms = rng.below(settings.faults_ms);
+        let cut = What::SourceCut {
+            moment: Moment::Now,
+        };
+        let [import, read] =
+            [MariadbFault::ImportDomain(9), MariadbFault::ReadAhead(1)].map(What::of_workload);
+        schedule
+            .faults
+            .extend([cut, import, read].map(|what| Fault::new(at_ms, 0, what)));
     }
     for _ in 0..rng.below(16) {
         let replica = rng.range(1, settings.replicas.max(1));

@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use kingbus_api::facts::SourceFacts;
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 
-use super::transactions::Recipe;
+use super::transactions::{Recipe, TransactionKind};
 use super::{Source, Transaction};
 use crate::rng::Rng;
 
 /// How often clients write to each domain. The last one tends to appear late.
 pub const DOMAIN_WEIGHTS: [u64; 3] = [20, 10, 1];
+
+const IMPORTED_SERVER_ID: u32 = 200;
 
 /// Returns the last GTID of each server in each domain, like `gtid_binlog_state`.
 pub fn state(set: &GtidSet) -> Vec<Gtid> {
@@ -80,6 +82,21 @@ impl Source {
     /// Makes the next transaction skip sequence numbers, as `SET gtid_seq_no` does.
     pub fn skip_numbers(&mut self, count: u64) {
         self.numbers_to_skip = count;
+    }
+
+    /// Starts a domain with two transactions of different servers, as an import with `SET server_id` does.
+    pub fn import_domain(&mut self, domain: u32) {
+        for server_id in [IMPORTED_SERVER_ID, self.context.server_id] {
+            let number = self.next_in_domain(domain).gno;
+            self.append(Recipe {
+                gtid: Gtid::mariadb(domain, server_id, number).expect("numbers start at 1"),
+                shape: TransactionKind::Rows,
+                len: 200,
+                event_len: 200,
+                server_id,
+                life: self.context.life,
+            });
+        }
     }
 
     pub(super) fn next_in_domain(&mut self, domain: u32) -> Gtid {

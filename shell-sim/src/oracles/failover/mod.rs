@@ -31,7 +31,7 @@ use crate::models::fleet::{Quirk, ServerId, TICK_MS};
 use crate::workloads::failover::SERVERS;
 
 /// A change of a server is noticed within this time, which is one check that hangs.
-const NOTICE_MS: u64 = 6_000;
+pub const NOTICE_MS: u64 = 6_000;
 
 type PerServer<T> = [T; SERVERS.max as usize];
 

@@ -4,6 +4,7 @@
 use std::io::BufRead;
 
 use kingbus_api::search::FoundTransaction;
+use kingbus_binlog::gtid::Gtid;
 use kingbus_binlog::scn::Scn;
 use serde::Deserialize;
 
@@ -15,6 +16,8 @@ use crate::oracles::{OneHistory, Violation};
 pub struct ConsumerProgress {
     /// The SCN of its last complete transaction.
     pub scn: Scn,
+    /// A later transaction that it has excluded from its request.
+    pub excluded: Option<Gtid>,
     /// The number of rows received of the next transaction.
     rows: usize,
     /// An incomplete line.
@@ -64,7 +67,8 @@ impl ConsumerProgress {
             return Err(format!("{} of transaction {number} after {had}", line.op));
         }
         for passed in passed {
-            if stored(history, passed)?.recipe.rows() > 0 {
+            let recipe = stored(history, passed)?.recipe;
+            if recipe.rows() > 0 && Some(recipe.gtid) != self.excluded {
                 return Err(format!("the rows of transaction {passed} are missing"));
             }
         }
@@ -81,7 +85,8 @@ impl ConsumerProgress {
             }
         }
         if line.last || is_heartbeat {
-            *self = ConsumerProgress::behind(line.scn);
+            self.scn = line.scn;
+            self.rows = 0;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use kingbus_base::types::{Index, NodeId, StreamId};
 use kingbus_log::members::configured;
 use kingbus_log::state::streams::{Registry, RegistryChange, StreamChange};
 
-use crate::engine::{SimulatedStream, node_id};
+use crate::engine::{SimulatedStream, node_id, node_index};
 use crate::oracles::{Verdict, Violation};
 
 #[derive(Default)]
@@ -122,6 +122,12 @@ impl StreamRequests {
         first(&[
             (deletion == Some(true), "was not deleted"),
             (nodes != stream.nodes(), "has misplaced copies"),
+            (
+                copies
+                    .iter()
+                    .any(|copy| simulated.nodes[node_index(*copy)].reported.has_given_up),
+                "has a wiped copy",
+            ),
             (
                 !simulated.oracles.members.last().voters().eq(copies),
                 "has voters that do not match its copies",

@@ -120,9 +120,9 @@ fn answered(env: &mut Env<'_>, (server, session): Connection, reply: &Reply) {
     }
 }
 
-pub(super) fn write_slowly(env: &mut Env<'_>, server: ServerId, ms: u64) {
+pub(super) fn write_slowly(env: &mut Env<'_>, server: ServerId, user: &'static str, ms: u64) {
     env.after(0, move |this: &mut Applications, env| {
-        if let Some(session) = env.servers[server].log_in(APPLICATION) {
+        if let Some(session) = env.servers[server].log_in(user) {
             let reply = env.servers[server].mysql.write(session, ms);
             this.await_reply(env, (server, session), reply, ms);
         }

@@ -6,7 +6,7 @@ use super::checks::{Checks, checks};
 use super::operator::{Operator, switch_over};
 
 use crate::engine::{Env, Workload};
-use crate::models::fleet::{Host, KINGBUS, Outage, Quirk, ROOT, ServerId};
+use crate::models::fleet::{APPLICATION, Host, KINGBUS, Outage, Quirk, ROOT, ServerId};
 use crate::models::server::{Server, SessionId, Slots};
 use crate::oracles::Verdict;
 use crate::schedule::{Fault, Target, What, syntax};
@@ -43,6 +43,8 @@ pub(super) enum Mishap {
     IdleTransaction,
     Xa,
     IdleAdministrator,
+    /// A write in a session that kingbus may be unable to kill.
+    AdministratorWrite,
     ReadLock,
     BackupLock,
     ErrantWrite,
@@ -93,6 +95,7 @@ syntax! {
     "idle-transaction" [] => IdleTransaction,
     "xa" [] => Xa,
     "idle-administrator" [] => IdleAdministrator,
+    "administrator-write" [] => AdministratorWrite,
     "read-lock" [] => ReadLock,
     "backup-lock" [] => BackupLock,
     "errant-write" [] => ErrantWrite,
@@ -195,7 +198,8 @@ fn strike(env: &mut Env<'_>, fault: &Fault, server: ServerId, mishap: Mishap) {
         Mishap::FillSlots => fill_slots(env, fault, server, Slots::None),
         Mishap::FillUnreservedSlots => fill_slots(env, fault, server, Slots::Reserved),
         Mishap::ResetConnections => host.mysql.disconnect_user(KINGBUS),
-        Mishap::LongWrite => write_slowly(env, server, fault.for_ms),
+        Mishap::LongWrite => write_slowly(env, server, APPLICATION, fault.for_ms),
+        Mishap::AdministratorWrite => write_slowly(env, server, ROOT, fault.for_ms),
         Mishap::IdleTransaction => write_in_transaction(env, server, fault.for_ms, false),
         Mishap::Xa => write_in_transaction(env, server, fault.for_ms, true),
         Mishap::IdleAdministrator => _ = host.log_in(ROOT),
@@ -217,10 +221,18 @@ fn strike(env: &mut Env<'_>, fault: &Fault, server: ServerId, mishap: Mishap) {
         }
         Mishap::Quirk(Quirk::ReadLocked) => _ = start_backup(host, true),
         Mishap::Quirk(Quirk::BackupLocked) => _ = start_backup(host, false),
+        Mishap::Quirk(Quirk::ShortensTimeout) => {
+            let (name, ms) = (
+                "rpl_semi_sync_source_timeout",
+                env.settings.ack_timeout_ms.to_string(),
+            );
+            host.mysql.assign(name, &ms);
+            host.mysql.options.variables.push((name, ms));
+        }
         Mishap::Quirk(Quirk::Hanging) => {
             host.mysql.apply_ms = 1 << 40;
             // From this write on, it lags visibly.
-            write_slowly(env, env.servers.primary, 0);
+            write_slowly(env, env.servers.primary, APPLICATION, 0);
         }
         Mishap::Quirk(_) => {}
     }

@@ -4,6 +4,7 @@
 //! server, and `M` for a random node.
 
 use super::*;
+use crate::oracles::failover::NOTICE_MS;
 use crate::rng::Rng;
 use crate::schedule::{Fault, Hardware, Schedule, Settings, Syntax, What};
 
@@ -14,7 +15,7 @@ const VERSIONS: &str = "5.7, 8.0, 8.4, 9.7";
 const QUIRKS: &str = "direct, direct, direct + slow, acknowledges, acknowledges + slow, verifies-source, \
     foreign-channel, stopped, no-channel, slow, semi-sync-enabled, two-acknowledgements, stale-plugin, \
     filtered, delayed, unprivileged, no-plugin, refuses-dumps, same-server-id, hanging, read-locked, \
-    backup-locked";
+    backup-locked, direct + delayed, direct + unprivileged, direct + unprivileged";
 
 const SWITCHOVERS: &str = "mysql primary switchover attach 1, mysql db N switchover attach 1, \
     mysql db N switchover attach 0";
@@ -30,7 +31,8 @@ const PRELUDES: &str = "mysql primary fill-unreserved-slots, mysql primary long-
     mysql primary long-write, mysql primary idle-transaction, mysql db N errant-write, mysql db N conflict, \
     mysql db N kill, mysql primary partition from leader, crash-all index all-kept, isolate leader both, \
     pause node 1 + pause node 2 + pause node 3";
-const SESSIONS: &str = "mysql primary xa, mysql primary idle-administrator";
+const SESSIONS: &str =
+    "mysql primary xa, mysql primary idle-administrator, mysql primary administrator-write";
 
 const NODE_FAULTS: &str = "crash leader now index all-kept, crash leader syncing index suffix, \
     crash follower now index kept + crash node M now index kept, crash-all index all-kept, pause leader, \
@@ -65,6 +67,13 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
     };
     generator.add_servers();
     generator.now_ms = FIRST_FAULT_MS;
+    if generator.schedule.settings.ack_timeout_ms > 0
+        && !generator.is_mixed
+        && generator.rng.chance(500_000)
+    {
+        generator.add(None, "mysql db 1 shortens-timeout", &[0]);
+        generator.now_ms += NOTICE_MS;
+    }
     for episode in 1..=episodes {
         generator.add_episode(episode == episodes);
     }
@@ -155,6 +164,11 @@ impl Generator<'_> {
         }
         self.now_ms += self.rng.below(600);
         self.add_interference();
+        // The last writes reach only the direct replicas, too late for kingbus to notice its lag.
+        if self.rng.chance(250_000) {
+            self.add(None, "mysql primary stall-dump", &[1_000]);
+            self.now_ms += 400;
+        }
         self.now_ms += 2_000
             + match self.rng.below(12) {
                 0..=4 => self.add(None, SWITCHOVERS, &[2_000]),

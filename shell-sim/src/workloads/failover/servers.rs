@@ -19,6 +19,7 @@ use crate::schedule::Settings;
 use crate::workloads::mariadb::DOMAINS;
 
 pub(super) const TICK_US: u64 = TICK_MS * 1_000;
+const FOREVER_MS: u64 = 1 << 31;
 pub(super) const MYSQL_PORT: u16 = 3306;
 pub(super) const NODE_PORT: u16 = 3307;
 
@@ -87,7 +88,7 @@ pub(crate) fn semi_sync_variables(settings: &Settings) -> Vec<(&'static str, Str
     }
     let point = ["AFTER_SYNC", "AFTER_COMMIT"][usize::from(settings.after_commit > 0)];
     let timeout_ms = match settings.ack_timeout_ms {
-        0 => 1 << 31,
+        0 => FOREVER_MS,
         ms => ms,
     };
     vec![
@@ -150,6 +151,9 @@ fn quirks(env: &Env<'_>, server: ServerId) -> Vec<Quirk> {
         Quirk::Version(_) | Quirk::PersistsReadOnly => true,
         Quirk::OldPlugin | Quirk::MinimalGrants => true,
         Quirk::StartsWritable => server == ServerId::FIRST,
+        Quirk::ShortensTimeout => {
+            server == ServerId::FIRST && !is_group && env.settings.ack_timeout_ms > 0
+        }
         _ => server != ServerId::FIRST && !is_group,
     });
     quirks
@@ -181,6 +185,11 @@ fn options(settings: &Settings, server: ServerId, quirks: &[Quirk]) -> Options {
     }
     if server == ServerId::FIRST || has(Quirk::SemiSyncEnabled) && options.has_semi_sync {
         options.variables.extend(semi_sync_variables(settings));
+    }
+    if has(Quirk::ShortensTimeout) {
+        options
+            .variables
+            .push(("rpl_semi_sync_source_timeout", FOREVER_MS.to_string()));
     }
     if has(Quirk::TwoAcknowledgements) && options.has_semi_sync {
         let name = "rpl_semi_sync_source_wait_for_replica_count";

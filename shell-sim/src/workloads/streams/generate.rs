@@ -164,6 +164,25 @@ fn add_machine_faults(schedule: &mut Schedule, rng: &mut Rng) {
         );
         schedule.faults.push(fault.when(rng.pick::<&str>(&steps)));
     }
+    // A copy that was added later is rebuilt in another way than a founder's.
+    if rng.chance(300_000) {
+        let (name, first) = (Name::A, rng.range(1, schedule.nodes));
+        let moved = StreamFault::Move {
+            name,
+            copies: 3,
+            first,
+        };
+        schedule
+            .faults
+            .push(Fault::new(CREATED_MS, 0, What::of_workload(moved)));
+        for at_ms in [9_000, 11_000, 13_000] {
+            let lost = What::of_workload(StreamFault::LoseCopy(Target::Node(first)));
+            schedule.faults.push(Fault {
+                stream: Some(1),
+                ..Fault::new(at_ms, 200, lost)
+            });
+        }
+    }
     let target = Target::Node(rng.range(1, schedule.nodes));
     let at_ms = rng.range(5_000, 9_000);
     match rng.below(8) {
