@@ -8,6 +8,7 @@
 
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{TICK_MS, Tick};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use serde::Serialize;
 
@@ -16,6 +17,9 @@ use crate::view::{Stream, View};
 /// A sign of life this soon after the cluster was current belongs to the same disappearance: a server
 /// that shuts down answers with errors for a moment.
 const LAST_WORDS_MS: u64 = 1_000;
+
+/// A transaction that was observed this recently may still be on its way.
+const IN_FLIGHT_MS: u64 = 1_000;
 
 /// The longest time without a watching leader, such as an election, that is tolerated.
 pub const GAP_MS_MAX: u64 = 10_000;
@@ -37,6 +41,8 @@ pub(crate) struct Liveness {
     current_at: Option<Tick>,
     /// Whether the source has had the semi-sync fence ever since.
     is_fenced: bool,
+    /// The oldest observed GTIDs of the source that the cluster still misses, and when they were observed.
+    missing: Option<(GtidSet, Tick)>,
     /// The source's latest sign of life.
     alive_at: Tick,
     /// The latest time at which a leader is known to have been watching.
@@ -59,6 +65,12 @@ impl Liveness {
         self.current_at
             .is_some_and(|at| at.after_ms(self.tolerance_ms()) >= self.alive_at)
             || injected(Bug::BlindStoreCurrent)
+    }
+
+    /// Whether a later leader, which has none of this one's observations, may take the cluster as current.
+    pub(crate) fn is_current_for_followers(&self, view: &View<'_>) -> bool {
+        let is_overdue = |(_, at): &(GtidSet, Tick)| view.ms_since(*at) > IN_FLIGHT_MS;
+        self.is_current() && (self.is_fenced || !self.missing.as_ref().is_some_and(is_overdue))
     }
 
     pub(crate) fn alive_at(&self) -> Tick {
@@ -92,7 +104,10 @@ impl Liveness {
         let address = source.map(|source| (&source.host, source.port));
         if self.source.as_ref().map(|known| (&known.host, known.port)) != address {
             (self.source, self.current_at, self.alive_at) = (view.source(), None, Tick(0));
+            self.missing = None;
         }
+        self.missing
+            .take_if(|(gtids, _)| view.applied.executed.contains_set(gtids));
         self.is_fenced &= view.intents.source.waits_forever;
         // A leader that resumes may have lost its quorum, so its first ticks do not end the gap.
         if self.watched_at > self.suspended_at.after_ms(DISTRUST_MS) {
@@ -140,9 +155,15 @@ impl Liveness {
         self.alive_at = self.alive_at.max(at);
     }
 
+    /// Records an observation of the source with GTIDs that the cluster does not have.
+    pub(crate) fn lags(&mut self, executed: &GtidSet, at: Tick) {
+        self.missing.get_or_insert_with(|| (executed.clone(), at));
+    }
+
     /// Records that the cluster has everything that the source had in an observation requested at
     /// `asked_at` and received at `at`.
     pub(crate) fn proven(&mut self, view: &View<'_>, asked_at: Tick, at: Tick) {
+        self.missing = None;
         if self.suspended_at < asked_at {
             self.suspended_ms = 0;
         }

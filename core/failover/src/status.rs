@@ -23,7 +23,7 @@ impl Reconciler {
             after_ms: policy.after_ms,
             promotes: policy.promotes,
             attaches_old_source: policy.attaches,
-            had_all: self.liveness.is_current(),
+            had_all: self.liveness.is_current_for_followers(view),
             failed: intents.failure.clone(),
             hook: self.hook_status(view),
             ..FailoverStatus::default()

@@ -54,16 +54,19 @@ impl Planner<'_> {
                 watch.failing_since = is_failing.then(|| watch.failing_since.unwrap_or(view.now));
             }
         }
-        let source = self.topology().source_watch().and_then(|watch| {
-            let has_all = !view.is_refused
-                && view
-                    .applied
-                    .executed
-                    .contains_set(&watch.current()?.executed);
-            has_all.then_some((watch.asked_at?, watch.finished_at))
-        });
-        if let Some((asked_at, finished_at)) = source {
-            self.state.liveness.proven(view, asked_at, finished_at);
+        let source = view
+            .source()
+            .and_then(|source| self.state.servers.get(&source));
+        if let Some(watch) = source
+            && let Some((seen, asked_at)) = watch.current().zip(watch.asked_at)
+            && !view.is_refused
+        {
+            let liveness = &mut self.state.liveness;
+            if view.applied.executed.contains_set(&seen.executed) {
+                liveness.proven(view, asked_at, watch.finished_at);
+            } else {
+                liveness.lags(&seen.executed, watch.finished_at);
+            }
         }
     }
 
