@@ -133,13 +133,21 @@ impl View {
             let Some(node) = nodes.keys().find(is_lost) else {
                 continue;
             };
+            if !stream.is_founded {
+                let text = format!(
+                    "Stream '{}' cannot start without node {node}. Start the node, or delete the stream \
+                     first.",
+                    stream.name
+                );
+                return Err(Refusal::new(ErrorCode::WouldLoseQuorum, text));
+            }
             // Reports omit the outgoing voters, but a reachable leader has a quorum of those too.
             let leader = self.best_copy(*id).filter(|(_, copy)| copy.is_leader);
             let voters = leader.map_or(&[][..], |(_, copy)| &copy.voters);
             let left = voters
                 .iter()
                 .filter(|voter| staying.contains(&configured(**voter)));
-            if stream.is_founded && !stream.is_in_place() && 2 * left.count() <= voters.len() {
+            if !stream.is_in_place() && 2 * left.count() <= voters.len() {
                 let text = format!(
                     "Stream '{}' is being moved, and may need node {node} for a quorum. Try again when \
                      the move is complete. See `kingbus stream list`.",
