@@ -119,8 +119,8 @@ impl View {
         }
     }
 
-    /// Checks that a membership change leaves each moving stream a quorum. The leader checks the other streams
-    /// against the registry, which does not say who votes during a move.
+    /// Checks that a membership change leaves each moving stream a quorum. The leader checks the other
+    /// streams against the registry, which does not say who votes during a move.
     pub fn check_removal(&self, changes: &[MemberChange]) -> Result<(), Refusal> {
         let staying = self
             .members()

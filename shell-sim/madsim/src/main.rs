@@ -1,7 +1,7 @@
 //! `kingbus-sim-madsim` is `kingbus-sim` with madsim's network and clock between the nodes.
 //!
-//! A bias in our own network model could hide bugs in the nodes. madsim's delivers each frame as an independent
-//! datagram. Build it with `ci/madsim`, because madsim needs a compiler flag.
+//! A bias in our own network model could hide bugs in the nodes. madsim's delivers each frame as an
+//! independent datagram. Build it with `ci/madsim`, because madsim needs a compiler flag.
 
 #[cfg(not(madsim))]
 compile_error!("madsim needs a compiler flag: use ci/madsim, or RUSTFLAGS='--cfg madsim'");

@@ -1,4 +1,5 @@
-//! Starts the faults of the schedule at their time or probe, and ends them after their duration or at a probe.
+//! Starts the faults of the schedule at their time or probe, and ends them after their duration or at a
+//! probe.
 
 use std::collections::BTreeMap;
 

@@ -163,7 +163,8 @@ fn strike_hardware(env: &mut Env<'_>, hardware: Hardware, fault: &Fault) -> Verd
     Ok(())
 }
 
-/// Ends the faults that have no duration. Corruption remains for the node to repair, unless it has given up on the disk.
+/// Ends the faults that have no duration. Corruption remains for the node to repair, unless it has
+/// given up on the disk.
 pub(super) fn heal(env: &mut Env<'_>, node: usize) -> Verdict {
     let member = &mut env.nodes[node];
     member.armed.clear();

@@ -1,5 +1,5 @@
-//! Timers and messages. A component that is part of a node's process uses only [`Env::deliver`] and [`Env::send`], so
-//! that pauses, holds and crashes reach it.
+//! Timers and messages. A component that is part of a node's process uses only [`Env::deliver`] and
+//! [`Env::send`], so that pauses, holds and crashes reach it.
 //!
 //! A delay of 0 means as soon as the calling workload has returned.
 
@@ -167,7 +167,8 @@ impl Env<'_> {
         });
     }
 
-    /// Schedules a task that belongs to no workload. `route` is the machine and the channel that can hold it up.
+    /// Schedules a task that belongs to no workload. `route` is the machine and the channel that can
+    /// hold it up.
     pub fn schedule_task(
         &mut self,
         us: u64,

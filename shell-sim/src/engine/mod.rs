@@ -1,7 +1,8 @@
-//! The engine of the simulation: one event queue, the machines and their network, and the shell's part for each node.
+//! The engine of the simulation: one event queue, the machines and their network, and the shell's part
+//! for each node.
 //!
-//! A [`World`] has one or more streams. Each has its own nodes, sources, oracles and [`Workload`]s. An event belongs
-//! to one stream, and sees the world through an [`Env`].
+//! A [`World`] has one or more streams. Each has its own nodes, sources, oracles and [`Workload`]s. An
+//! event belongs to one stream, and sees the world through an [`Env`].
 
 mod admission;
 mod env;

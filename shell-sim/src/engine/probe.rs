@@ -281,8 +281,8 @@ pub enum Rate {
     /// It is expected, and generated faults often wait for it.
     Step,
     Rare,
-    /// The run passes only because of a documented limit, as this share of the seeds may, in parts per million.
-    /// A higher rate means that the limit has widened, or that the excuse hides a bug.
+    /// The run passes only because of a documented limit, as this share of the seeds may, in parts per
+    /// million. A higher rate means that the limit has widened, or that the excuse hides a bug.
     Excuse(u64),
 }
 

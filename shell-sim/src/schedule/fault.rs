@@ -21,7 +21,8 @@ pub struct Fault {
     pub when: Option<&'static str>,
     /// The fault ends early at this probe.
     pub until: Option<&'static str>,
-    /// The ID of the stream that it strikes. Otherwise that is the one which hit the probe, or the default stream.
+    /// The ID of the stream that it strikes. Otherwise that is the one which hit the probe, or the
+    /// default stream.
     pub stream: Option<u64>,
 }
 

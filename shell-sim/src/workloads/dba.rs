@@ -1,5 +1,5 @@
-//! Simulates a DBA who logs in to one node after another, lists files, searches for transactions, reads binlog
-//! from a position, and changes accounts.
+//! Simulates a DBA who logs in to one node after another, lists files, searches for transactions, reads
+//! binlog from a position, and changes accounts.
 
 use bytes::Bytes;
 use kingbus_api::dump::DumpRequest;

@@ -1,4 +1,5 @@
-//! The components that act on a stream and check it. To add one, write a module with a `WORKLOAD` and list it here.
+//! The components that act on a stream and check it. To add one, write a module with a `WORKLOAD` and
+//! list it here.
 
 pub(crate) mod admin;
 pub(crate) mod archive;
@@ -37,7 +38,8 @@ pub const ALL: &[Registration] = &[
     mariadb::WORKLOAD,
 ];
 
-/// What a workload adds to the simulator. The settings and faults that several workloads share are in [`crate::schedule`] instead.
+/// What a workload adds to the simulator. The settings and faults that several workloads share are in
+/// [`crate::schedule`] instead.
 pub struct Registration {
     /// Adds its components to a new stream, if the stream's settings ask for them.
     pub start: fn(&mut Env<'_>),

@@ -1,4 +1,5 @@
-//! Starts, stops and crashes a machine's process. It starts with the default stream's node, and ends with all nodes.
+//! Starts, stops and crashes a machine's process. It starts with the default stream's node, and ends
+//! with all nodes.
 
 use kingbus_base::types::{NodeId, StreamId};
 use kingbus_log::members::REJOIN_STEP;

@@ -229,11 +229,6 @@ impl Sources {
         self.primary = number as usize - 1;
     }
 
-    /// Makes the primary, which is down, restart without its last `lost` transactions.
-    pub fn lose_tail(&mut self, lost: usize) {
-        self.rewrite(|source, seed, life| source.without_tail(lost, seed, life));
-    }
-
     /// Replaces the primary's history. `make` derives the new one from the current history, the
     /// seed and the new history's index.
     pub fn rewrite(&mut self, make: impl FnOnce(&Source, u64, u64) -> Source) {

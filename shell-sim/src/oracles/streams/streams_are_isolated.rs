@@ -1,5 +1,5 @@
-//! Checks that a stream without faults or changes of its own has no election and no stall, whatever happens to
-//! the other streams (docs/internals/streams.md).
+//! Checks that a stream without faults or changes of its own has no election and no stall, whatever
+//! happens to the other streams (docs/internals/streams.md).
 
 use kingbus_base::types::NodeId;
 

@@ -101,7 +101,10 @@ impl StreamRequests {
         };
         let nodes = BTreeSet::from_iter(copies.iter().copied().map(configured));
         let mut moves = requests.filter(|(change, _)| matches!(change, StreamChange::Move { .. }));
-        let is_elsewhere = matches!(moves.next_back(), Some((StreamChange::Move { nodes: wanted, .. }, true)) if !wanted.keys().eq(&nodes));
+        let is_elsewhere = match moves.next_back() {
+            Some((StreamChange::Move { nodes: wanted, .. }, true)) => !wanted.keys().eq(&nodes),
+            _ => false,
+        };
         let leader = |stream: &SimulatedStream| {
             stream
                 .oracles

@@ -238,8 +238,8 @@ fn source_history(schedule: &mut Schedule, rng: &mut Rng) {
     });
 }
 
-/// While the nodes are down, the source loses binlog and writes other transactions in its place. Before that, it
-/// garbles long events.
+/// While the nodes are down, the source loses binlog and writes other transactions in its place. Before
+/// that, it garbles long events.
 fn hidden_rewrite(schedule: &mut Schedule, rng: &mut Rng) {
     let settings = &mut schedule.settings;
     settings.clients = 0;

@@ -131,7 +131,8 @@ impl NodeArchiver {
         }
     }
 
-    /// Replaces a task's first step by those that follow from it. Returns the report for the node if the task ends.
+    /// Replaces a task's first step by those that follow from it. Returns the report for the node if
+    /// the task ends.
     pub(super) fn end_step(
         &mut self,
         task: Task,

@@ -167,7 +167,8 @@ impl Store {
         }
     }
 
-    /// Executes a request of a node that could not read the objects `unreadable`. The inner result is its reply.
+    /// Executes a request of a node that could not read the objects `unreadable`. The inner result is
+    /// its reply.
     pub(super) fn execute(
         &mut self,
         env: &mut Env<'_>,

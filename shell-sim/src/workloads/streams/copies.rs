@@ -1,4 +1,5 @@
-//! Creates one stream and its copies, injects its own faults, and checks that the other streams' faults do not reach it.
+//! Creates one stream and its copies, injects its own faults, and checks that the other streams' faults
+//! do not reach it.
 
 use kingbus_base::types::StreamId;
 use kingbus_log::members::{Member, Members};
