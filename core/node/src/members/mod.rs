@@ -27,6 +27,8 @@ pub(crate) struct Membership {
     unpublished: bool,
     /// Index of the last applied membership change.
     changed_at: Index,
+    /// The version of the stream's placement, and the applied index when this node first led with it.
+    placed: (u64, Index),
     /// A leader reported that this node is not a member, and no leader has contacted it since.
     removed: bool,
     /// The last leader that contacted this node, and its commit index.

@@ -39,6 +39,10 @@ impl MembershipHandler<'_> {
         if self.node.applied.catalog.placement.version == 0 || !self.consensus.is_leader() {
             return;
         }
+        let applied = &self.node.applied;
+        if self.membership.placed.0 != applied.catalog.placement.version {
+            self.membership.placed = (applied.catalog.placement.version, applied.index);
+        }
         for step in self.placement_steps() {
             if self.propose_change(&step).is_ok() {
                 return;
@@ -92,8 +96,23 @@ impl MembershipHandler<'_> {
                     .collect(),
             );
         }
-        if wanted.keys().all(|id| members.is_voter(*id)) {
-            steps.extend(removal.map(|removal| vec![removal]));
+        // A member that has just lost its copy still counts as reachable, but cannot have the placement.
+        let (_, placed_at) = self.membership.placed;
+        let has_quorum = |voters: Vec<NodeId>| {
+            let progress = voters.iter().filter_map(|id| self.consensus.progress(*id));
+            2 * progress.filter(|one| one.matched >= placed_at).count() > voters.len()
+        };
+        if wanted.keys().all(|id| members.is_voter(*id))
+            && has_quorum(wanted.keys().copied().collect())
+        {
+            let is_spare =
+                |id: &NodeId| has_quorum(members.voters().filter(|voter| voter != id).collect());
+            steps.extend(
+                outgoing
+                    .into_iter()
+                    .find(is_spare)
+                    .map(|id| vec![MemberChange::Remove(id)]),
+            );
         }
         steps
     }
