@@ -32,6 +32,7 @@ use super::{
     Commands, Configurations, ElectionSafety, Logs, OneClock, OneHistory, OneVoteATerm, Purges,
     SlowCommits, StateMachineSafety, Steady, Violation, one_dump_per_replica,
 };
+use crate::engine::PerNode;
 use crate::models::disk::Disk;
 use crate::models::source::{Sources, Transaction};
 use crate::schedule::CLUSTER;
@@ -63,6 +64,8 @@ pub struct Oracles {
     pub commands: Commands,
     /// These two are enabled only in runs without faults.
     pub steady: Steady,
+    /// The highest commit index that each node has ever known.
+    pub known_commits: PerNode<Index>,
     pub slow_commits: SlowCommits,
     /// For each applied entry, the total size of the log up to it.
     log_bytes: Vec<u64>,
@@ -88,6 +91,7 @@ impl Oracles {
             commands: Commands::default(),
             steady: Steady::default(),
             slow_commits: SlowCommits::default(),
+            known_commits: PerNode::default(),
             log_bytes: vec![0],
         }
     }
@@ -223,6 +227,7 @@ impl Oracles {
     /// Records the commit index that a node learns in this step. The node may announce or apply it
     /// in a later step.
     pub fn knows_committed(&mut self, node: usize, index: Index) {
+        self.known_commits[node] = index.max(self.known_commits[node]);
         let known = (&self.logs, &self.members);
         self.committed.supported_version(node, index, known);
     }

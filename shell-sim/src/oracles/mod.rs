@@ -62,7 +62,9 @@ pub use self::ingest::one_history::OneHistory;
 pub use self::ingest::only_the_leader_replicates::only_the_leader_replicates;
 pub use self::ingest::the_source_is_understood::the_source_is_understood;
 pub use self::logs::Logs;
-pub use self::raft::a_membership_change_is_safe::{check_promotion, check_quorum_is_left};
+pub use self::raft::a_membership_change_is_safe::{
+    check_completion, check_promotion, check_quorum_is_left,
+};
 pub use self::raft::a_survivor_forms_a_new_cluster::a_survivor_forms_a_new_cluster;
 pub use self::raft::a_transfer_changes_the_leader::check_leadership_transferred;
 pub use self::raft::answers_are_durable::vote_is_durable;

@@ -30,6 +30,18 @@ pub fn check_promotion(id: NodeId, lag_bytes: u64, segment_bytes: u64) -> Result
     }
 }
 
+/// Checks a leader's report that a change is complete. The operator may now stop the removed nodes, so the
+/// voters that `know` of its commit must be a quorum.
+pub fn check_completion(members: &Members, know: &[NodeId]) -> Result<(), Violation> {
+    if members.is_quorum(know) {
+        return Ok(());
+    }
+    wrong(format!(
+        "only {know:?} know that {} is committed",
+        text(members)
+    ))
+}
+
 fn wrong(text: String) -> Result<(), Violation> {
     Err(Violation::new("a_membership_change_is_safe", text))
 }

@@ -156,13 +156,20 @@ fn retention(schedule: &mut Schedule, rng: &mut Rng) {
         let stuck = What::Hardware(Hardware::StuckDisk {
             target: Target::Follower,
         });
-        match rng.weighted(&[purges, 2, 1, 1, 1, 1, 1, 3]) {
+        match rng.weighted(&[purges, 2, 1, 1, 1, 1, 1, 1, 3]) {
             0 => vec![purge(rng, at_ms)],
             1 => vec![leader_change(rng, at_ms)],
             2 => vec![Fault::new(at_ms, rng.range(2_000, 6_000), stuck)],
             3 => vec![misbehavior::low_disk(rng, at_ms, nodes)],
             4 => upstream::promoted(rng, at_ms, 0),
             5 => missed_purge(Target::Node(rng.range(1, nodes)), at_ms),
+            // The follower cannot answer the new leader, which must still keep what it needs.
+            7 => vec![
+                Fault::new(at_ms, 6_000, stuck),
+                Fault::new(at_ms + 2_000, 0, What::TransferLeadership),
+                Fault::new(at_ms + 2_500, 0, What::Rotate),
+                purge(rng, at_ms + 3_000),
+            ],
             6 => vec![Fault::new(
                 at_ms,
                 1_500,
@@ -407,6 +414,18 @@ fn archive(schedule: &mut Schedule, rng: &mut Rng) {
     settings.archive_fault_ppm = *rng.pick(&[0, 10_000, 30_000, 30_000]);
     (settings.segment_bytes, settings.rotate_ppm) = (16 << 10, 50_000);
     settings.retain_bytes = *rng.pick(&[0, 0, 64 << 10]);
+    if rng.chance(200_000) {
+        // Replication first starts during a round.
+        settings.begin_now = 1;
+        let hold = |channel| What::Hold {
+            channel,
+            target: Target::Involved,
+        };
+        schedule.faults.extend([
+            Fault::new(0, 4_000, hold(Channel::FromSource)).when("leader_elected"),
+            Fault::new(1_500, 5_000, hold(Channel::FromService)).when("archive_listed"),
+        ]);
+    }
     schedule.repeat(rng, 600, |rng, at_ms| {
         match rng.weighted(&[4, 1, 1, 1, 1, 12]) {
             0 => vec![purge(rng, at_ms)],

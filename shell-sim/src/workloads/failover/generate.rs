@@ -77,6 +77,10 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
     for episode in 1..=episodes {
         generator.add_episode(episode == episodes);
     }
+    // A former source may forget its fence.
+    if generator.rng.chance(200_000) {
+        generator.add(None, "mysql db 1 kill", &[500]);
+    }
     if generator.rng.chance(30_000) {
         generator.add(None, "mysql primary fill-disk", &[55_000]);
     }
@@ -172,9 +176,28 @@ impl Generator<'_> {
         self.now_ms += 2_000
             + match self.rng.below(12) {
                 0..=4 => self.add(None, SWITCHOVERS, &[2_000]),
+                7 => self.add_early_return(),
                 5 | 6 if is_last => self.add(None, "mysql primary destroy", &[4_000]),
                 _ => self.add(None, OUTAGES, &[1_000, 4_000, 9_000, 14_000, 18_000]),
             };
+    }
+
+    /// The old source is back, but hard to fence, before its successor is writable.
+    fn add_early_return(&mut self) -> u64 {
+        let step = Some("step_connecting");
+        let for_ms = self.add(None, "mysql primary partition from all", &[18_000]);
+        self.schedule.faults.last_mut().expect("it was added").until = step;
+        if self.rng.chance(300_000) {
+            self.add(
+                Some("step_detached"),
+                "mysql primary administrator-write",
+                &[0],
+            );
+        } else {
+            self.add(step, "mysql primary fill-slots", &[13_000]);
+            self.add(step, "mysql involved freeze", &[7_000]);
+        }
+        for_ms
     }
 
     fn add_interference(&mut self) {

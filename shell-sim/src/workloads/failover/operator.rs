@@ -35,6 +35,10 @@ impl Workload for Operator {
             return Ok(());
         }
         self.configure(env, node);
+        status
+            .alerts
+            .iter()
+            .for_each(|alert| kill_as_advised(env, alert));
         if checks(env).is_healed(env) && env.now_us.is_multiple_of(REACTION_S * 1_000_000) {
             for alert in status.alerts.iter().filter(|old| old.for_s >= REACTION_S) {
                 env.note(Note::Text(format!("alert {}: {}", alert.name, alert.text)));
@@ -109,6 +113,26 @@ fn ask_leader(env: &mut Env<'_>, request: Request) {
     });
 }
 
+/// Ends an administrator's session that keeps a former source writable.
+fn kill_as_advised(env: &mut Env<'_>, alert: &AlertStatus) {
+    if alert.name == Kind::MultipleWritable.name()
+        && alert.for_s >= REACTION_S
+        && let Some((_, rest)) = alert.text.split_once("Run KILL ")
+        && let Some((id, _)) = rest.split_once(' ')
+    {
+        env.servers[named_server(alert)].administer(&format!("KILL {id}"));
+    }
+}
+
+fn named_server(alert: &AlertStatus) -> ServerId {
+    let mut words = alert.text.split(' ');
+    ServerId::at(
+        words
+            .find(|word| word.starts_with("db"))
+            .expect("it names one"),
+    )
+}
+
 fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
     let is = |kind: Kind| alert.name == kind.name();
     let primary = env.servers.primary;
@@ -132,9 +156,7 @@ fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
             env.servers[primary].mysql.assign(name, &value);
         }
     } else if is(Kind::MultipleWritable) && alert.text.contains("server with SIGKILL") {
-        let mut words = alert.text.split(' ');
-        let name = words.find(|word| word.starts_with("db"));
-        power_cycle(env, ServerId::at(name.expect("it names the server")));
+        power_cycle(env, named_server(alert));
     } else if alert.text.contains("GRANT ") {
         for host in &mut env.servers.hosts {
             host.quirks.retain(|quirk| *quirk != Quirk::MinimalGrants);

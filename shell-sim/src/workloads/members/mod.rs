@@ -16,8 +16,8 @@ use crate::engine::trace::Note;
 use crate::engine::{AppliedEntry, Env, ProcessId, Workload, node_id, node_index};
 use crate::models::operator::PendingMemberChanges;
 use crate::oracles::{
-    Verdict, check_leadership_transferred, check_promotion, check_quorum_is_left, members_text,
-    membership_lag,
+    Verdict, check_completion, check_leadership_transferred, check_promotion, check_quorum_is_left,
+    members_text, membership_lag,
 };
 use crate::schedule::{Change, Fault, Hardware, Target, What};
 
@@ -42,6 +42,8 @@ struct Membership {
     changes: PendingMemberChanges,
     /// The latest configuration that a node has applied.
     applied: Members,
+    /// The first complete change since the latest attempt, and its entry.
+    completed: Option<(Members, Index)>,
     /// The term and the leader when the last joint configuration was entered.
     joint_of: Option<(u64, usize)>,
     /// The number of voters before the first wipe, including learners that were due for promotion.
@@ -78,6 +80,10 @@ impl Workload for Membership {
             let after = env.oracles.members.last().clone();
             let before = std::mem::replace(&mut self.applied, after.clone());
             self.probe_change(env, &before, &after);
+            if !after.is_joint() {
+                self.completed
+                    .get_or_insert((after.clone(), entry.row.index));
+            }
             env.note(Note::Members {
                 index: entry.row.index.0,
                 text: members_text(&after),
@@ -129,9 +135,21 @@ impl Membership {
                 self.answered(env, node, attempt, false);
                 return Ok(());
             }
+            self.completed = None;
+            let election = env.oracles.elections.last();
             let request = |token| AdminInput::ChangeMembers { token, changes };
             env.request(node, 0, request, move |this: &mut Self, env, reply| {
                 let done = is_confirmed(env, node, &reply);
+                let has_led = election == env.oracles.elections.last()
+                    && this.applied.is_voter(node_id(node));
+                if done
+                    && has_led
+                    && let Some((members, index)) = this.completed.take()
+                    && members == this.applied
+                {
+                    let knows = |id: &NodeId| env.oracles.known_commits[node_index(*id)] >= index;
+                    check_completion(&members, &Vec::from_iter(members.voters().filter(knows)))?;
+                }
                 this.answered(env, node, attempt, done);
                 Ok(())
             });

@@ -4,7 +4,7 @@
 //! remaining ones must not notice.
 
 use super::faults::{Name, StreamFault};
-use super::{STREAMS, WORKLOAD, ZONES};
+use super::{OPEN_FAULT_PPM, STREAMS, WORKLOAD, ZONES};
 use crate::engine::probe::Rate;
 use crate::rng::Rng;
 use crate::schedule::generate::{basic_faults, target};
@@ -140,6 +140,7 @@ fn change_or_fault(rng: &mut Rng, name: Name, nodes: u64) -> What {
 }
 
 fn add_machine_faults(schedule: &mut Schedule, rng: &mut Rng) {
+    OPEN_FAULT_PPM.set(&mut schedule.settings, *rng.pick(&[0, 0, 0, 200_000]));
     let own = WORKLOAD
         .probes
         .iter()
@@ -183,7 +184,8 @@ fn add_machine_faults(schedule: &mut Schedule, rng: &mut Rng) {
             });
         }
     }
-    let target = Target::Node(rng.range(1, schedule.nodes));
+    let number = rng.range(1, schedule.nodes);
+    let target = Target::Node(number);
     let at_ms = rng.range(5_000, 9_000);
     match rng.below(8) {
         0 | 1 => schedule.faults.push(Fault::new(
@@ -191,8 +193,22 @@ fn add_machine_faults(schedule: &mut Schedule, rng: &mut Rng) {
             500,
             What::Hardware(Hardware::Wipe { target }),
         )),
-        2 => {
+        2 | 3 => {
             let changes = MemberChanges(vec![(Change::Remove, target)]);
+            if rng.chance(400_000) {
+                // The node has the only copy of a stream that is moving away.
+                for (at_ms, copies) in [(at_ms - 2_000, 1), (at_ms + 1_500, 3)] {
+                    let first = if copies == 1 { number } else { number + 1 };
+                    let moved = StreamFault::Move {
+                        name: Name::A,
+                        copies,
+                        first,
+                    };
+                    schedule
+                        .faults
+                        .push(Fault::new(at_ms, 0, What::of_workload(moved)));
+                }
+            }
             schedule.faults.push(Fault::new(
                 at_ms,
                 rng.range(1, 12_000),

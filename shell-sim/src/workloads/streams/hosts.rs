@@ -9,7 +9,7 @@ use kingbus_node::io::{AdminEffect, AdminInput, DiskInput, Effect, Event, Input}
 
 use super::copies::{create_stream, open_copy};
 use super::operator::StreamOperator;
-use super::{ZONES, simulated};
+use super::{OPEN_FAULT_PPM, ZONES, simulated};
 use crate::engine::shell::process;
 use crate::engine::trace::Note;
 use crate::engine::{Channel, Env, Workload, node_id, node_index};
@@ -35,6 +35,8 @@ struct HostProcess {
     host: Host,
     reports: BTreeMap<NodeId, Report>,
     busy: BTreeSet<CopyId>,
+    /// The copies that cannot be opened until the faults end.
+    failed: BTreeSet<CopyId>,
     /// When the next round is due, by the process's clock.
     due_ms: u64,
     is_saving: bool,
@@ -69,6 +71,7 @@ impl Workload for Hosts {
                 host,
                 reports: BTreeMap::new(),
                 busy: BTreeSet::new(),
+                failed: BTreeSet::new(),
                 due_ms: 0,
                 is_saving: false,
             },
@@ -236,7 +239,7 @@ impl Hosts {
             {
                 let state = match &member.core {
                     Some(core) => CopyState::Running(Box::new(core.copy_status())),
-                    None if member.corrupt => CopyState::Failed("corrupt".to_owned()),
+
                     None => CopyState::Closed,
                 };
                 copies.insert(
@@ -249,14 +252,34 @@ impl Hosts {
                 );
             }
         }
-        copies.extend(
-            self.processes
-                .get(&machine)
-                .into_iter()
-                .flat_map(|process| &process.busy)
-                .map(|copy| (copy.clone(), CopyState::Busy)),
-        );
+        if let Some(process) = self.processes.get(&machine) {
+            for (copy, state) in &mut copies {
+                if process.failed.contains(copy) {
+                    *state = CopyState::Failed("injected".to_owned());
+                }
+            }
+            copies.extend(
+                process
+                    .busy
+                    .iter()
+                    .map(|copy| (copy.clone(), CopyState::Busy)),
+            );
+        }
         copies
+    }
+
+    fn fails_to_open(&mut self, env: &Env<'_>, node: usize, copy: &CopyId) -> bool {
+        let ppm = OPEN_FAULT_PPM.get(env.settings);
+        let breaks = ppm > 0
+            && self.copies(env, env.machine_of(node)).contains_key(copy)
+            && self.rng.chance(ppm);
+        let failed = &mut self.process(env, node).failed;
+        if env.timeline.is_healed() {
+            failed.remove(copy);
+        } else if breaks {
+            failed.insert(copy.clone());
+        }
+        failed.contains(copy)
     }
 
     fn execute(&mut self, env: &mut Env<'_>, node: usize, action: Action) {
@@ -269,6 +292,7 @@ impl Hosts {
             self.wake(machine);
         }
         match action {
+            Action::Open(copy, _) if self.fails_to_open(env, node, &copy) => {}
             Action::Open(copy, founders) => {
                 if self.names.insert(copy.stream, copy.name).is_none() {
                     let operator = env.workload::<StreamOperator>().expect("it is enabled");

@@ -33,8 +33,15 @@ const ZONES: Setting = Setting {
     max: 3,
 };
 
+/// The chance that an existing copy cannot be opened.
+const OPEN_FAULT_PPM: Setting = Setting {
+    name: "open_fault_ppm",
+    default: 0,
+    max: 1_000_000,
+};
+
 pub const WORKLOAD: Registration = Registration {
-    settings: &[STREAMS, ZONES],
+    settings: &[STREAMS, ZONES, OPEN_FAULT_PPM],
     faults: Some(FaultSyntax::of::<StreamFault>()),
     probes: &[
         ("copy_closed", Rate::Step),

@@ -124,8 +124,7 @@ impl Workload for StreamOperator {
         self.plan(env, |_, view| {
             let members = BTreeSet::from_iter(view.members().keys().copied().map(configured));
             let registry = view.registry();
-            let is_stranded =
-                |stream: &Stream| stream.is_in_place() && !stream.nodes().is_subset(&members);
+            let is_stranded = |stream: &Stream| !stream.nodes().is_subset(&members);
             let drained = registry.drained.first()?;
             view.plan_drain(*drained, false)
                 .ok()
