@@ -32,7 +32,7 @@ use super::{
     Commands, Configurations, ElectionSafety, Logs, OneClock, OneHistory, OneVoteATerm, Purges,
     SlowCommits, StateMachineSafety, Steady, Violation, one_dump_per_replica,
 };
-use crate::engine::PerNode;
+use crate::engine::{PerNode, node_index};
 use crate::models::disk::Disk;
 use crate::models::source::{Sources, Transaction};
 use crate::schedule::CLUSTER;
@@ -132,6 +132,15 @@ impl Oracles {
         let has =
             |(index, term): (Index, u64)| self.logs.of(node).durable.term_at(index.0) == Some(term);
         is_member && self.state.last().is_some_and(has) && self.acknowledged.is_applied()
+    }
+
+    /// Whether all voters are in `term`, and have every entry that is durable on this node.
+    pub fn is_log_on_all_voters(&self, node: usize, term: u64) -> bool {
+        let own = &self.logs.of(node).durable.terms;
+        self.members.last().voters().all(|voter| {
+            let log = self.logs.of(node_index(voter));
+            log.written.term == term && log.durable.terms.starts_with(own)
+        })
     }
 
     /// Treats this node's whole log as committed, because it forces a new cluster without a quorum.

@@ -5,6 +5,7 @@ pub(crate) mod admin;
 pub(crate) mod archive;
 pub(crate) mod consumer;
 pub(crate) mod dba;
+pub(crate) mod disk_restore;
 pub mod failover;
 pub(crate) mod health;
 pub(crate) mod mariadb;
@@ -36,6 +37,7 @@ pub const ALL: &[Registration] = &[
     health::WORKLOAD,
     streams::WORKLOAD,
     mariadb::WORKLOAD,
+    disk_restore::WORKLOAD,
 ];
 
 /// What a workload adds to the simulator. The settings and faults that several workloads share are in

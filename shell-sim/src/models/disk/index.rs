@@ -12,7 +12,7 @@ use kingbus_log::state::search::last_within;
 use crate::rng::Rng;
 
 /// The index of one node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Index {
     rows: BTreeMap<EntryIndex, Row>,
     files: BTreeMap<EntryIndex, BinlogFile>,
@@ -23,7 +23,7 @@ pub struct Index {
     corrupt_row: Option<EntryIndex>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Undo {
     Row(EntryIndex, Option<Row>),
     File(EntryIndex, Option<BinlogFile>),
@@ -32,7 +32,7 @@ enum Undo {
 }
 
 /// The items that a purge deleted.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct PurgedItems {
     rows: BTreeMap<EntryIndex, Row>,
     files: BTreeMap<EntryIndex, BinlogFile>,

@@ -14,7 +14,7 @@ use crate::rng::Rng;
 pub(super) const SECTOR_BYTES: u64 = 512;
 
 /// The segment files of one node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Segments {
     pub(super) files: BTreeMap<SegmentId, File>,
     pending: VecDeque<Pending>,
@@ -38,7 +38,7 @@ pub struct Segments {
 }
 
 /// A segment file.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct File {
     /// The file length. Unwritten ranges read as zeros.
     pub(super) len: u64,
