@@ -1,7 +1,7 @@
 //! Checks the archive against the record of the log (docs/internals/archive.md): manifests are true,
 //! a required archive has everything that is purged, and nothing is deleted before it expires.
 
-use kingbus_archive::{Manifest, ObjectKind, ObjectName};
+use kingbus_archive::{Contents, Manifest, ObjectKind, ObjectName, RetainedStart};
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::GtidSet;
 
@@ -88,6 +88,38 @@ pub fn archive_is_own(node: usize, has_listed_foreign_file: bool) -> Result<(), 
             node,
             "changes an archive that holds another history".to_owned(),
         );
+    }
+    Ok(())
+}
+
+/// Checks a manifest that a node plans to write against the files of other clusters that it has listed.
+pub fn histories_stay_apart(
+    node: usize,
+    new: &Manifest,
+    listed: &Contents,
+    start: &RetainedStart,
+) -> Result<(), Violation> {
+    let order = |file: &Manifest| {
+        let number = file.name.rsplit('.').next().map(str::parse::<u64>);
+        (number.and_then(Result::ok), file.name.clone())
+    };
+    let next = listed
+        .closed()
+        .files()
+        .iter()
+        .find(|file| order(file) >= order(new));
+    let overlapping = next.filter(|file| !file.before.contains_set(&new.gtids));
+    let last = listed.all().files().last();
+    let before_gap = last.filter(|file| {
+        start.starts_after(&file.name) && file.scn.number() + 1 < start.scn.number()
+    });
+    for file in overlapping.into_iter().chain(before_gap) {
+        if file.cluster != new.cluster {
+            return wrong(
+                node,
+                format!("puts {} next to {} of another history", new.name, file.name),
+            );
+        }
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_api::status::Status;
-use kingbus_archive::{LogState, Object, ObjectName};
+use kingbus_archive::{Conflict, LogState, Object, ObjectName};
 use kingbus_base::types::Index;
 use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_node::io::{AdminEffect, AdminInput, Effect, Input};
@@ -11,7 +11,7 @@ use kingbus_node::io::{AdminEffect, AdminInput, Effect, Input};
 use super::plans::{NextSteps, NodeArchiver, Step, Task};
 use super::store::{ArchiverError, FOREIGN_FILE, Request, Store};
 use crate::engine::{Channel, Env, PerNode, ProcessId, Workload};
-use crate::oracles::{Verdict, archive_is_own};
+use crate::oracles::{Verdict, archive_is_own, histories_stay_apart};
 
 #[derive(Default)]
 pub struct Archivers {
@@ -98,6 +98,20 @@ impl Archivers {
             }
             Step::Plan(plan) => {
                 let next = plan(own, env, node);
+                let listed = &own.tasks[task as usize].contents;
+                let start = &own.log.as_ref().expect("a status").start;
+                for step in next.iter().flatten() {
+                    if let Step::Store(Request::PutManifest { file, .. }) = step {
+                        histories_stay_apart(node, file, listed, start)?;
+                    }
+                }
+                if let Err(ArchiverError::Conflict(conflict)) = &next {
+                    env.probes.hit(match conflict {
+                        Conflict::Diverged(_) => "archive_diverged",
+                        Conflict::Overlap(_) => "archive_overlaps",
+                        Conflict::OtherCluster(_) => "archive_of_another_cluster",
+                    });
+                }
                 self.end_step(env, node, task, next);
             }
             Step::Fail(error) => self.end_step(env, node, task, Err(error)),

@@ -16,8 +16,11 @@ use crate::schedule::{Fault, FaultSyntax, Schedule, What, syntax};
 pub const WORKLOAD: Registration = Registration {
     faults: Some(FaultSyntax::of::<ArchiveFault>()),
     probes: &[
+        ("archive_diverged", Rate::Expected),
         ("archive_file_swapped", Rate::Expected),
+        ("archive_of_another_cluster", Rate::Expected),
         ("archive_of_another_history", Rate::Expected),
+        ("archive_overlaps", Rate::Expected),
     ],
     extend: Some(extend),
     ..Registration::new(start)
@@ -26,11 +29,14 @@ pub const WORKLOAD: Registration = Registration {
 enum ArchiveFault {
     /// Another cluster's file is in the bucket until the fault is over.
     ForeignFile,
+    /// The same, but the file has this number and no GTIDs that would give it away.
+    EmptyFile(u64),
 }
 
 syntax! {
     ArchiveFault, "fault";
     "archive-foreign-file" [] => ForeignFile,
+    "archive-empty-file" [number] => EmptyFile(number),
 }
 
 fn extend(schedule: &mut Schedule, rng: &mut Rng) {
@@ -41,6 +47,11 @@ fn extend(schedule: &mut Schedule, rng: &mut Rng) {
             4_000,
             what,
         ));
+    } else if schedule.settings.archiver_ms > 0 && rng.chance(150_000) {
+        let what = What::of_workload(ArchiveFault::EmptyFile(*rng.pick(&[0, 0, 0, 1, 2])));
+        schedule
+            .faults
+            .push(Fault::new(0, rng.range(3_000, 7_000), what));
     }
 }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use kingbus_archive::{
-    Archiver, Cleanup, Conflict, Contents, FORMAT, LastScn, LogState, Manifest, Object, ObjectName,
-    Part, Round, Transfer, Verifier, check_chain, check_owner,
+    Archiver, Cleanup, Contents, FORMAT, LastScn, LogState, Manifest, Object, ObjectName, Part,
+    Round, Transfer, Verifier, check_chain, check_owner,
 };
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::GtidSet;
@@ -192,7 +192,7 @@ impl NodeArchiver {
             check_owner(contents, CLUSTER, log).and_then(|()| check_chain(contents, &draft))?;
             Ok(draft)
         };
-        let refused = |conflict: Conflict| ArchiverError::Refused(conflict.to_string());
+        let refused = ArchiverError::Conflict;
         let rewind = log.rewind(contents, files);
         env.probes
             .hit_if(rewind.is_some(), "archive_position_rewound");

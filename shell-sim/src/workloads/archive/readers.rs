@@ -18,6 +18,7 @@ use crate::oracles::{
     check_replay_end, extracts_are_exact, replay_failed,
 };
 use crate::rng::Rng;
+use crate::schedule::CLUSTER;
 use crate::workloads::consumer::decode;
 
 /// The share of status polls that are followed by a dump from the archive.
@@ -101,7 +102,7 @@ fn readable_files(bucket: &Bucket, rng: &mut Rng) -> Inventory {
     let files = contents.closed().files().iter();
     Inventory::new(
         files
-            .filter(|_| !rng.chance(missing_ppm))
+            .filter(|file| !rng.chance(missing_ppm) && file.cluster == CLUSTER)
             .cloned()
             .collect(),
     )

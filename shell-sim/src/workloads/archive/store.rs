@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kingbus_api::status::Status;
-use kingbus_archive::{Contents, FORMAT, Manifest, Object, ObjectName};
+use kingbus_archive::{Conflict, Contents, FORMAT, Manifest, Object, ObjectName};
 use kingbus_base::types::Index;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::{AdminEffect, Effect};
 
+use super::ArchiveFault;
 use super::readers::read_archive;
 use crate::engine::{Env, Workload};
 use crate::models::bucket::{Body, Bucket, OBJECT_BYTES};
@@ -16,7 +18,7 @@ use crate::models::source::events::FIRST_SECOND;
 use crate::models::source::loaded;
 use crate::oracles::{Verdict, Violation, delete_is_allowed, manifest_is_true, purged_is_archived};
 use crate::rng::Rng;
-use crate::schedule::Fault;
+use crate::schedule::{Fault, What};
 
 /// The maximum time between two requests, and the duration of a hang, which outlasts an election.
 const LATENCY_US_MAX: u64 = 5_000;
@@ -28,6 +30,8 @@ pub(super) const FOREIGN_FILE: &str = "binlog.900000";
 pub(super) struct Store {
     pub(super) bucket: Bucket,
     rng: Rng,
+    /// The name of another cluster's file, while it is in the bucket.
+    foreign: Option<String>,
     /// A purge of the files before this entry may be under way. No check could detect harm to them in
     /// time, so they are spared.
     verified_before: Index,
@@ -73,20 +77,38 @@ pub(super) enum ArchiverError {
     Corrupt(ObjectName),
     #[error("{0} is missing or corrupt")]
     Unverified(String),
-    /// The node or the core's archiver has refused.
+    #[error("{0}")]
+    Conflict(Conflict),
+    /// The node has refused.
     #[error("{0}")]
     Refused(String),
 }
 
 impl Workload for Store {
+    fn admits(&self, env: &Env<'_>, what: &What) -> bool {
+        match what.downcast() {
+            Some(ArchiveFault::ForeignFile) => self.foreign.is_none(),
+            // Later, it could replace one of this cluster's files.
+            Some(ArchiveFault::EmptyFile(_)) => {
+                self.foreign.is_none() && env.oracles.history.files.is_empty()
+            }
+            None => true,
+        }
+    }
+
     fn strike(&mut self, env: &mut Env<'_>, fault: &Fault) -> Verdict {
-        let Some(super::ArchiveFault::ForeignFile) = fault.what.downcast() else {
-            return Ok(());
+        let (name, gtids) = match fault.what.downcast() {
+            Some(ArchiveFault::ForeignFile) => (FOREIGN_FILE.to_owned(), loaded(15, 3)),
+            Some(ArchiveFault::EmptyFile(number)) => {
+                (format!("binlog.{number:06}"), GtidSet::new())
+            }
+            None => return Ok(()),
         };
+        self.foreign = Some(name.clone());
         let file = Manifest {
             format: FORMAT,
-            name: FOREIGN_FILE.to_owned(),
-            gtids: loaded(15, 3),
+            name,
+            gtids,
             object_bytes: Some(OBJECT_BYTES),
             ..Manifest::default()
         };
@@ -101,9 +123,8 @@ impl Workload for Store {
             unix_us(env),
         );
         env.when_over(fault, |this: &mut Self, _| {
-            this.bucket
-                .objects
-                .retain(|name, _| name.file != FOREIGN_FILE);
+            let foreign = this.foreign.take().expect("it was put");
+            this.bucket.objects.retain(|name, _| name.file != foreign);
             Ok(())
         });
         Ok(())
@@ -135,7 +156,9 @@ impl Workload for Store {
         if harms && !env.timeline.is_healed() {
             let spared = first.max(self.verified_before);
             let files = env.nodes[node].disk.index.files(spared, usize::MAX);
-            let is_eligible = |name: &str| files.iter().any(|file| file.name == name);
+            let is_eligible = |name: &str| {
+                self.foreign.as_deref() != Some(name) && files.iter().any(|file| file.name == name)
+            };
             if let Some(probe) = self.bucket.harm(&mut self.rng, is_eligible) {
                 env.probes.hit(probe);
             }
@@ -162,6 +185,7 @@ impl Store {
         Store {
             bucket: Bucket::default(),
             rng: Rng::new(seed, "bucket", 0),
+            foreign: None,
             verified_before: Index(0),
             checked_before: Index(0),
         }
