@@ -93,18 +93,27 @@ impl Workload for Hosts {
 }
 
 impl Hosts {
-    pub(super) fn new(seed: u64) -> Hosts {
+    pub(super) fn new(env: &Env<'_>, saved: Option<&Saved>) -> Hosts {
+        let files = (0..env.machines.len()).filter_map(|machine| Some((machine, saved?.encode())));
         Hosts {
             processes: BTreeMap::new(),
-            registry_files: BTreeMap::new(),
+            registry_files: files.collect(),
             names: BTreeMap::new(),
             directories: Directories::default(),
-            rng: Rng::new(seed, "hosts", 0),
+            rng: Rng::new(env.seed, "hosts", 0),
         }
     }
 
     pub(super) fn view(&self, machine: usize) -> Option<&kingbus_host::View> {
         Some(self.processes.get(&machine)?.host.view())
+    }
+
+    /// Whether a machine has seen that the default stream has a registry. Its admin port waits for that.
+    pub(super) fn has_registry(&self, machine: usize) -> bool {
+        self.processes.get(&machine).is_some_and(|process| {
+            let members = Vec::from_iter(process.host.view().members().keys().copied());
+            process.host.has_registry(0, &members)
+        })
     }
 
     /// Makes a machine's next round due.

@@ -6,6 +6,7 @@ mod copies;
 mod faults;
 mod generate;
 mod hosts;
+mod lost_registry;
 mod operator;
 
 use kingbus_base::types::StreamId;
@@ -40,8 +41,15 @@ const OPEN_FAULT_PPM: Setting = Setting {
     max: 1_000_000,
 };
 
+/// 1: the hosts start with a stream that the default stream's log does not have.
+const LOST_REGISTRY: Setting = Setting {
+    name: "lost_registry",
+    default: 0,
+    max: 1,
+};
+
 pub const WORKLOAD: Registration = Registration {
-    settings: &[STREAMS, ZONES, OPEN_FAULT_PPM],
+    settings: &[STREAMS, ZONES, OPEN_FAULT_PPM, LOST_REGISTRY],
     faults: Some(FaultSyntax::of::<StreamFault>()),
     probes: &[
         ("copy_closed", Rate::Step),
@@ -56,12 +64,14 @@ pub const WORKLOAD: Registration = Registration {
         ("placement_passed", Rate::Step),
         ("registry_change_proposed", Rate::Step),
         ("registry_changed", Rate::Step),
+        ("registry_restored", Rate::Expected),
         ("registry_saved", Rate::Step),
         ("removal_refused_during_a_move", Rate::Rare),
         ("stream_deleted", Rate::Expected),
         ("stream_moved", Rate::Expected),
     ],
     profile: Some((generate::profile, 9)),
+    extend: Some(lost_registry::extend),
     ..Registration::new(start)
 };
 
@@ -70,8 +80,10 @@ fn start(env: &mut Env<'_>) {
         return;
     }
     if env.stream.id == StreamId::DEFAULT {
-        env.add_workload(hosts::Hosts::new(env.seed));
-        env.add_workload(operator::StreamOperator::new(env.seed));
+        let saved = lost_registry::initial_file(env);
+        env.add_workload(hosts::Hosts::new(env, saved.as_ref()));
+        let registry = saved.unwrap_or_default().registry;
+        env.add_workload(operator::StreamOperator::new(env.seed, registry));
     }
     env.add_workload(copies::Copies::new(env));
 }

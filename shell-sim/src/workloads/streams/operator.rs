@@ -10,7 +10,7 @@ use kingbus_log::state::streams::{Addresses, Registry, RegistryChange, Stream, S
 use kingbus_node::io::AdminInput;
 
 use super::copies::Copies;
-use super::faults::StreamFault;
+use super::faults::{Name, StreamFault};
 use super::hosts::Hosts;
 use super::{has_initial_source, simulated};
 use crate::engine::trace::Note;
@@ -27,6 +27,8 @@ const ALERTS_US: u64 = 4_000_000;
 pub(super) struct StreamOperator {
     /// The registry after the latest entry that any node has applied.
     registry: Registry,
+    /// Whether the log still lacks that registry, so that it rejects all changes of streams.
+    is_lost: bool,
     founders: BTreeMap<StreamId, Addresses>,
     requests: StreamRequests,
     rng: Rng,
@@ -68,6 +70,11 @@ impl Workload for StreamOperator {
             return Ok(());
         };
         env.probes.hit("registry_changed");
+        if self.is_lost {
+            self.is_lost = !matches!(**change, RegistryChange::Restore(_));
+            env.probes.hit_if(!self.is_lost, "registry_restored");
+            return Ok(());
+        }
         self.registry.apply(change);
         self.founders.extend(
             self.registry
@@ -179,10 +186,15 @@ impl Workload for StreamOperator {
 }
 
 impl StreamOperator {
-    pub(super) fn new(seed: u64) -> StreamOperator {
+    pub(super) fn new(seed: u64, registry: Registry) -> StreamOperator {
+        let founders = registry
+            .streams
+            .iter()
+            .map(|(id, stream)| (*id, stream.founders.clone()));
         StreamOperator {
-            registry: Registry::default(),
-            founders: BTreeMap::new(),
+            founders: founders.collect(),
+            is_lost: !registry.streams.is_empty(),
+            registry,
             requests: StreamRequests::default(),
             rng: Rng::new(seed, "stream operator", 0),
         }
@@ -223,20 +235,9 @@ impl StreamOperator {
                 name,
                 copies,
                 first,
-            } => {
-                let mut source = Box::new(server("1".to_owned(), env.settings));
-                // Two streams must not have the same source.
-                source.port += 1 + name as u16;
-                view.plan_create(
-                    Stream {
-                        name: name.to_string(),
-                        source: has_initial_source(env).then_some(source),
-                        ..Stream::default()
-                    },
-                    &on(copies, first),
-                )
-                .ok()
-            }
+            } => view
+                .plan_create(new_stream(env, name), &on(copies, first))
+                .ok(),
             StreamFault::Move {
                 name,
                 copies,
@@ -260,6 +261,7 @@ impl StreamOperator {
         let machine = self.rng.below(env.machines.len() as u64) as usize;
         let view = env
             .workload::<Hosts>()
+            .filter(|hosts| !self.is_lost || hosts.has_registry(machine))
             .and_then(|hosts| hosts.view(machine));
         let Some(change) = view.and_then(|view| plan(env, view)) else {
             return;
@@ -283,6 +285,17 @@ impl StreamOperator {
                 Ok(())
             },
         );
+    }
+}
+
+pub(super) fn new_stream(env: &Env<'_>, name: Name) -> Stream {
+    let mut source = Box::new(server("1".to_owned(), env.settings));
+    // Two streams must not have the same source.
+    source.port += 1 + name as u16;
+    Stream {
+        name: name.to_string(),
+        source: has_initial_source(env).then_some(source),
+        ..Stream::default()
     }
 }
 
