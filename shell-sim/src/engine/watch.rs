@@ -66,6 +66,10 @@ pub(super) fn may_end(env: &mut Env<'_>) -> Result<bool, Violation> {
 pub(super) fn status_polled(env: &mut Env<'_>, node: usize, status: &Status) -> Verdict {
     let member = &mut env.nodes[node];
     env.oracles.status(node, member.life, status)?;
+    // Other leaders are known by their messages.
+    if status.role == NodeRole::Leader && env.oracles.members.is_alone(node) {
+        env.oracles.leads(node, status.term)?;
+    }
     if status.executed.count() > member.reported.executed.count() {
         env.timeline.advanced_us = env.now_us;
     }
