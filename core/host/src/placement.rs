@@ -127,6 +127,12 @@ impl View {
             .keys()
             .filter(|id| !changes.contains(&MemberChange::Remove(**id)));
         let staying: BTreeSet<NodeId> = staying.copied().map(configured).collect();
+        let loses_quorum = |voters: &[NodeId]| {
+            let left = voters
+                .iter()
+                .filter(|voter| staying.contains(&configured(**voter)));
+            2 * left.count() <= voters.len()
+        };
         let nodes = self.nodes();
         for (id, stream) in &self.registry().streams {
             let is_lost = |node: &&NodeId| !staying.contains(node) && stream.has_copy_on(**node);
@@ -144,13 +150,11 @@ impl View {
             // Reports omit the outgoing voters, but a reachable leader has a quorum of those too.
             let leader = self.best_copy(*id).filter(|(_, copy)| copy.is_leader);
             let voters = leader.map_or(&[][..], |(_, copy)| &copy.voters);
-            let left = voters
-                .iter()
-                .filter(|voter| staying.contains(&configured(**voter)));
-            if !stream.is_in_place() && 2 * left.count() <= voters.len() {
+            let wanted = Vec::from_iter(stream.placement.voters.keys().copied());
+            if !stream.is_in_place() && (loses_quorum(voters) || loses_quorum(&wanted)) {
                 let text = format!(
                     "Stream '{}' is being moved, and may need node {node} for a quorum. Try again when \
-                     the move is complete. See `kingbus stream list`.",
+                     the move is complete, or move it to other nodes. See `kingbus stream list`.",
                     stream.name
                 );
                 return Err(Refusal::new(ErrorCode::WouldLoseQuorum, text));
