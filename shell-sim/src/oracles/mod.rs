@@ -51,7 +51,9 @@ pub use self::ingest::a_refused_source_is_reported::{
     PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment,
     a_refused_source_is_reported, check_refusal_persists,
 };
-pub use self::ingest::a_valid_source_is_not_refused::{check_loss, check_missing_link};
+pub use self::ingest::a_valid_source_is_not_refused::{
+    check_loss, check_missing_link, check_override,
+};
 pub use self::ingest::acks_use_the_delivering_connection::acks_use_the_delivering_connection;
 pub use self::ingest::file_names_never_go_back::{ServedFile, ServedFiles};
 pub use self::ingest::late_inputs_change_nothing::is_ignored;

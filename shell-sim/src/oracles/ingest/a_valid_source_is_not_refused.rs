@@ -21,6 +21,14 @@ pub fn check_loss(uuid: Uuid, sources: &Sources, history: &OneHistory) -> Result
     }
 }
 
+/// Checks that a source is not compared with its stored files after an operator has overridden its refusal.
+pub fn check_override(history: &OneHistory) -> Result<(), Violation> {
+    if history.files.is_reconfigured {
+        return wrong("a refusal that was overridden is repeated".to_owned());
+    }
+    Ok(())
+}
+
 /// Checks that a node reconnects because nothing links the file with this number to the stored binlog.
 pub fn check_missing_link(
     file: u64,

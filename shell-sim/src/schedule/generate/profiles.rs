@@ -279,6 +279,13 @@ fn hidden_rewrite(schedule: &mut Schedule, rng: &mut Rng) {
         ),
         Fault::new(5_501, 1, What::Upstream(loss)),
     ]);
+    if rng.chance(400_000) {
+        schedule.settings.faults_ms = 12_000;
+        schedule.faults.push(Fault::new(10_000, 0, What::SetSource));
+    } else if rng.chance(500_000) {
+        // Without commit timestamps, only the content of the last transaction differs.
+        crate::workloads::mariadb::DOMAINS.set(&mut schedule.settings, 1);
+    }
 }
 
 /// Every kind of reader, reconnecting all the time.

@@ -1,5 +1,6 @@
 //! Carries a source's events to a node, and the node's acknowledgements back.
 
+use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::Epoch;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::{Input, SourceInput, StoredFile};
@@ -14,8 +15,8 @@ use crate::engine::{Channel, Env};
 use crate::models::bugs::ModelBug;
 use crate::models::source::mariadb::reached_by;
 use crate::oracles::{
-    PURGED, Verdict, check_dump_request, check_loss, check_missing_link, no_silent_merge,
-    the_source_is_understood,
+    PURGED, Verdict, check_dump_request, check_loss, check_missing_link, check_override,
+    no_silent_merge, the_source_is_understood,
 };
 use crate::schedule::Misbehavior;
 
@@ -186,6 +187,10 @@ pub(super) fn stream_failed(env: &mut Env<'_>, node: usize, failure: Failure) ->
     match &failure.mismatch {
         Some(HistoryMismatch::Lost(_)) => {
             check_loss(source.uuid(), env.sources, history)?;
+            let is_complete = |facts: &SourceFacts| facts.executed.contains_set(history.executed());
+            if link.facts.as_ref().is_some_and(is_complete) && !source.is_mariadb() {
+                check_override(history)?;
+            }
             env.probes.hit("lost_tail_noticed_in_the_file");
         }
         // The command that skips them is checked.
