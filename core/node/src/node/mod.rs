@@ -116,8 +116,14 @@ impl Node {
             Input::Replica(input) => self.dump_handler().handle_input(input),
             Input::Disk(input) => self.disk_input(input),
             Input::Admin(input) => self.admin_input(input),
-            Input::Clock(unix_s) => self.state.set_clock(unix_s),
-            Input::Resumed => self.ingest.discard_confirmation(&self.state),
+            Input::Clock(unix_s) => {
+                self.readers.freshness.record_clock(&self.state, unix_s);
+                self.state.set_clock(unix_s);
+            }
+            Input::Resumed => {
+                self.readers.freshness.record_stall(&self.state);
+                self.ingest.discard_confirmation(&self.state);
+            }
         }
         if !is_passive {
             self.drive();

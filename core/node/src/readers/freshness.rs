@@ -13,6 +13,9 @@ use crate::members::Membership;
 use crate::peers::Peers;
 use crate::state::{Effects, NodeState};
 
+/// A shorter stall cannot be told from the rounding of the wall clock.
+const SUSPENSION_S_MIN: u64 = 3;
+
 /// Tracks how fresh this node's data is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Freshness {
@@ -24,6 +27,9 @@ pub(crate) struct Freshness {
     lagging: Option<(Tick, Index)>,
     /// When this node last had all of the leader's transactions, although its link was slow.
     complete: Option<Tick>,
+    /// When the process last resumed after a stall, and after one that the wall clock showed to be long.
+    resumed: Option<Tick>,
+    suspended: Option<Tick>,
     /// The state last reported to the shell.
     published: Option<Serving>,
 }
@@ -40,6 +46,30 @@ impl Freshness {
     /// Returns the last known time at which this node was caught up with the leader.
     pub(crate) fn caught_up(&self) -> Option<Tick> {
         self.caught_up
+    }
+
+    /// Whether the node was caught up a moment ago. Its ticks do not count a suspension, after which its
+    /// role and its queued messages describe the past for a while.
+    pub(crate) fn is_recent(&self, node: &NodeState) -> bool {
+        let trusted_from = self.suspended.map(|at| at.after_ms(CONTACT_LOST_MS));
+        self.caught_up >= trusted_from
+            && self
+                .caught_up
+                .is_some_and(|at| node.ms_since(at) <= CONTACT_LOST_MS)
+    }
+
+    pub(crate) fn record_stall(&mut self, node: &NodeState) {
+        self.resumed = Some(node.now);
+    }
+
+    /// Measures a stall that has just ended. Call it before the node's clock is set.
+    pub(crate) fn record_clock(&mut self, node: &NodeState, unix_s: u64) {
+        let is_long = node
+            .unix_s()
+            .is_some_and(|expected| expected + SUSPENSION_S_MIN <= unix_s);
+        if self.resumed.take() == Some(node.now) && is_long {
+            self.suspended = Some(node.now);
+        }
     }
 
     /// Whether the shell has been told to serve.

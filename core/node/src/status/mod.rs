@@ -13,7 +13,6 @@ use kingbus_log::state::cdc::ConsumerState;
 use kingbus_log::state::intents::Stage;
 use kingbus_log::state::schemas::Tracking;
 
-use crate::config::CONTACT_LOST_MS;
 use crate::consensus::{Consensus, Replication};
 use crate::failover::Failover;
 use crate::health::Health;
@@ -192,10 +191,7 @@ impl Reporter<'_> {
     fn writer(&self) -> Option<String> {
         let catalog = &self.node.applied.catalog;
         let source = catalog.source.as_ref()?.server();
-        let is_fresh = self
-            .freshness
-            .caught_up()
-            .is_some_and(|at| self.node.ms_since(at) <= CONTACT_LOST_MS);
+        let is_fresh = self.freshness.is_recent(self.node);
         let is_blocked = catalog.failover_state.blocks_writes()
             || catalog.stood_down.is_some()
             || self.failover.intents(self.node).blocks_writes();
