@@ -219,14 +219,17 @@ impl<'a> Topology<'a> {
     /// the only one.
     pub(crate) fn intact_origin(&self) -> Option<(&'a Server, &'a Observation)> {
         let promotion = self.view.intents.promotion.as_ref()?;
-        let origin = promotion
-            .origin
-            .as_ref()
-            .filter(|one| Some(*one) != self.view.source().as_ref())?;
-        let seen = self.current(origin)?;
-        // A server that was replaced after it may have taken writes too.
-        let is_latest = self.view.intents.demoted.last()?.definition.server() == *origin;
-        let is_unwritten = promotion.stage == Stage::Connecting && is_latest;
+        let latest = self.view.intents.demoted.last()?.definition.server();
+        let (origin, watch) = self.others().find(|(server, _)| **server == latest)?;
+        let seen = watch.current()?;
+        // A server whose own promotion was cut short may have taken writes too.
+        let has_written = !self
+            .view
+            .applied
+            .executed
+            .contains_set(&seen.executed.of_uuid(seen.uuid));
+        let is_last_writer = promotion.origin.as_ref()? == origin || has_written;
+        let is_unwritten = promotion.stage == Stage::Connecting && is_last_writer;
         (is_unwritten && seen.executed.contains_set(&self.view.applied.executed))
             .then_some((origin, seen))
     }

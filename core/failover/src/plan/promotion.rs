@@ -528,6 +528,9 @@ impl Planner<'_> {
         if promotion.stage != Stage::Connecting && is_inherited && self.may_hook_linger() {
             return;
         }
+        let seen = self.topology().current(source);
+        let returned = seen.and_then(|seen| self.returned_origin(promotion, seen));
+        let origin = returned.as_ref().unwrap_or(origin);
         let is_usable =
             origin != source && self.can_return_to(origin) && !self.is_kept_offline(origin);
         // What remains of its fencing ends in a moment.
