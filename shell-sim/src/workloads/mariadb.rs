@@ -9,7 +9,8 @@ use crate::models::source::mariadb::DOMAIN_WEIGHTS;
 use crate::oracles::Verdict;
 use crate::rng::Rng;
 use crate::schedule::{
-    Fault, FaultSyntax, Moment, OldSource, Schedule, Setting, Settings, Upstream, What, syntax,
+    Fault, FaultSyntax, Hardware, Moment, OldSource, Schedule, Setting, Settings, Upstream, What,
+    syntax,
 };
 
 /// The number of replication domains that clients write to, or 0 for MySQL.
@@ -79,6 +80,8 @@ impl Workload for Mariadb {
         match (what, what.downcast()) {
             (What::Upstream(Upstream::SetPurged { .. }), _) => false,
             (What::Upstream(Upstream::Promote { .. }), _) => is_start_fixed,
+            // A wiped member would keep a new cluster from reaching the version that MariaDB needs.
+            (What::Hardware(Hardware::Wipe { .. }), _) => is_start_fixed,
             (_, Some(MariadbFault::SkipNumbers(_))) => is_start_fixed,
             (_, Some(MariadbFault::ImportDomain(_))) => is_start_fixed && env.sources.primary().up,
             _ => true,

@@ -208,8 +208,11 @@ impl Link {
     /// Moves an idle event-level dump to the first file of a history that has replaced its own. Returns
     /// false if the dump is busy.
     pub fn continue_in(&mut self, history: usize, source: &Source) -> bool {
-        let is_idle =
-            |dump: &&mut Dump| dump.assembler.settled() && !dump.assembler.in_transaction();
+        let is_idle = |dump: &&mut Dump| {
+            dump.assembler.settled()
+                && !dump.assembler.in_transaction()
+                && dump.stream.is_between_transactions()
+        };
         let Some(dump) = self.dump.as_mut().filter(is_idle).filter(|_| self.begun) else {
             return false;
         };

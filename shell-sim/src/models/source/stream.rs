@@ -85,6 +85,10 @@ impl Stream {
         self.announce(source);
     }
 
+    pub fn is_between_transactions(&self) -> bool {
+        self.event == 0
+    }
+
     /// Whether the events of the current file have checksums.
     pub fn has_checksums(&self) -> bool {
         self.checksum

@@ -166,8 +166,8 @@ fn is_admissible(env: &Env<'_>, server: ServerId, mishap: Mishap) -> bool {
             let is_calm = intents.operation.is_none() && intents.promotion.is_none();
             is_calm && is_standalone && host.is_running() && server != env.servers.primary
         }
-        // MariaDB has no `offline_mode`, so kingbus can only report it.
-        Mishap::Xa if host.mysql.is_mariadb() => false,
+        // These pass MariaDB's `read_only`, as the manual says, so kingbus can only report them.
+        Mishap::Xa | Mishap::AdministratorWrite if host.mysql.is_mariadb() => false,
         // Without the recommended privileges, kingbus can neither see nor stop it.
         Mishap::Xa => is_standalone && !host.has(Quirk::MinimalGrants),
         Mishap::FillDisk | Mishap::ReadLock | Mishap::BackupLock => is_standalone,

@@ -143,7 +143,14 @@ fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
     let is_gone =
         !is_alive && (alert.text.contains("--force") || is(Kind::SourceLost) && is_manual);
     let failover = status.source.failover_state.as_ref();
-    if is_gone && let Some(next) = failover.and_then(|failover| failover.next.as_ref()) {
+    if let Some((_, rest)) = alert.text.split_once(" On ")
+        && rest.contains("Access denied")
+        && env.servers[ServerId::at(rest)].has(Quirk::Unprivileged)
+    {
+        let host = &mut env.servers[ServerId::at(rest)];
+        host.quirks.retain(|quirk| *quirk != Quirk::Unprivileged);
+        host.update_account();
+    } else if is_gone && let Some(next) = failover.and_then(|failover| failover.next.as_ref()) {
         env.after(0, Checks::forced);
         switch_over(env, Some(ServerId::at(next)), false, true);
     } else if is(Kind::HookFailed) && BROKEN_AFTER_HOOK.get(env.settings) > 0 {
