@@ -13,7 +13,7 @@ use super::admin::is_confirmed;
 use super::streams::refuses_removal;
 use crate::engine::shell::process;
 use crate::engine::trace::Note;
-use crate::engine::{AppliedEntry, Env, ProcessId, Workload, node_id, node_index};
+use crate::engine::{AppliedEntry, Channel, Env, ProcessId, Workload, node_id, node_index};
 use crate::models::operator::PendingMemberChanges;
 use crate::oracles::{
     Verdict, check_completion, check_leadership_transferred, check_promotion, check_quorum_is_left,
@@ -232,9 +232,15 @@ fn transfer_leadership(env: &mut Env<'_>) {
     else {
         return;
     };
+    let election = env.oracles.elections.last();
+    let is_held = env.machine(node).blocks(Channel::Request);
     let request = |token| AdminInput::TransferLeadership { token };
     env.query(node, 0, request, move |_: &mut Membership, env, reply| {
         let done = is_confirmed(env, node, &reply);
+        // A late request is forwarded to the next leader, which may transfer leadership back.
+        if is_held && env.is_leader(node) && env.oracles.elections.last() != election {
+            return Ok(());
+        }
         transfer_answered(env, node, done)
     });
 }
