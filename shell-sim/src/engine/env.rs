@@ -1,4 +1,4 @@
-//! What an event sees of the world: the shared machines and network, and one stream.
+//! Gives an event its view of the world: the shared machines and network, and one stream.
 
 use kingbus_base::types::StreamId;
 use kingbus_log::members::configured;

@@ -9,11 +9,11 @@ pub enum ModelBug {
     AlteredBytes,
     /// A transaction is left out of what a replica is sent.
     SkippedTransaction,
-    /// The source is told of a transaction when the node has it, not when it is committed.
+    /// A transaction is acknowledged to the source before it is committed.
     EarlyAcknowledgement,
     /// A node's recovery begins with an empty disk.
     ForgottenDisk,
-    /// A node takes for durable what it reads when it starts.
+    /// A node assumes that everything it reads at startup is durable.
     OpenedUnsynced,
 }
 

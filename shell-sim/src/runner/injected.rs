@@ -41,7 +41,7 @@ pub fn bug(name: &str) -> Result<Bug, String> {
     let found = Bug::ALL.iter().find(|bug| bug.name() == name);
     found.copied().ok_or_else(|| {
         let names: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
-        crate::schedule::unknown("defect", name, &names)
+        crate::schedule::unknown("injected bug", name, &names)
     })
 }
 

@@ -86,6 +86,10 @@ impl Shrinking {
         if self.best.runs >= RUNS_MAX
             || schedule == self.best.schedule
             || schedule.settings.contradiction().is_some()
+            || schedule
+                .faults
+                .iter()
+                .any(|fault| fault.what.missing_setting(&schedule.settings).is_some())
         {
             return false;
         }

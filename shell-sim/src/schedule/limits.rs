@@ -17,6 +17,8 @@ fn limits(name: &str) -> (u64, u64) {
         "learners" | "spares" | "near" => (0, NODES_MAX),
         "nodes" => (1, NODES_MAX),
         "replicas" => (0, 64),
+        "transaction" => (0, GIB),
+        "at" | "for" => (0, 24 * HOUR_MS),
         "segment_bytes" => (4 << 10, GIB),
         "drift_ppm" => (0, 500_000),
         "commit_us" => (1, HOUR_MS * 1_000),

@@ -24,7 +24,10 @@ pub fn unknown(what: &str, name: &str, known: &[&str]) -> String {
             known.join(", ")
         ),
         [] => format!("there is no {what} '{name}'"),
-        _ => format!("there is no {what} '{name}'; near it: {}", near.join(", ")),
+        _ => format!(
+            "there is no {what} '{name}'; did you mean {}",
+            near.join(", ")
+        ),
     }
 }
 
@@ -52,9 +55,9 @@ mod tests {
         let text = unknown("probe", "leader_chrashed", &known);
         assert_eq!(
             text,
-            "there is no probe 'leader_chrashed'; near it: leader_crashed"
+            "there is no probe 'leader_chrashed'; did you mean leader_crashed"
         );
-        assert!(unknown("probe", "paused", &known).ends_with("near it: leader_paused"));
+        assert!(unknown("probe", "paused", &known).ends_with("did you mean leader_paused"));
         assert!(unknown("probe", "zzz", &known).ends_with("leader_paused, crash, rot"));
     }
 

@@ -36,6 +36,10 @@ pub enum SyntaxError {
         min: u64,
         max: u64,
     },
+    #[error("this fault needs `set {0}`")]
+    NotEnabled(&'static str),
+    #[error("the line ends before the {0}; expected one of: {choices}", choices = .1.join(", "))]
+    MissingChoice(&'static str, Vec<&'static str>),
     #[error("{0} must not exceed {1}")]
     Contradiction(&'static str, &'static str),
 }
@@ -64,7 +68,9 @@ pub fn one_of(
     noun: &'static str,
     known: Vec<&'static str>,
 ) -> Result<&'static str, SyntaxError> {
-    let word = words.next().ok_or(SyntaxError::Missing(noun))?;
+    let Some(word) = words.next() else {
+        return Err(SyntaxError::MissingChoice(noun, known));
+    };
     let found = known.iter().copied().find(|known| *known == word);
     found.ok_or_else(|| SyntaxError::Unknown {
         noun,

@@ -78,11 +78,20 @@ impl Schedule {
             nodes: 3,
             ..Schedule::default()
         };
+        let text = text
+            .trim_start_matches('\u{feff}')
+            .replace("\r\n", "\n")
+            .replace('\r', "\n");
+        let mut fault_lines = Vec::new();
         let lines = || (1..).zip(text.lines().filter_map(|line| line.split('#').next()));
         for (line, text) in lines() {
             schedule
                 .parse_line(&mut text.split_whitespace().peekable())
                 .map_err(|what| TextError { line, what })?;
+            fault_lines.resize(schedule.faults.len(), line);
+        }
+        for (fault, line) in schedule.faults.iter().zip(fault_lines) {
+            check_fault(fault, &schedule.settings).map_err(|what| TextError { line, what })?;
         }
         if let Some((less, more)) = schedule.settings.contradiction() {
             let sets = lines().filter(|(_, text)| {
@@ -132,6 +141,18 @@ impl Schedule {
     }
 }
 
+fn check_fault(fault: &Fault, settings: &Settings) -> Result<(), SyntaxError> {
+    Settings::check("at", fault.at_ms)?;
+    Settings::check("for", fault.for_ms)?;
+    if let What::Transaction { bytes } = fault.what {
+        Settings::check("transaction", bytes)?;
+    }
+    fault
+        .what
+        .missing_setting(settings)
+        .map_or(Ok(()), |name| Err(SyntaxError::NotEnabled(name)))
+}
+
 fn parse_probe(words: &mut Words<'_>) -> Result<&'static str, SyntaxError> {
     one_of(words, "probe", probe::known().collect())
 }
@@ -170,7 +191,7 @@ mod tests {
 
     #[test]
     fn comments_and_empty_lines_are_skipped() {
-        let schedule = Schedule::parse("# a remark\n\ntitle: x # y\nseed: 4\n").unwrap();
+        let schedule = Schedule::parse("\u{feff}# a remark\r\n\ntitle: x # y\rseed: 4\n").unwrap();
         assert_eq!((schedule.title.as_str(), schedule.seed), ("x", 4));
     }
 }

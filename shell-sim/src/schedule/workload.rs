@@ -43,6 +43,8 @@ pub struct WorkloadFault(String);
 /// Recognizes the faults of one workload.
 #[derive(Clone, Copy)]
 pub struct FaultSyntax {
+    /// The setting that enables the workload.
+    setting: Option<&'static str>,
     keywords: fn() -> Vec<&'static str>,
     parse: fn(&mut Words<'_>) -> Result<WorkloadFault, SyntaxError>,
 }
@@ -50,9 +52,15 @@ pub struct FaultSyntax {
 impl FaultSyntax {
     pub const fn of<F: Syntax>() -> FaultSyntax {
         FaultSyntax {
+            setting: None,
             keywords: F::keywords,
             parse: |words| Ok(WorkloadFault(F::parse(words)?.to_string())),
         }
+    }
+
+    pub const fn enabled_by(mut self, setting: &'static str) -> FaultSyntax {
+        self.setting = Some(setting);
+        self
     }
 
     fn all() -> impl Iterator<Item = FaultSyntax> {
@@ -63,6 +71,16 @@ impl FaultSyntax {
 impl What {
     pub fn of_workload(fault: impl Syntax) -> What {
         What::Workload(WorkloadFault(fault.to_string()))
+    }
+
+    /// Returns the setting that would have to be enabled for this fault to have any effect.
+    pub fn missing_setting(&self, settings: &Settings) -> Option<&'static str> {
+        let What::Workload(WorkloadFault(text)) = self else {
+            return None;
+        };
+        let keyword = text.split(' ').next()?;
+        let owner = FaultSyntax::all().find(|syntax| (syntax.keywords)().contains(&keyword))?;
+        owner.setting.filter(|name| settings.value(name) == 0)
     }
 
     /// Returns the fault if it is a workload's, and of this type.

@@ -24,7 +24,7 @@ const SCHEDULES_PPM: u64 = 150_000;
 
 pub const WORKLOAD: Registration = Registration {
     settings: &[DOMAINS],
-    faults: Some(FaultSyntax::of::<MariadbFault>()),
+    faults: Some(FaultSyntax::of::<MariadbFault>().enabled_by(DOMAINS.name)),
     probes: &[
         ("dump_started_by_index", Rate::Expected),
         ("excused_promoted_fork", Rate::Excuse(5_000)),

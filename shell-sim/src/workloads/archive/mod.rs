@@ -14,7 +14,7 @@ use crate::rng::Rng;
 use crate::schedule::{Fault, FaultSyntax, Schedule, What, syntax};
 
 pub const WORKLOAD: Registration = Registration {
-    faults: Some(FaultSyntax::of::<ArchiveFault>()),
+    faults: Some(FaultSyntax::of::<ArchiveFault>().enabled_by("archiver_ms")),
     probes: &[
         ("archive_diverged", Rate::Expected),
         ("archive_file_swapped", Rate::Expected),

@@ -34,7 +34,7 @@ pub const WORKLOAD: Registration = Registration {
         BROKEN_AFTER_HOOK,
         CLIENT_TIMEOUT_MS,
     ],
-    faults: Some(FaultSyntax::of::<faults::ServerFault>()),
+    faults: Some(FaultSyntax::of::<faults::ServerFault>().enabled_by(SERVERS.name)),
     probes: PROBES,
     configure: |stream, settings| {
         if stream.0 != FAILOVER_STREAM.get(settings) {

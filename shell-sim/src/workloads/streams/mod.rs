@@ -50,7 +50,7 @@ const LOST_REGISTRY: Setting = Setting {
 
 pub const WORKLOAD: Registration = Registration {
     settings: &[STREAMS, ZONES, OPEN_FAULT_PPM, LOST_REGISTRY],
-    faults: Some(FaultSyntax::of::<StreamFault>()),
+    faults: Some(FaultSyntax::of::<StreamFault>().enabled_by(STREAMS.name)),
     probes: &[
         ("copy_closed", Rate::Step),
         ("copy_corrupted", Rate::Expected),
