@@ -82,6 +82,9 @@ impl View {
         let (id, stream) = self.find(name)?;
         let voters = &stream.placement.voters;
         match voters.keys().find(|member| configured(**member) == node) {
+            None if stream.has_copy_on(node) => Err(Refusal::rejected(format!(
+                "Stream '{name}' is moving off node {node}, and may still need that copy."
+            ))),
             None => Err(Refusal::rejected(format!(
                 "Stream '{name}' is not on node {node}."
             ))),
@@ -153,8 +156,8 @@ impl View {
             let wanted = Vec::from_iter(stream.placement.voters.keys().copied());
             if !stream.is_in_place() && (loses_quorum(voters) || loses_quorum(&wanted)) {
                 let text = format!(
-                    "Stream '{}' is being moved, and may need node {node} for a quorum. Try again when \
-                     the move is complete, or move it to other nodes. See `kingbus stream list`.",
+                    "Stream '{}' is being moved, and may need node {node} for a quorum. Start the node and \
+                     let the move finish, or move the stream back, or delete it.",
                     stream.name
                 );
                 return Err(Refusal::new(ErrorCode::WouldLoseQuorum, text));

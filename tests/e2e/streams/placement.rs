@@ -88,3 +88,36 @@ fn recovery_restores_a_stream_from_its_last_copy() {
         .iter()
         .for_each(|node| node.wait_stream_executed("a", &source.executed()));
 }
+
+#[test]
+fn only_copy_on_a_dead_node_is_protected_during_a_move() {
+    let scratch = Scratch::new("streams-only-copy");
+    let mut cluster = Cluster::start(&scratch, 3);
+    let [first, _, third] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
+    let source = first.add_scripted("a", json!({}));
+    source.commit();
+    first.wait_streams();
+    first.wait_stream_executed("a", &source.executed());
+    run(first, "stream move a --nodes 3");
+    third.kill();
+    first.wait_overview("the node is reported", |all| {
+        all.nodes
+            .iter()
+            .any(|node| node.node == 3 && !node.reachable)
+    });
+    let text = run(first, "stream move a --nodes 1,2,3 --no-wait");
+    assert!(text.contains("node 3 is unreachable"), "{text}");
+    refused(first, "members remove 3", "may need node 3");
+    run(first, "stream move a --nodes 1 --no-wait");
+    refused(
+        first,
+        "stream rebuild a --node 3",
+        "may still need that copy",
+    );
+    refused(first, "stream delete a", "all nodes: an unknown amount");
+    third.start();
+    first.wait_streams();
+    first.wait_stream_executed("a", &source.executed());
+}

@@ -161,8 +161,8 @@ impl MembershipHandler<'_> {
                     return Err(Refusal::new(
                         ErrorCode::WouldLoseQuorum,
                         format!(
-                            "Stream '{name}' needs node {id} for a quorum. Start the node, or move or \
-                         delete the stream first."
+                            "Stream '{name}' needs node {id} for a quorum. Start the node and \
+                             drain it, or delete the stream."
                         ),
                     ));
                 }

@@ -60,11 +60,12 @@ export function moveStream(stream, nodes) {
  * @param {Schema<'StreamOverview'>} stream
  * @param {() => boolean} exists Whether it is still listed. Its name may be reused while the dialog is open.
  */
-export function deleteStream({ name, id, nodes, source, replicas, retained_bytes: size }, exists) {
+export function deleteStream({ name, id, nodes, leader, source, replicas, retained_bytes: size }, exists) {
   const input = textInput('');
+  const amount = leader ? bytes(size) : 'An unknown amount';
   const accept = confirm(`Delete stream ${name}?`, 'Delete', [
     facts([
-      ['Deleted', `${bytes(size)} of binlog, and the stream's accounts, consumers and sinks`],
+      ['Deleted', `${amount} of binlog, and the stream's accounts, consumers and sinks`],
       ['From nodes', nodes.join(', ')],
       ['Disconnected', count(replicas, 'reader')],
       ['Kept', `Any archived files, in streams/${name}-${id}/`],

@@ -251,6 +251,15 @@ impl Target {
 
     fn await_placement(&self, client: &Client, no_wait: bool) -> Result<()> {
         let name = &self.name;
+        let before = client.get(&endpoints::STREAMS)?;
+        for node in before.nodes.iter().filter(|node| !node.reachable) {
+            if self.find(&before)?.nodes.contains(&node.node) {
+                note(&format!(
+                    "warning: node {} is unreachable. Start it, or move the stream to other nodes",
+                    node.node
+                ));
+            }
+        }
         let all = wait(client, |all| {
             let stream = self.find(all)?;
             let is_waiting = !no_wait && stream.state != StreamState::Ready;
@@ -264,10 +273,7 @@ impl Target {
             note("warning: the stream has only one copy, which is lost with that node's disk");
         }
         if stream.source.is_some() {
-            note(
-                "Replicas that know only other nodes need a new address, \
-                 as do former sources that kingbus attached.",
-            );
+            note("Check that its replicas, including attached former sources, list these nodes.");
         }
         done(
             &format!("The stream '{name}' {verb} {}.", nodes(stream)),
@@ -282,12 +288,20 @@ impl Target {
         }
         let all = client.get(&endpoints::STREAMS)?;
         let stream = self.find(&all)?;
+        // A moving stream is listed with its new nodes, whose copies may still be empty.
+        let location = if stream.state == StreamState::Ready {
+            nodes(stream)
+        } else {
+            "all nodes".to_owned()
+        };
+        let size = match stream.leader {
+            Some(_) => units::bytes(stream.retained_bytes).to_string(),
+            None => "an unknown amount".to_owned(),
+        };
         let mut effect = format!(
-            "This would delete the stream '{name}' from {}: {} of binlog, \
+            "This would delete the stream '{name}' from {location}: {size} of binlog, \
              and its accounts, consumers and sinks.\n\
              Connected replicas and other readers: {}\n",
-            nodes(stream),
-            units::bytes(stream.retained_bytes),
             stream.replicas
         );
         let of_stream = self.cluster.client()?.in_stream(Some(name.clone()));
