@@ -41,6 +41,8 @@ pub struct Facts {
     /// The configured source and the intents, as committed.
     pub source: ServerId,
     pub intents: Intents,
+    /// What the source had executed when it was configured.
+    pub chosen_with: GtidSet,
     pub tenure: Tenure,
     /// When the last fault that has started so far ends.
     pub disturbed_us: u64,
@@ -124,9 +126,15 @@ impl Facts {
 
     pub fn promoted(&mut self, env: &Env<'_>) {
         self.contacts[env.servers.primary.0].was_unreachable = false;
+        // A server that restarts writable commits before the cluster adopts it.
+        let mysql = &env.servers[env.servers.primary].mysql;
+        let own = mysql
+            .executed()
+            .minus(&self.chosen_with)
+            .of_uuid(mysql.uuid());
         self.tenure = Tenure {
             since_us: env.now_us,
-            inherited: env.servers[env.servers.primary].mysql.executed().clone(),
+            inherited: mysql.executed().minus(&own),
             ..Tenure::default()
         };
     }

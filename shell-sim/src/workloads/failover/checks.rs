@@ -160,6 +160,7 @@ impl Workload for Checks {
                         .hit_if(server == env.servers.primary, "old_source_restored");
                 }
                 facts.source = server;
+                facts.chosen_with = env.servers[server].mysql.executed().clone();
             }
             _ => return Ok(()),
         }

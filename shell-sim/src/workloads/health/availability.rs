@@ -87,8 +87,12 @@ impl Availability {
         }
         let settings = env.settings;
         let serves = member.process.serves && has_clock && !alone && settings.serves_alone == 0;
+        // Over a slow link, a node keeps serving while it has every stored transaction.
+        let is_complete =
+            settings.link_kib_s > 0 && member.reported.executed == *env.oracles.history.executed();
         // After a long delay, the leader's commit index is itself out of date when it arrives.
         let must_be_current = serves
+            && !is_complete
             && !member.reported.leads
             && member.process.heard_late_us + WATCH_US < env.now_us;
         let indexes = (

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use kingbus_api::dump_errors::DumpError;
 use kingbus_base::types::{Index, ReplicaId};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::config::REPLICA_CREDIT_BYTES;
 use kingbus_node::io::{Input, ReplicaEffect, ReplicaInput};
 
@@ -232,8 +233,14 @@ impl Replicas {
             }
             env.probes
                 .hit("replica_refused_for_more_than_the_source_has");
-            // Rebuild the replica.
-            self.replicas[replica].forget(env.settings, env.sources.history(0));
+            // Rebuild the replica, but not from a backup with transactions that the source has lost.
+            let model = &mut self.replicas[replica];
+            model.forget(env.settings, env.sources.history(0));
+            if env.sources.primary().is_mariadb()
+                && env.sources.lost().intersects(&model.have.executed)
+            {
+                model.restore(GtidSet::new());
+            }
             return self.end_replica(env, node, id, "refused");
         }
         let purged = env.oracles.refuses(node, executed, text)?;
