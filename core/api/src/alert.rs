@@ -130,6 +130,10 @@ pub enum Kind {
     CandidateNotReplicating,
     /// The network link to another node is slow or congested.
     SlowLink,
+    /// A sink's destination may not have the source's rows.
+    SinkStale,
+    /// A sink's snapshot fails and is being retried.
+    SinkSnapshotStalled,
 }
 
 impl Kind {
@@ -154,6 +158,8 @@ impl Kind {
             | Kind::QueryServerUnhealthy
             | Kind::SinkStalled
             | Kind::SinkStopped
+            | Kind::SinkStale
+            | Kind::SinkSnapshotStalled
             | Kind::OverQuota
             | Kind::QuorumInOneZone
             | Kind::SourceShared
@@ -189,7 +195,7 @@ impl Kind {
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 49] = [
+    pub const ALL: [Kind; 51] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -239,12 +245,14 @@ impl Kind {
         Kind::ReplicaIdConflict,
         Kind::CandidateNotReplicating,
         Kind::SlowLink,
+        Kind::SinkStale,
+        Kind::SinkSnapshotStalled,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
     pub fn version(self) -> Version {
         if self > Kind::CandidateNotReplicating {
-            Version::FOURTH.next()
+            Version::FIFTH
         } else if self > Kind::ArchiveCorrupt {
             Version::FOURTH
         } else if self > Kind::DataLost {

@@ -331,6 +331,18 @@ impl Kind {
                 "Nothing is delivered. The binlog that the sink needs is retained up to the grace limits.",
                 "Fix the reported cause, and run `kingbus sink resume`.",
             ),
+            Kind::SinkStale => (
+                "sink-stale",
+                Warning,
+                "Changes are still delivered, but the destination's rows may differ from the source's.",
+                "See `kingbus sink show` for how to repair the tables, or run `kingbus sink ack`.",
+            ),
+            Kind::SinkSnapshotStalled => (
+                "sink-snapshot-stalled",
+                Warning,
+                "Changes are still delivered, but existing rows are not. The snapshot is retried.",
+                "Fix the reported cause, or run `kingbus consumers snapshot NAME --cancel`.",
+            ),
             Kind::OverQuota => (
                 "over-quota",
                 Critical,

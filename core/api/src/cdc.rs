@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::sink_tables::SinkTable;
 use crate::string_enum::string_enum;
 
 /// The MySQL server from which snapshots and passed-through statements read.
@@ -62,6 +63,11 @@ pub struct SinkStatus {
     pub lag_transactions: u64,
     /// That node's latest report.
     pub report: SinkReport,
+    /// The tables that are stale, and those that a snapshot is reading now.
+    #[serde(default)]
+    pub tables: Vec<SinkTable>,
+    /// Why its snapshot is suspended.
+    pub snapshot_error: Option<String>,
 }
 
 /// What the node that runs a sink reports about it. Counts restart when another node takes over.

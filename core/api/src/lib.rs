@@ -22,6 +22,7 @@ pub mod retention;
 pub mod schema;
 pub mod search;
 pub mod sink_settings;
+pub mod sink_tables;
 pub mod standby;
 pub mod states;
 pub mod status;

@@ -59,4 +59,35 @@ pub struct SinkSettings {
     pub password: Option<String>,
     /// The key that signs a webhook's requests. Generated if it is omitted, and shown only then.
     pub secret: Option<String>,
+    // Nodes and clients of version 1.0 reject the following fields, even if they are null.
+    /// Patterns of the only columns to deliver of the tables that they name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub include_columns: Option<String>,
+    /// Patterns of columns whose values are replaced by a keyed hash, or with `=TEXT` by that text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mask_columns: Option<String>,
+    /// The key of that hash. Generated if it is omitted. Never shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mask_key: Option<String>,
+    /// What follows when a table becomes stale: `alert` (the default), `resnapshot` or `ignore`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_stale: Option<String>,
+    /// The shortest pause between two automatic snapshots of a table; defaults to `1m`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resnapshot_interval: Option<String>,
+    /// Whether records mark the start and the end of each table's snapshot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub markers: Option<bool>,
+    /// What follows when the destination rejects a record: `stop` (the default) or `skip`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_reject: Option<String>,
+    /// A webhook's additional headers, each as `NAME:VALUE`. Only their names are shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headers: Option<Vec<String>>,
+    /// The most records in one request; 0 for no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch_size: Option<u32>,
+    /// How long a webhook may take to respond; defaults to `30s`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<String>,
 }

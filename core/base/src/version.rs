@@ -6,6 +6,7 @@
 //! | 2 | 0.2 | the version itself; persistent refusals; skipped GTIDs; compression; future voters |
 //! | 3 | later builds of 0.2 | the intents of the failover reconciler |
 //! | 4 | 1.0 | the query server, snapshots, sinks, streams, MariaDB; column types in the schema history |
+//! | 5 | unreleased | stale tables; foreign keys and former column names in the schema history |
 //!
 //! The Raft log records the cluster version, and each message carries the sender's highest
 //! supported version. The leader raises the cluster version to the highest that all members
@@ -36,8 +37,11 @@ impl Version {
     /// Adds the state of change data capture, streams and MariaDB sources.
     pub const FOURTH: Version = Version(4);
 
+    /// Adds the state of the sinks' tables.
+    pub const FIFTH: Version = Version(5);
+
     /// The highest version that this binary supports.
-    pub const LAST: Version = Version::FOURTH;
+    pub const LAST: Version = Version::FIFTH;
 
     pub fn next(self) -> Version {
         Version(self.0 + 1)

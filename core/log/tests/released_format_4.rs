@@ -199,6 +199,7 @@ fn cdc() -> Cdc {
         sinks: [("orders".to_owned(), sink)].into(),
         indexed_tables: Some("shop.*".to_owned()),
         rejection: Some(cdc::Rejection::Superseded),
+        ..Cdc::default()
     }
 }
 

@@ -77,8 +77,8 @@ fn slow_link_keeps_its_leader_and_is_named_at_both_ends() {
     assert!(cluster.held.len() < 70, "empty appends back off");
     for (id, peer) in [(leader, follower), (follower, leader)] {
         let texts = alerts(&mut cluster, id);
-        assert_eq!(texts.len(), 1, "cluster version 4 cannot carry the alert");
-        assert!(texts[0].contains(&format!("node {peer} (n{peer})")));
+        let name = format!("node {peer} (n{peer})");
+        assert!(texts.iter().any(|text| text.contains(&name)), "{texts:?}");
     }
     cluster.held_from = None;
     cluster.wait(8_000);

@@ -362,6 +362,10 @@ impl Applied {
                 for set in [&mut self.skipped, &mut self.purged, &mut self.executed] {
                     set.union(&lacking);
                 }
+                if !lacking.is_empty() && self.cluster_version >= Version::FIFTH {
+                    let scn = self.scn();
+                    self.catalog.cdc.note_gap(scn);
+                }
             }
         }
     }

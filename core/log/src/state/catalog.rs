@@ -21,7 +21,7 @@ use super::consumers::{ConsumerChange, Consumers};
 use super::failover_state::{FailoverChange, FailoverState};
 use super::intents::Intents;
 use super::schemas::NewSchemas;
-use super::stored::{self, v1, v2, v3, v4};
+use super::stored::{self, v1, v2, v3, v4, v5};
 use super::streams::{Placement, Registry, RegistryChange};
 use crate::chunk::BODY_BYTES_MAX;
 
@@ -336,7 +336,28 @@ impl Command {
         let of_second = |command: v2::Command| stored::encode(&[KIND, 2], &command);
         let of_third = |command: v3::Command| stored::encode(&[KIND, 3], &command);
         let of_fourth = |command: v4::Command| stored::encode(&[KIND, 4], &command);
+        let of_fifth = |command: v5::Command| stored::encode(&[KIND, 5], &command);
         match self {
+            Command::SetClusterVersion(version) if *version >= Version::FIFTH => {
+                of_fifth(v5::Command::SetClusterVersion(*version))
+            }
+            Command::Purge { by, number, base }
+                if let Some(extensions) = v5::Extensions::of(&base.applied) =>
+            {
+                of_fifth(v5::Command::Purge {
+                    by: *by,
+                    number: *number,
+                    base: Box::new((&**base).into()),
+                    extensions,
+                })
+            }
+            Command::Cdc { by, number, change } if change.version() >= Version::FIFTH => {
+                of_fifth(v5::Command::Cdc {
+                    by: *by,
+                    number: *number,
+                    change: change.clone(),
+                })
+            }
             Command::SetClusterVersion(version) if *version >= Version::FOURTH => {
                 of_fourth(v4::Command::SetClusterVersion(*version))
             }
@@ -476,7 +497,7 @@ impl Command {
         self.encode().len() <= BODY_BYTES_MAX
     }
 
-    /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
+    /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(body: &[u8], supported_version: Version) -> Result<Command, Unreadable> {
         let [KIND, body @ ..] = body else {
             return Err("the entry is not a command".into());
@@ -485,7 +506,8 @@ impl Command {
             (Version::FIRST, body) => stored::decode::<v1::Command>(body).map(Command::from),
             (Version::SECOND, body) => stored::decode::<v2::Command>(body).map(Command::from),
             (Version::THIRD, body) => stored::decode::<v3::Command>(body).map(Command::from),
-            (_, body) => stored::decode::<v4::Command>(body).map(Command::from),
+            (Version::FOURTH, body) => stored::decode::<v4::Command>(body).map(Command::from),
+            (_, body) => stored::decode::<v5::Command>(body).map(Command::from),
         }
     }
 }

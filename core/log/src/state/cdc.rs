@@ -3,13 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Index, NodeId};
+use kingbus_base::version::Version;
+use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Catalog, SourceDefinition};
 use super::consumers::{Consumer, ConsumerChange, Consumers};
+use super::delivery::{Delivery, DeliveryChange};
 use super::stored;
 
 pub const SINKS_MAX: usize = 32;
@@ -30,6 +34,9 @@ pub struct Cdc {
     pub indexed_tables: Option<String>,
     /// Why the last change had no effect.
     pub rejection: Option<Rejection>,
+    /// By sink. Version 5 stores them separately.
+    #[serde(skip)]
+    pub deliveries: BTreeMap<String, Delivery>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +100,18 @@ pub enum CdcChange {
     RequestSnapshot(String, Option<Job>),
     AddSink(String, SinkDefinition, Checkpoint),
     Sink(String, SinkChange),
+    UpdateSink(String, SinkUpdate),
+}
+
+/// Changes a sink and its [`Delivery`] in one step. It needs cluster version 5.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SinkUpdate {
+    pub change: Option<SinkChange>,
+    pub delivery: Vec<DeliveryChange>,
+    /// The update is rejected unless the sink still has these settings.
+    pub expected_settings: Option<Sealed>,
+    /// The patterns to take out of [`ConsumerState::tables`].
+    pub removed_tables: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +153,25 @@ pub enum Rejection {
     LimitReached,
     /// The sink's epoch has ended.
     Superseded,
+}
+
+impl CdcChange {
+    /// Returns the cluster version that it needs.
+    pub fn version(&self) -> Version {
+        if let CdcChange::UpdateSink(..) = self {
+            Version::FIFTH
+        } else {
+            Version::FOURTH
+        }
+    }
+
+    /// Returns as much of an update as this cluster version can store.
+    pub fn of_sink(name: &str, update: SinkUpdate, version: Version) -> CdcChange {
+        match update.change {
+            Some(change) if version < Version::FIFTH => CdcChange::Sink(name.to_owned(), change),
+            Some(_) | None => CdcChange::UpdateSink(name.to_owned(), update),
+        }
+    }
 }
 
 impl Catalog {
@@ -262,8 +300,64 @@ impl Cdc {
                 self.save(consumers, name, at)?;
             }
             CdcChange::Sink(name, change) => self.change_sink(consumers, name, change, index)?,
+            CdcChange::UpdateSink(name, update) => {
+                self.update_sink(consumers, name, update, index)?
+            }
         }
         Ok(())
+    }
+
+    fn update_sink(
+        &mut self,
+        consumers: &mut Consumers,
+        name: String,
+        update: SinkUpdate,
+        index: Index,
+    ) -> Result<(), Rejection> {
+        let sink = self.sinks.get(&name).ok_or(Rejection::NoSuchSink)?;
+        if let Some(expected) = &update.expected_settings {
+            require(*expected == sink.definition.settings, Rejection::Superseded)?;
+        }
+        let state = self.consumers.entry(name.clone()).or_default();
+        state
+            .tables
+            .retain(|patterns| !update.removed_tables.contains(patterns));
+        let mut changes = update.delivery;
+        match &update.change {
+            // Its position is not stored either.
+            Some(SinkChange::Release { epoch, .. }) if *epoch != sink.epoch => changes.clear(),
+            Some(SinkChange::Reset(Checkpoint { position, .. })) => {
+                let stored = consumers
+                    .get(&name)
+                    .map_or(0, |consumer| consumer.scn.number());
+                if (position.scn.number(), position.lines) > (stored, state.lines) {
+                    changes.push(skipped_until(position.scn));
+                }
+                if position.progress.is_some() {
+                    changes.push(DeliveryChange::AbandonReads);
+                }
+                changes.push(DeliveryChange::SetObstacle(None));
+            }
+            Some(_) | None => {}
+        }
+        let delivery = self.deliveries.entry(name.clone()).or_default();
+        changes
+            .into_iter()
+            .for_each(|change| delivery.apply(change));
+        match update.change {
+            Some(change) => self.change_sink(consumers, name, change, index),
+            None => Ok(()),
+        }
+    }
+
+    /// Takes note that the source has transactions that the cluster will never have.
+    pub(super) fn note_gap(&mut self, scn: Scn) {
+        for name in self.sinks.keys() {
+            self.deliveries
+                .entry(name.clone())
+                .or_default()
+                .apply(skipped_until(scn));
+        }
     }
 
     fn change_sink(
@@ -288,6 +382,7 @@ impl Cdc {
             }
             SinkChange::Remove => {
                 self.sinks.remove(&name);
+                self.deliveries.remove(&name);
                 self.consumers.remove(&name);
                 consumers.change(&ConsumerChange::Remove(name));
             }
@@ -354,6 +449,14 @@ impl Cdc {
         if let Some(state) = self.consumers.get_mut(name) {
             state.lines = 0;
         }
+    }
+}
+
+fn skipped_until(scn: Scn) -> DeliveryChange {
+    DeliveryChange::Stale {
+        tables: TableSet::All,
+        reason: StaleReason::Skipped,
+        scn,
     }
 }
 

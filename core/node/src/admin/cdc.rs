@@ -1,9 +1,11 @@
 //! Proposes changes to the query server, snapshots and sinks, and reports their outcome.
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_base::version::Version;
+
 use kingbus_log::state::catalog::Command;
-use kingbus_log::state::cdc::{CdcChange, REQUESTS_MAX, Rejection, SINKS_MAX, SinkChange};
+use kingbus_log::state::cdc::{
+    CdcChange, REQUESTS_MAX, Rejection, SINKS_MAX, SinkChange, SinkUpdate,
+};
 use kingbus_log::state::consumers::CONSUMERS_MAX;
 
 use super::RequestHandler;
@@ -11,7 +13,7 @@ use crate::io::{Effect, Event};
 
 impl RequestHandler<'_> {
     pub(crate) fn change_cdc(&mut self, token: u64, change: Box<CdcChange>) {
-        if self.node.applied.cluster_version < Version::FOURTH {
+        if self.node.applied.cluster_version < change.version() {
             let text =
                 "A node runs an older version that does not support this. Upgrade all nodes.";
             return self.refuse(token, ErrorCode::UpgradeRequired, text);
@@ -24,7 +26,15 @@ impl RequestHandler<'_> {
     pub(crate) fn cdc_changed(&mut self, by: u64, number: u64, change: &CdcChange) {
         if !matches!(
             change,
-            CdcChange::SavePosition(..) | CdcChange::Sink(_, SinkChange::Renew { .. })
+            CdcChange::SavePosition(..)
+                | CdcChange::Sink(_, SinkChange::Renew { .. })
+                | CdcChange::UpdateSink(
+                    _,
+                    SinkUpdate {
+                        change: Some(SinkChange::Renew { .. }),
+                        ..
+                    }
+                )
         ) {
             self.out.push_back(Effect::Event(Event::CdcChanged));
         }

@@ -6,8 +6,10 @@ use kingbus_api::alert::Kind;
 use kingbus_api::cdc::{
     CdcReport, QueryServerHealth, QueryServerStatus, SinkReport, SinkState, SinkStatus,
 };
+use kingbus_api::sink_tables::{SinkTable, TableSet, TableState};
 use kingbus_log::state::applied::Applied;
 use kingbus_log::state::cdc::QueryServer;
+use kingbus_log::state::delivery::Delivery;
 use serde::Serialize;
 
 /// A query server that lags more than this raises an alert.
@@ -62,6 +64,17 @@ impl CdcHealth {
                 .consumers
                 .get(name)
                 .map_or(0, |one| one.scn.number());
+            let delivery = applied.catalog.cdc.deliveries.get(name);
+            let mut tables = Vec::from_iter(reading(applied, name));
+            if let Some(delivery) = delivery {
+                tables.extend(
+                    delivery
+                        .stale
+                        .marks()
+                        .map(|(tables, mark)| mark.describe(tables)),
+                );
+                report.warning = stale_text(delivery).or(report.warning);
+            }
             SinkStatus {
                 name: name.clone(),
                 destination: sink.definition.destination.clone(),
@@ -72,6 +85,8 @@ impl CdcHealth {
                     .filter(|_| sink.should_run()),
                 lag_transactions: applied.transactions().saturating_sub(stored),
                 report,
+                tables,
+                snapshot_error: delivery.and_then(|delivery| delivery.snapshot_error.clone()),
             }
         });
         all.collect()
@@ -94,6 +109,52 @@ impl CdcHealth {
                 .then(|| format!("The query server lags by {} s", lag_ms / 1_000));
             Some((Kind::QueryServerUnhealthy, String::new(), error.or(lag)?))
         });
-        of_sinks.chain(of_server).collect()
+        let mut all: Vec<_> = of_sinks.chain(of_server).collect();
+        for (name, delivery) in &applied.catalog.cdc.deliveries {
+            if let Some(text) = stale_text(delivery).filter(|_| !delivery.ignores_stale) {
+                all.push((
+                    Kind::SinkStale,
+                    name.clone(),
+                    format!("Sink '{name}': {text}"),
+                ));
+            }
+            if let Some(error) = &delivery.snapshot_error {
+                all.push((
+                    Kind::SinkSnapshotStalled,
+                    name.clone(),
+                    format!("Sink '{name}': {error}"),
+                ));
+            }
+        }
+        all
     }
+}
+
+/// Returns the tables that a sink's snapshot is reading, or is about to read.
+fn reading(applied: &Applied, sink: &str) -> Option<SinkTable> {
+    let state = applied.catalog.cdc.consumers.get(sink)?;
+    let cursor = state
+        .progress
+        .as_ref()
+        .and_then(|progress| progress.cursor.as_ref());
+    let started = state.progress.iter().flat_map(|progress| &progress.jobs);
+    let job = started.chain(state.requests.values().flatten()).next()?;
+    let tables = match cursor {
+        Some(cursor) => TableSet::Table(cursor.table.clone()).to_string(),
+        None if job.tables.is_empty() => TableSet::All.to_string(),
+        None => job.tables.clone(),
+    };
+    Some(SinkTable::new(tables, TableState::Reading))
+}
+
+/// Describes the first stale table, and counts the others.
+fn stale_text(delivery: &Delivery) -> Option<String> {
+    let mut marks = delivery.stale.marks();
+    let (tables, mark) = marks.next()?;
+    let text = format!("{tables} is stale because {}", mark.reason.text());
+    Some(match marks.count() {
+        0 => text,
+        1 => format!("{text}. One more table is stale"),
+        others => format!("{text}. {others} more tables are stale"),
+    })
 }

@@ -5,8 +5,9 @@ use kingbus_api::input::time;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::timeline::{EventKind, NewEvent};
 use kingbus_failover::Request;
-use kingbus_log::state::cdc::{CdcChange, QueryServer, SinkChange};
+use kingbus_log::state::cdc::{CdcChange, QueryServer, SinkChange, SinkUpdate};
 use kingbus_log::state::consumers::ConsumerChange;
+use kingbus_log::state::delivery::DeliveryChange;
 use kingbus_log::state::failover_state::{FailoverChange, Policy};
 use kingbus_log::state::streams::{RegistryChange, StreamChange};
 
@@ -188,7 +189,26 @@ fn cdc_change(change: &CdcChange) -> Option<(Verb, String)> {
             ("add", "Added"),
             format!("the sink '{name}' to {}", sink.destination),
         ),
-        CdcChange::Sink(name, change) => {
+        CdcChange::UpdateSink(name, update)
+            if matches!(update.delivery[..], [DeliveryChange::Skip(_)]) =>
+        {
+            (
+                ("skip", "Skipped"),
+                format!("a record of the sink '{name}'"),
+            )
+        }
+        CdcChange::UpdateSink(name, SinkUpdate { change: None, .. }) => (
+            ("acknowledge", "Acknowledged"),
+            format!("stale tables of the sink '{name}'"),
+        ),
+        CdcChange::Sink(name, change)
+        | CdcChange::UpdateSink(
+            name,
+            SinkUpdate {
+                change: Some(change),
+                ..
+            },
+        ) => {
             let verb = match change {
                 SinkChange::Configure(_) => CHANGE,
                 SinkChange::Pause => ("pause", "Paused"),

@@ -282,6 +282,7 @@ impl SettingsArgs {
             tls: kafka.tls,
             sasl_mechanism: kafka.sasl_mechanism,
             user: kafka.user,
+            ..SinkSettings::default()
         })
     }
 }

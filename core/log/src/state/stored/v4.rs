@@ -4,6 +4,8 @@
 //! State is stored as in version 3, followed by an [`Extension`] for the state and one for its base.
 //! They are omitted while they are all empty.
 
+use std::collections::BTreeMap;
+
 use kingbus_base::version::{Unreadable, Version};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -56,7 +58,10 @@ impl Extensions {
         let base = applied.base.as_ref().map(|base| &base.applied);
         let all = [applied].into_iter().chain(base).map(|applied| Extension {
             schema_tracking: applied.schema_tracking,
-            cdc: applied.catalog.cdc.clone(),
+            cdc: Cdc {
+                deliveries: BTreeMap::new(),
+                ..applied.catalog.cdc.clone()
+            },
             registry: applied.catalog.registry.clone(),
             placement: applied.catalog.placement.clone(),
         });

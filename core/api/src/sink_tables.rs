@@ -1,0 +1,160 @@
+//! Defines the state of a sink's tables, and the reasons why a destination's copy of one is stale.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::string_enum::string_enum;
+
+/// The state of one or more tables at a sink's stored position.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SinkTable {
+    /// `DATABASE.TABLE`, or a pattern such as `shop.*` for all of the sink's tables that match it.
+    pub table: String,
+    /// `reading`, `live` or `stale`. A stale table stays stale while it is read again.
+    pub state: TableState,
+    /// Why it is stale.
+    pub reason: Option<StaleReason>,
+    /// The reason in words.
+    pub text: Option<String>,
+    /// The transaction at which it last became stale.
+    pub scn: Option<u64>,
+}
+
+string_enum! {
+    /// How far a destination's copy of a table can be trusted.
+    TableState {
+        /// A snapshot has yet to deliver its rows.
+        Reading = "reading",
+        Live = "live",
+        /// It may differ from the source until it is repaired.
+        Stale = "stale",
+    }
+}
+
+string_enum! {
+    /// Why a destination's copy may differ from the source.
+    StaleReason {
+        Truncated = "truncated",
+        Dropped = "dropped",
+        Renamed = "renamed",
+        Partition = "partition",
+        Altered = "altered",
+        KeyChanged = "key-changed",
+        UnknownDdl = "unknown-ddl",
+        Statement = "statement",
+        Cascade = "cascade",
+        PartialImage = "partial-image",
+        UnknownColumns = "unknown-columns",
+        Rollback = "rollback",
+        Rejected = "rejected",
+        Skipped = "skipped",
+        Settings = "settings",
+        NotRead = "not-read",
+        Repeated = "repeated",
+        LeftoverRows = "leftover-rows",
+    }
+}
+
+/// One table, or all of a sink's tables in one or all databases. It is stored as it is.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum TableSet {
+    All,
+    Database(String),
+    Table((String, String)),
+}
+
+impl SinkTable {
+    /// Describes tables that are not stale.
+    pub fn new(table: String, state: TableState) -> SinkTable {
+        SinkTable {
+            table,
+            state,
+            reason: None,
+            text: None,
+            scn: None,
+        }
+    }
+}
+
+impl StaleReason {
+    /// Completes the sentence "The table is stale because".
+    pub fn text(self) -> &'static str {
+        match self {
+            StaleReason::Truncated => "it was truncated",
+            StaleReason::Dropped => "it was dropped",
+            StaleReason::Renamed => "it was renamed, or replaced by another table",
+            StaleReason::Partition => "a partition or tablespace operation changed its rows",
+            StaleReason::Altered => "ALTER TABLE changed its columns or their values",
+            StaleReason::KeyChanged => "DDL may have changed its key or removed rows",
+            StaleReason::UnknownDdl => "DDL with an unknown effect was executed",
+            StaleReason::Statement => {
+                "a write was logged as a statement (binlog_format is not ROW)"
+            }
+            StaleReason::Cascade => {
+                "a foreign key may have cascaded, which the source does not log"
+            }
+            StaleReason::PartialImage => {
+                "a row image was incomplete (binlog_row_image is not FULL)"
+            }
+            StaleReason::UnknownColumns => "rows were written while its definition was unknown",
+            StaleReason::Rollback => "logged rows were rolled back",
+            StaleReason::Rejected => "the destination rejected a row",
+            StaleReason::Skipped => "changes were skipped",
+            StaleReason::Settings => "earlier rows were sent with other settings",
+            StaleReason::NotRead => "its existing rows were not sent",
+            StaleReason::Repeated => "it has no key, and was read again without markers",
+            StaleReason::LeftoverRows => {
+                "it was read again without markers, so deleted rows may remain"
+            }
+            StaleReason::Unknown => "of a reason that this version does not know",
+        }
+    }
+
+    /// Whether the copy may have rows that a new snapshot does not overwrite.
+    pub fn leaves_rows(self) -> bool {
+        !matches!(
+            self,
+            StaleReason::Altered
+                | StaleReason::PartialImage
+                | StaleReason::Rejected
+                | StaleReason::NotRead
+        )
+    }
+}
+
+impl TableSet {
+    pub fn contains(&self, other: &TableSet) -> bool {
+        match self {
+            TableSet::All => true,
+            TableSet::Database(database) => other.database() == Some(database),
+            TableSet::Table(_) => self == other,
+        }
+    }
+
+    pub fn database(&self) -> Option<&str> {
+        match self {
+            TableSet::All => None,
+            TableSet::Database(database) | TableSet::Table((database, _)) => Some(database),
+        }
+    }
+
+    pub fn table(&self) -> Option<&str> {
+        match self {
+            TableSet::All | TableSet::Database(_) => None,
+            TableSet::Table((_, table)) => Some(table),
+        }
+    }
+}
+
+impl fmt::Display for TableSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}.{}",
+            self.database().unwrap_or("*"),
+            self.table().unwrap_or("*")
+        )
+    }
+}

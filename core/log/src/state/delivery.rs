@@ -1,0 +1,95 @@
+//! Defines what the cluster knows about a sink's destination besides its position. These types are
+//! stored as they are, from cluster version 5 on.
+
+use std::collections::VecDeque;
+
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_binlog::scn::Scn;
+use serde::{Deserialize, Serialize};
+
+use super::stale_tables::StaleTables;
+
+/// Each epoch has this many numbers to itself, starting at its [`Delivery::sequence`].
+pub const SEQUENCE_STEP: u64 = 1_000_000;
+const SKIPPED_MAX: usize = 128;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delivery {
+    pub stale: StaleTables,
+    /// Whether stale tables raise no alert.
+    pub ignores_stale: bool,
+    /// Grows with each claim. It follows the clock, so it also grows when the cluster is rebuilt.
+    pub sequence: u64,
+    /// Why the snapshot is suspended.
+    pub snapshot_error: Option<String>,
+    /// The fingerprint of the record or transaction that the sink cannot get past.
+    pub obstacle: Option<u64>,
+    /// The latest obstacles that an operator has allowed the sink to skip.
+    pub skipped: VecDeque<u64>,
+    /// Whether tables have been taken out of the sink. The destination may still have their rows.
+    pub was_narrowed: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeliveryChange {
+    Stale {
+        tables: TableSet,
+        reason: StaleReason,
+        scn: Scn,
+    },
+    /// Removes a mark, unless it has been renewed since it had this serial number.
+    Clear {
+        tables: TableSet,
+        serial: u64,
+    },
+    StartRead {
+        tables: TableSet,
+        generation: Option<u64>,
+    },
+    EndRead {
+        tables: TableSet,
+        is_swept: bool,
+    },
+    AbandonReads,
+    IgnoreStale(bool),
+    AdvanceSequence {
+        unix_us: u64,
+    },
+    SetSnapshotError(Option<String>),
+    SetObstacle(Option<u64>),
+    Skip(u64),
+    Narrow,
+}
+
+impl Delivery {
+    pub fn apply(&mut self, change: DeliveryChange) {
+        match change {
+            DeliveryChange::Stale {
+                tables,
+                reason,
+                scn,
+            } => self.stale.mark(tables, reason, scn),
+            DeliveryChange::Clear { tables, serial } => self.stale.clear(&tables, serial),
+            DeliveryChange::StartRead { tables, generation } => {
+                self.stale.start_read(tables, generation)
+            }
+            DeliveryChange::EndRead { tables, is_swept } => self.stale.end_read(&tables, is_swept),
+            DeliveryChange::AbandonReads => {
+                self.stale.abandon_reads();
+                self.snapshot_error = None;
+            }
+            DeliveryChange::IgnoreStale(ignores) => self.ignores_stale = ignores,
+            DeliveryChange::AdvanceSequence { unix_us } => {
+                self.sequence = unix_us.max(self.sequence.saturating_add(SEQUENCE_STEP));
+            }
+            DeliveryChange::SetSnapshotError(error) => self.snapshot_error = error,
+            DeliveryChange::SetObstacle(obstacle) => self.obstacle = obstacle,
+            DeliveryChange::Skip(obstacle) => {
+                self.obstacle = None;
+                self.skipped.push_front(obstacle);
+                self.skipped.truncate(SKIPPED_MAX);
+            }
+            DeliveryChange::Narrow => self.was_narrowed = true,
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Records which of a sink's tables are stale, and decides when a snapshot has repaired them.
+//!
+//! A read repairs only what became stale before it started. Marks and reads therefore get serial
+//! numbers, in the order in which the destination has passed them.
+
+use std::collections::BTreeMap;
+
+use kingbus_api::sink_tables::{SinkTable, StaleReason, TableSet, TableState};
+use kingbus_binlog::scn::Scn;
+use serde::{Deserialize, Serialize};
+
+/// Beyond this size, marks are merged into those of whole databases, and then into one.
+const BYTES_MAX: usize = 8 << 10;
+/// The stored size of a mark without its names.
+const MARK_BYTES: usize = 32;
+
+/// It is stored as it is, from cluster version 5 on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StaleTables {
+    marks: BTreeMap<TableSet, Mark>,
+    /// The unfinished reads. Each contains the next, so there are at most three.
+    reads: BTreeMap<TableSet, Read>,
+    last_serial: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    /// The latest reason.
+    pub reason: StaleReason,
+    pub scn: Scn,
+    /// Whether any of the reasons so far [leaves rows](StaleReason::leaves_rows).
+    leaves_rows: bool,
+    pub serial: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Read {
+    /// The number in its start marker, if one was sent.
+    pub generation: Option<u64>,
+    serial: u64,
+}
+
+impl StaleTables {
+    pub fn marks(&self) -> impl Iterator<Item = (&TableSet, &Mark)> {
+        self.marks.iter()
+    }
+
+    /// Returns the latest mark that applies to all of these tables.
+    pub fn mark_of(&self, tables: &TableSet) -> Option<&Mark> {
+        let covering = self.marks().filter(|(marked, _)| marked.contains(tables));
+        covering
+            .map(|(_, mark)| mark)
+            .max_by_key(|mark| mark.serial)
+    }
+
+    pub fn read_of(&self, tables: &TableSet) -> Option<Read> {
+        self.reads.get(tables).copied()
+    }
+
+    pub(super) fn mark(&mut self, tables: TableSet, reason: StaleReason, scn: Scn) {
+        let serial = self.next_serial();
+        let leaves_rows = reason.leaves_rows();
+        self.insert(
+            tables,
+            Mark {
+                reason,
+                scn,
+                leaves_rows,
+                serial,
+            },
+        );
+        while self.marks.len() > 1 && self.bytes() > BYTES_MAX {
+            self.merge(self.largest_group());
+        }
+    }
+
+    pub(super) fn start_read(&mut self, tables: TableSet, generation: Option<u64>) {
+        let serial = self.next_serial();
+        self.reads.retain(|outer, _| outer.contains(&tables));
+        self.reads.insert(tables, Read { generation, serial });
+    }
+
+    /// `is_swept` says that the destination was told to delete the rows that it was not sent again.
+    pub(super) fn end_read(&mut self, tables: &TableSet, is_swept: bool) {
+        let Some(read) = self.read_of(tables) else {
+            return;
+        };
+        self.reads.retain(|inner, _| !tables.contains(inner));
+        self.marks.retain(|marked, mark| {
+            if !tables.contains(marked) || mark.serial > read.serial {
+                return true;
+            }
+            mark.reason = StaleReason::LeftoverRows;
+            mark.leaves_rows && !is_swept
+        });
+    }
+
+    pub(super) fn abandon_reads(&mut self) {
+        self.reads.clear();
+    }
+
+    /// Removes a mark, unless it has been renewed since it had this serial number.
+    pub(super) fn clear(&mut self, tables: &TableSet, serial: u64) {
+        self.marks
+            .retain(|marked, mark| marked != tables || mark.serial > serial);
+    }
+
+    fn insert(&mut self, tables: TableSet, new: Mark) {
+        let mark = self.marks.entry(tables).or_insert(new);
+        let leaves_rows = mark.leaves_rows || new.leaves_rows;
+        if new.serial > mark.serial {
+            *mark = new;
+        }
+        mark.leaves_rows = leaves_rows;
+    }
+
+    /// Returns the database with the most marks, unless each has only one.
+    fn largest_group(&self) -> TableSet {
+        let mut counts = BTreeMap::new();
+        for database in self.marks.keys().filter_map(TableSet::database) {
+            *counts.entry(database).or_insert(0) += 1;
+        }
+        match counts.into_iter().max_by_key(|(_, count)| *count) {
+            Some((database, 2..)) => TableSet::Database(database.to_owned()),
+            Some(_) | None => TableSet::All,
+        }
+    }
+
+    fn merge(&mut self, group: TableSet) {
+        let members: Vec<_> = self
+            .marks
+            .extract_if(.., |tables, _| group.contains(tables))
+            .collect();
+        for (_, mark) in members {
+            self.insert(group.clone(), mark);
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let names = self
+            .marks
+            .keys()
+            .flat_map(|tables| [tables.database(), tables.table()]);
+        self.marks.len() * MARK_BYTES + names.flatten().map(str::len).sum::<usize>()
+    }
+
+    fn next_serial(&mut self) -> u64 {
+        self.last_serial += 1;
+        self.last_serial
+    }
+}
+
+impl Mark {
+    pub fn describe(&self, tables: &TableSet) -> SinkTable {
+        SinkTable {
+            table: tables.to_string(),
+            state: TableState::Stale,
+            reason: Some(self.reason),
+            text: Some(self.reason.text().to_owned()),
+            scn: Some(self.scn.0),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(database: &str, name: &str) -> TableSet {
+        TableSet::Table((database.to_owned(), name.to_owned()))
+    }
+
+    fn reason(stale: &StaleTables, tables: &TableSet) -> Option<StaleReason> {
+        stale.mark_of(tables).map(|mark| mark.reason)
+    }
+
+    #[test]
+    fn read_repairs_only_earlier_marks_of_its_tables() {
+        let all = [table("a", "early"), table("a", "late"), table("b", "other")];
+        let database = TableSet::Database("a".to_owned());
+        let mut stale = StaleTables::default();
+        for tables in &all {
+            stale.mark(tables.clone(), StaleReason::Cascade, Scn(1));
+        }
+        stale.start_read(database.clone(), Some(1));
+        stale.mark(all[1].clone(), StaleReason::Cascade, Scn(1));
+        stale.end_read(&database, true);
+        assert_eq!(
+            all.map(|tables| reason(&stale, &tables).is_some()),
+            [false, true, true]
+        );
+    }
+
+    #[test]
+    fn read_without_markers_does_not_repair_deleted_rows() {
+        let all = [table("a", "truncated"), table("a", "altered")];
+        let mut stale = StaleTables::default();
+        stale.mark(all[0].clone(), StaleReason::Truncated, Scn(1));
+        for tables in &all {
+            stale.mark(tables.clone(), StaleReason::Altered, Scn(2));
+        }
+        stale.start_read(TableSet::All, None);
+        stale.end_read(&TableSet::All, false);
+        assert_eq!(
+            all.map(|tables| reason(&stale, &tables)),
+            [Some(StaleReason::LeftoverRows), None]
+        );
+    }
+
+    #[test]
+    fn too_many_marks_are_merged_and_none_is_lost() {
+        for (databases, spares_others) in [(2, true), (1_000, false)] {
+            let all = (0..1_000).map(|n| table(&(n % databases).to_string(), &n.to_string()));
+            let mut stale = StaleTables::default();
+            for tables in all.clone() {
+                stale.mark(tables, StaleReason::Dropped, Scn(1));
+                assert!(stale.bytes() <= BYTES_MAX);
+            }
+            assert!(
+                all.into_iter()
+                    .all(|tables| stale.mark_of(&tables).is_some())
+            );
+            assert_eq!(stale.mark_of(&table("other", "t")).is_none(), spares_others);
+        }
+    }
+}

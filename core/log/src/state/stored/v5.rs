@@ -1,0 +1,108 @@
+//! Defines the stored formats of cluster version 5, which adds the state of the sinks' tables.
+//!
+//! State is stored as in version 4, followed by the deliveries of the state and those of its base.
+//! They are omitted while there are none.
+
+use std::collections::BTreeMap;
+
+use kingbus_base::version::{Unreadable, Version};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{v2, v4};
+use crate::state::applied::Applied;
+use crate::state::base::Base;
+use crate::state::catalog;
+use crate::state::cdc::CdcChange;
+use crate::state::delivery::Delivery;
+
+/// The extensions of a state and of its base: those of version 4, then those of version 5.
+#[derive(Serialize, Deserialize)]
+pub struct Extensions(v4::Extensions, [BTreeMap<String, Delivery>; 2]);
+
+#[derive(Serialize, Deserialize)]
+pub enum Command {
+    Purge {
+        by: u64,
+        number: u64,
+        base: Box<v2::Base>,
+        extensions: Extensions,
+    },
+    SetClusterVersion(Version),
+    Cdc {
+        by: u64,
+        number: u64,
+        change: Box<CdcChange>,
+    },
+}
+
+impl Extensions {
+    /// Returns `None` if version 4 can represent the state.
+    pub fn of(applied: &Applied) -> Option<Extensions> {
+        let of = |applied: &Applied| applied.catalog.cdc.deliveries.clone();
+        let of_base = applied.base.as_ref().map(|base| of(&base.applied));
+        let deliveries = [of(applied), of_base.unwrap_or_default()];
+        if deliveries.iter().all(BTreeMap::is_empty) {
+            return None;
+        }
+        let earlier = v4::Extensions::of(applied).expect("a delivery belongs to a sink");
+        Some(Extensions(earlier, deliveries))
+    }
+
+    /// Completes a state that was decoded from its version 2 part.
+    pub fn restore(self, applied: &mut Applied) {
+        let Extensions(earlier, [own, of_base]) = self;
+        earlier.restore(applied);
+        applied.catalog.cdc.deliveries = own;
+        if let Some(base) = &mut applied.base {
+            base.applied.catalog.cdc.deliveries = of_base;
+        }
+    }
+}
+
+/// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
+/// contains the version 2 part of `applied`.
+pub fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
+    let Some(extensions) = Extensions::of(applied) else {
+        return v4::encode(first, body, applied);
+    };
+    assert!(
+        applied.cluster_version >= Version::FIFTH,
+        "the state needs cluster version 5"
+    );
+    super::encode(
+        &[first + applied.cluster_version.0 - 1],
+        &(body, extensions),
+    )
+}
+
+/// Decodes the output of [`encode`], without its prefix byte.
+pub fn decode<T: DeserializeOwned>(
+    version: Version,
+    body: &[u8],
+) -> Result<(T, Extensions), Unreadable> {
+    match v4::decode(version, body) {
+        Ok((value, earlier)) => Ok((value, Extensions(earlier, Default::default()))),
+        Err(_) if version >= Version::FIFTH => super::decode(body),
+        Err(error) => Err(error),
+    }
+}
+
+impl From<Command> for catalog::Command {
+    fn from(command: Command) -> catalog::Command {
+        match command {
+            Command::Purge {
+                by,
+                number,
+                base,
+                extensions,
+            } => {
+                let mut base: Box<Base> = Box::new((*base).into());
+                extensions.restore(&mut base.applied);
+                catalog::Command::Purge { by, number, base }
+            }
+            Command::SetClusterVersion(version) => catalog::Command::SetClusterVersion(version),
+            Command::Cdc { by, number, change } => catalog::Command::Cdc { by, number, change },
+        }
+    }
+}
