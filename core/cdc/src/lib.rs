@@ -17,6 +17,7 @@
 mod catch_up;
 mod debezium_schema;
 mod error;
+pub mod event;
 pub mod line;
 pub mod resume;
 pub mod scanner;

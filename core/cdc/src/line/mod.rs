@@ -7,7 +7,11 @@
 //!
 //! A line stays open until the next event shows whether it is the last of its transaction.
 
+mod debezium;
 mod notes;
+mod notice;
+mod recorder;
+mod records;
 
 use kingbus_api::stream_position::Progress;
 use kingbus_binlog::gtid::{Gtid, Tsid};
@@ -18,13 +22,14 @@ use kingbus_rows::row::Row;
 use kingbus_rows::text::{put_name, put_number, put_string, put_unsigned};
 use kingbus_rows::value::time::DateTimeParts;
 
+pub use self::notice::Op;
+pub(crate) use self::notice::{Columns, Detail, Notice, TableDdl};
+use self::recorder::Recorder;
 use super::resume::LinePosition;
 use super::scanner::Scanner;
 use super::stream::{StreamOptions, Unreadable};
+use crate::event::Encoding;
 use crate::table_cache::SelectedTable;
-
-/// Longest text of a statement in a line.
-const TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// The fields shared by all lines of a transaction.
 #[derive(Debug, Default)]
@@ -48,45 +53,13 @@ impl Transaction {
     }
 }
 
-/// The operation of a line that belongs to a transaction, but is not a row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Op {
-    Ddl,
-    Truncate,
-    Statement,
-    XaCommit,
-    XaRollback,
-    Rollback,
-    Incident,
-    Unreadable,
-}
-
-impl Op {
-    pub fn name(self) -> &'static str {
-        match self {
-            Op::Ddl => "ddl",
-            Op::Truncate => "truncate",
-            Op::Statement => "statement",
-            Op::XaCommit => "xa commit",
-            Op::XaRollback => "xa rollback",
-            Op::Rollback => "rollback",
-            Op::Incident => "incident",
-            Op::Unreadable => "unreadable",
-        }
-    }
-
-    /// Whether it says that rows are void or lost, which even a consumer of only rows must learn.
-    fn is_essential(self) -> bool {
-        !matches!(self, Op::Ddl | Op::Truncate | Op::Statement)
-    }
-}
-
 /// A point in the output to which it can be reset.
 #[derive(Clone, Copy)]
 pub(crate) struct Mark {
     len: usize,
     count: u64,
     is_wrapped: bool,
+    recorded: recorder::Mark,
 }
 
 /// Writes the lines of one consumer.
@@ -94,6 +67,9 @@ pub(crate) struct Mark {
 pub(crate) struct Lines {
     format: Format,
     with_keys: bool,
+    with_schema: bool,
+    /// Whether the lines are [`Encoding::DebeziumRecord`].
+    is_debezium_record: bool,
     rows_only: bool,
     is_event_stream: bool,
     tolerant: bool,
@@ -101,6 +77,8 @@ pub(crate) struct Lines {
     server_name: String,
     /// Takes the changes in place of lines.
     pub(crate) scanner: Option<Box<dyn Scanner>>,
+    /// Set for a sink.
+    pub(crate) recorder: Option<Box<Recorder>>,
     /// What follows the SCN in a position, if the consumer has had a snapshot.
     progress: Option<String>,
     /// Whether the rows come from a snapshot.
@@ -122,6 +100,8 @@ pub(crate) struct Lines {
     is_wrapped: bool,
     /// The common prefix of the transaction's lines.
     head: Vec<u8>,
+    /// Where Debezium's `source` starts in it.
+    source_offset: usize,
     /// The last GTID's TSID and its cached text.
     tsid: Option<(Tsid, String)>,
     /// A change of this transaction that is not delivered because it has no rows.
@@ -133,6 +113,9 @@ impl Lines {
         Lines {
             format: options.format,
             with_keys: options.with_keys,
+            with_schema: options.with_schema,
+            is_debezium_record: options.events == Some(Encoding::DebeziumRecord),
+            recorder: options.events.map(|_| Box::default()),
             rows_only: options.rows_only,
             is_event_stream: options.is_event_stream,
             tolerant: options.tolerant,
@@ -177,6 +160,9 @@ impl Lines {
 
     pub(crate) fn set_progress(&mut self, progress: &Progress) {
         self.progress = Some(progress.suffix());
+        if let Some(recorder) = &mut self.recorder {
+            recorder.set_progress(progress);
+        }
     }
 
     /// Whether the consumer has a part of a transaction that has not started yet.
@@ -186,7 +172,9 @@ impl Lines {
 
     /// Closes the last line of the transaction.
     pub(crate) fn end(&mut self, out: &mut Vec<u8>) {
-        if self.is_open() {
+        if self.is_open() && self.is_debezium_record {
+            self.close(out, None);
+        } else if self.is_open() {
             out.extend_from_slice(match self.format {
                 Format::Maxwell => b",\"commit\":true",
                 Format::Kingbus | Format::Debezium => b",\"last\":true",
@@ -197,6 +185,9 @@ impl Lines {
             scanner.end(out, &self.transaction);
         }
         (self.count, self.skipped, self.is_reading) = (0, 0, false);
+        if self.recorder.is_some() {
+            self.record_boundary(Vec::new());
+        }
         if let Some(what) = self.omission.take() {
             let scn = self.transaction.scn;
             self.comment(
@@ -245,8 +236,14 @@ impl Lines {
             (false, _) => row.operations(),
         };
         for op in operations {
-            self.open(out, (&table.database, Some(&table.name)), &selected.schema);
-            if let Err(text) = row.put(out, op) {
+            let written = if self.recorder.is_some() {
+                self.record_row(out, &row, op, &selected.schema)
+            } else {
+                self.open(out, &selected.schema);
+                self.put_head(out, (&table.database, Some(&table.name)));
+                row.put(out, op)
+            };
+            if let Err(text) = written {
                 self.undo(out, mark);
                 return self.unreadable(
                     out,
@@ -264,12 +261,20 @@ impl Lines {
             len: out.len(),
             count: self.count,
             is_wrapped: self.is_wrapped,
+            recorded: self
+                .recorder
+                .as_deref()
+                .map(Recorder::mark)
+                .unwrap_or_default(),
         }
     }
 
     /// Removes the lines that were written since the mark, and returns their length.
     pub(crate) fn undo(&mut self, out: &mut Vec<u8>, mark: Mark) -> usize {
         (self.count, self.is_wrapped) = (mark.count, mark.is_wrapped);
+        if let Some(recorder) = &mut self.recorder {
+            recorder.undo(mark.recorded);
+        }
         out.drain(mark.len..).len()
     }
 
@@ -278,48 +283,38 @@ impl Lines {
         if op == Op::Statement {
             self.note_omission("statement-format write");
         }
-        self.put_with(out, op, (database, None), text, |_| {});
+        self.notice(out, &Notice::new(op, database, text));
     }
 
-    /// Writes a line of the transaction with more fields.
-    pub(crate) fn put_with(
-        &mut self,
-        out: &mut Vec<u8>,
-        op: Op,
-        name: (&str, Option<&str>),
-        text: Option<&str>,
-        fields: impl FnOnce(&mut Vec<u8>),
-    ) {
+    pub(crate) fn notice(&mut self, out: &mut Vec<u8>, notice: &Notice<'_>) {
+        let Notice {
+            op,
+            database,
+            table,
+            text,
+            ..
+        } = *notice;
         self.is_irregular |= op.is_essential();
         if let Some(scanner) = &mut self.scanner {
-            return scanner.other(out, &self.transaction, op, name, text);
+            return scanner.other(out, &self.transaction, op, (database, table), text);
         }
         if self.rows_only && !op.is_essential() {
             return;
         }
         let mark = self.mark(out);
-        self.open(out, name, &[]);
-        self.put_operation(out, op.name());
-        if let Some(text) = text {
-            let field = match (self.format, op) {
-                (Format::Debezium, Op::Ddl | Op::Truncate) => "ddl",
-                (Format::Maxwell, Op::Ddl | Op::Truncate | Op::Statement) => "sql",
-                _ => "text",
-            };
-            put_string(
-                out,
-                field,
-                &text[..text.floor_char_boundary(TEXT_BYTES_MAX)],
-            );
-            if text.len() > TEXT_BYTES_MAX {
-                out.extend_from_slice(b",\"cut\":true");
-            }
+        if self.recorder.is_some() {
+            self.record_notice(out, notice);
+        } else {
+            self.open(out, &[]);
+            self.put_notice(out, notice);
         }
-        if (self.format, op) == (Format::Debezium, Op::Truncate) {
-            out.extend_from_slice(br#","op":"t","before":null,"after":null"#);
-        }
-        fields(out);
         self.drop_if_skipped(out, mark);
+    }
+
+    fn put_notice(&self, out: &mut Vec<u8>, notice: &Notice<'_>) {
+        self.put_head(out, (notice.database, notice.table));
+        self.put_operation(out, notice.op.name());
+        notice.put(out, self.format);
     }
 
     /// Takes note of a change without row events, for a consumer of only rows.
@@ -331,11 +326,11 @@ impl Lines {
 
     /// Writes a rollback to a savepoint: only the first `kept` lines remain valid.
     pub(crate) fn rollback(&mut self, out: &mut Vec<u8>, kept: u64) {
-        if kept < self.count {
-            self.put_with(out, Op::Rollback, ("", None), None, |out| {
-                put_number(out, "keep", kept)
-            });
-        }
+        let notice = Notice {
+            detail: Detail::Rollback { kept },
+            ..Notice::new(Op::Rollback, "", None)
+        };
+        self.notice(out, &notice);
     }
 
     /// Reports an undecodable change as a line if the consumer tolerates that, otherwise as an error.
@@ -352,13 +347,11 @@ impl Lines {
             });
         }
         let (database, table) = table.unzip();
-        self.put_with(
-            out,
-            Op::Unreadable,
-            (database.unwrap_or_default(), table),
-            Some(text),
-            |_| {},
-        );
+        let notice = Notice {
+            table,
+            ..Notice::new(Op::Unreadable, database.unwrap_or_default(), Some(text))
+        };
+        self.notice(out, &notice);
         Ok(())
     }
 
@@ -369,8 +362,8 @@ impl Lines {
     /// Skipped lines are written first, so that a row that fails counts as it did the first time.
     fn drop_if_skipped(&mut self, out: &mut Vec<u8>, mark: Mark) {
         if !self.is_open() {
-            out.truncate(mark.len);
-            self.is_wrapped = false;
+            let count = self.count;
+            self.undo(out, Mark { count, ..mark });
         }
     }
 
@@ -389,7 +382,7 @@ impl Lines {
             if self.format == Format::Maxwell {
                 put_number(out, "xoffset", self.count - 1);
             }
-            if !self.is_reading {
+            if !self.is_reading && !self.is_debezium_record {
                 put_number(out, "line", self.count);
             }
             self.close(out, None);
@@ -407,6 +400,9 @@ impl Lines {
             out.push(b'}');
         }
         out.extend_from_slice(b"}\n");
+        if let Some(recorder) = &mut self.recorder {
+            recorder.close(out.len() - 1);
+        }
         if self.is_event_stream {
             self.end_event(out, id);
         }
@@ -423,8 +419,10 @@ impl Lines {
         out.push(b'\n');
     }
 
-    fn open(&mut self, out: &mut Vec<u8>, (database, table): (&str, Option<&str>), schema: &[u8]) {
+    /// Starts a line of the transaction, and returns its offset.
+    fn open(&mut self, out: &mut Vec<u8>, schema: &[u8]) -> usize {
         self.next(out);
+        let start = out.len();
         if self.count == 0 {
             self.make_head();
         }
@@ -435,7 +433,15 @@ impl Lines {
             put_name(out, "payload");
             self.is_wrapped = true;
         }
+        start
+    }
+
+    fn put_head(&self, out: &mut Vec<u8>, name: (&str, Option<&str>)) {
         out.extend_from_slice(&self.head);
+        self.put_table(out, name);
+    }
+
+    fn put_table(&self, out: &mut Vec<u8>, (database, table): (&str, Option<&str>)) {
         let is_debezium = self.format == Format::Debezium;
         if !database.is_empty() {
             put_string(out, if is_debezium { "db" } else { "database" }, database);
@@ -461,7 +467,9 @@ impl Lines {
         }
         if self.format == Format::Debezium {
             put_times(head, us);
-            head.extend_from_slice(br#","transaction":null,"source":{"connector":"mysql""#);
+            head.extend_from_slice(br#","transaction":null"#);
+            self.source_offset = head.len();
+            head.extend_from_slice(br#","source":{"connector":"mysql""#);
             put_string(head, "name", &self.server_name);
         }
         if let Some(gtid) = of.gtid {

@@ -6,12 +6,13 @@ use kingbus_rows::text::{put_escaped, put_number, put_string, put_unsigned};
 use kingbus_schema::Name;
 
 use super::Lines;
+use crate::event::Event;
 
 impl Lines {
     /// States that a snapshot has reached this cursor, or with `None` that it is complete.
     pub(crate) fn snapshot_state(&mut self, out: &mut Vec<u8>, cursor: Option<&Cursor>) {
         let scn = self.transaction.scn;
-        if self.rows_only {
+        if self.rows_only || self.recorder.is_some() {
             return self.heartbeat(out, scn, None);
         }
         self.open_note(out, scn, "snapshot", None);
@@ -39,7 +40,9 @@ impl Lines {
         if self.after_line.is_some() {
             return;
         }
-        if !self.rows_only {
+        if self.recorder.is_some() {
+            self.record_boundary(Vec::new());
+        } else if !self.rows_only {
             self.open_note(out, scn, "heartbeat", warning);
             self.close(out, Some(scn));
         } else if self.is_event_stream {
@@ -56,6 +59,12 @@ impl Lines {
         table: Option<&Name>,
         text: &str,
     ) {
+        if let Some(recorder) = &mut self.recorder {
+            return recorder.push(match code {
+                "snapshot_waiting" => Event::SnapshotWaiting(text.to_owned()),
+                _ => Event::Warning(text.to_owned()),
+            });
+        }
         if self.rows_only {
             return self.comment(out, text);
         }
@@ -70,6 +79,12 @@ impl Lines {
 
     /// Writes the stream's last line. Everything up to `scn` has been delivered.
     pub(crate) fn error(&mut self, out: &mut Vec<u8>, scn: u64, error: &Refusal) {
+        if self.recorder.is_some() {
+            self.next(out);
+        }
+        if let Some(recorder) = &mut self.recorder {
+            return recorder.push(Event::Failed(error.clone()));
+        }
         self.open_note(out, scn, "error", Some(&error.text));
         put_string(out, "code", error.code.as_str());
         self.close(out, Some(scn).filter(|scn| *scn > 0));
@@ -77,6 +92,9 @@ impl Lines {
 
     /// Writes white space or an empty comment, unless that could be left without a line after it.
     pub(crate) fn keepalive(&self, out: &mut Vec<u8>) {
+        if self.recorder.is_some() {
+            return;
+        }
         if self.is_event_stream && !self.is_open() {
             out.extend_from_slice(b":\n\n");
         } else if self.is_open() || !self.rows_only {

@@ -1,6 +1,8 @@
 //! Writes the row-specific fields of a line: the operation, the images, and notes on missing
 //! information.
 
+mod record;
+
 use kingbus_schema::charset::Charset;
 
 use super::image::Cell;
@@ -10,6 +12,8 @@ use crate::Format;
 use crate::error::RowError;
 use crate::table_map::{MetadataLevel, Table};
 use crate::value::compat;
+
+pub use self::record::WrittenRecord;
 
 /// The change of one row. A missing image is empty.
 pub struct Row<'a> {
@@ -51,6 +55,16 @@ impl Row<'_> {
 
     /// Appends the fields after the line's prefix. The error names the malformed value.
     pub fn put(&self, out: &mut Vec<u8>, op: &str) -> Result<(), Box<RowError>> {
+        self.put_fields(out, op, &mut Notes::default())
+    }
+
+    #[inline]
+    fn put_fields(
+        &self,
+        out: &mut Vec<u8>,
+        op: &str,
+        notes: &mut Notes,
+    ) -> Result<(), Box<RowError>> {
         put_string(
             out,
             if self.format == Format::Maxwell {
@@ -60,14 +74,31 @@ impl Row<'_> {
             },
             op,
         );
-        let (start, notes) = (out.len(), &mut Notes::default());
+        self.put_consistent_images(out, op, notes)?;
+        self.put_changed(out, notes)?;
+        self.put_column_lists(out, notes);
+        if self.table.known == MetadataLevel::History {
+            put_string(out, "names", "history");
+        }
+        self.put_unknown(out, notes);
+        Ok(())
+    }
+
+    #[inline]
+    fn put_consistent_images(
+        &self,
+        out: &mut Vec<u8>,
+        op: &str,
+        notes: &mut Notes,
+    ) -> Result<(), Box<RowError>> {
+        let start = out.len();
         self.put_images(out, op, notes)?;
         // `base64` applies to the whole line, so the column's earlier values must be encoded too.
         if !notes.unconverted.is_empty() && !self.before.is_empty() && !self.after.is_empty() {
             out.truncate(start);
             self.put_images(out, op, notes)?;
         }
-        self.put_notes(out, notes)
+        Ok(())
     }
 
     fn put_images(
@@ -76,20 +107,12 @@ impl Row<'_> {
         op: &str,
         notes: &mut Notes,
     ) -> Result<(), Box<RowError>> {
-        let (before, after, key) = (self.before, self.after, &self.table.key);
+        let Row { before, after, .. } = *self;
         let all = 0..self.table.columns.len();
         let newest = all.clone().map(|at| (at, self.newest(at)));
         match self.format {
             Format::Kingbus => {
-                let identifies = if before.is_empty() { after } else { before };
-                if !key.is_empty() && key.iter().all(|at| identifies[*at] != Cell::Absent) {
-                    self.image(
-                        out,
-                        "key",
-                        key.iter().map(|at| (*at, identifies[*at])),
-                        notes,
-                    )?;
-                }
+                self.put_key(out, b",\"key\":", notes)?;
                 for (name, cells) in [("before", before), ("after", after)] {
                     if !cells.is_empty() {
                         self.image(out, name, cells.iter().copied().enumerate(), notes)?;
@@ -98,7 +121,12 @@ impl Row<'_> {
             }
             Format::Debezium => {
                 if self.with_keys {
-                    self.put_debezium_key(out, op, notes)?;
+                    put_name(out, "key");
+                    if self.has_debezium_key(op) {
+                        self.put_debezium_key(out, op, notes)?;
+                    } else {
+                        out.extend_from_slice(b"null");
+                    }
                 }
                 match op {
                     "c" | "r" => out.extend_from_slice(b",\"before\":null"),
@@ -123,7 +151,43 @@ impl Row<'_> {
         Ok(())
     }
 
-    /// Appends the Kafka record key, which is null unless the image has the whole primary key.
+    /// Appends a prefix and the key that the row had, if the image has all of it.
+    #[inline]
+    fn put_key(
+        &self,
+        out: &mut Vec<u8>,
+        prefix: &[u8],
+        notes: &mut Notes,
+    ) -> Result<(), Box<RowError>> {
+        let key = &self.table.key;
+        let image = if self.before.is_empty() {
+            self.after
+        } else {
+            self.before
+        };
+        if key.is_empty() || key.iter().any(|at| image[*at] == Cell::Absent) {
+            return Ok(());
+        }
+        out.extend_from_slice(prefix);
+        self.object(out, key.iter().map(|at| (*at, image[*at])), notes)
+    }
+
+    fn has_debezium_key(&self, op: &str) -> bool {
+        let key = &self.table.key;
+        !key.is_empty()
+            && key
+                .iter()
+                .all(|at| self.debezium_key_cell(op, *at).value().is_some())
+    }
+
+    fn debezium_key_cell(&self, op: &str, at: usize) -> Cell<'_> {
+        if op == "d" {
+            self.before[at]
+        } else {
+            self.newest(at)
+        }
+    }
+
     fn put_debezium_key(
         &self,
         out: &mut Vec<u8>,
@@ -131,18 +195,7 @@ impl Row<'_> {
         notes: &mut Notes,
     ) -> Result<(), Box<RowError>> {
         let Table { key, columns, .. } = self.table;
-        let cell = |at: usize| {
-            if op == "d" {
-                self.before[at]
-            } else {
-                self.newest(at)
-            }
-        };
-        put_name(out, "key");
-        if key.is_empty() || !key.iter().all(|at| matches!(cell(*at), Cell::Value(_))) {
-            out.extend_from_slice(b"null");
-            return Ok(());
-        }
+
         if !self.key_schema.is_empty() {
             out.extend_from_slice(b"{\"schema\":");
             out.extend_from_slice(self.key_schema);
@@ -152,7 +205,7 @@ impl Row<'_> {
         for &at in key {
             out.extend_from_slice(&columns[at].label);
             let start = out.len();
-            self.put_cell(out, at, cell(at), notes)?;
+            self.put_cell(out, at, self.debezium_key_cell(op, at), notes)?;
             compat::replace_zero_date(out, start, &columns[at]);
             out.push(b',');
         }
@@ -206,7 +259,7 @@ impl Row<'_> {
         }
     }
 
-    /// Appends an object with the known values among `cells`.
+    #[inline]
     fn image<'c>(
         &self,
         out: &mut Vec<u8>,
@@ -215,6 +268,16 @@ impl Row<'_> {
         notes: &mut Notes,
     ) -> Result<(), Box<RowError>> {
         put_name(out, name);
+        self.object(out, cells, notes)
+    }
+
+    /// Appends an object with the known values among `cells`.
+    fn object<'c>(
+        &self,
+        out: &mut Vec<u8>,
+        cells: impl Iterator<Item = (usize, Cell<'c>)>,
+        notes: &mut Notes,
+    ) -> Result<(), Box<RowError>> {
         out.push(b'{');
         for (at, cell) in cells {
             let is_known = match cell {
@@ -282,7 +345,9 @@ impl Row<'_> {
         Ok(())
     }
 
-    fn put_notes(&self, out: &mut Vec<u8>, notes: &mut Notes) -> Result<(), Box<RowError>> {
+    /// Appends the partial JSON updates whose document is not in the before image.
+    #[inline]
+    fn put_changed(&self, out: &mut Vec<u8>, notes: &mut Notes) -> Result<(), Box<RowError>> {
         let columns = &self.table.columns;
         let patched = self
             .after
@@ -300,6 +365,16 @@ impl Row<'_> {
                 None => failed = Some(at),
             }
         });
+        match failed {
+            Some(at) => Err(self.malformed(at, "malformed partial JSON update")),
+            None => Ok(()),
+        }
+    }
+
+    /// Appends `absent` and `base64`.
+    #[inline]
+    fn put_column_lists(&self, out: &mut Vec<u8>, notes: &mut Notes) {
+        let columns = &self.table.columns;
         let absent = (0..columns.len()).filter(|at| self.newest(*at) == Cell::Absent);
         put_list(out, "absent", *b"[]", absent, |out, at| {
             put_text(out, &columns[at].name)
@@ -310,13 +385,6 @@ impl Row<'_> {
             out.extend_from_slice(&columns[*at].label);
             put_text(out, columns[*at].charset.name());
         });
-        if self.table.known == MetadataLevel::History {
-            put_string(out, "names", "history");
-        }
-        self.put_unknown(out, notes);
-        failed.map_or(Ok(()), |at| {
-            Err(self.malformed(at, "malformed partial JSON update"))
-        })
     }
 
     /// Appends `unknown`, a comma-separated list. Unknown names imply unknown members.

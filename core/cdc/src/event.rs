@@ -1,0 +1,85 @@
+//! Defines what a sink's stream yields in place of lines. Keys and values are already encoded, and
+//! everything that the sink decides on is typed.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kingbus_api::refusal::Refusal;
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_api::stream_position::Progress;
+use kingbus_binlog::scn::Scn;
+use kingbus_schema::Name;
+
+use crate::snapshot::Milestone;
+
+/// How the value of a [`Change`] is encoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// The stream's line, without its line break.
+    Line,
+    /// Debezium's Kafka value, which has no room for kingbus's positions.
+    DebeziumRecord,
+}
+
+#[derive(Clone, Debug)]
+pub enum Event {
+    Change(Change),
+    /// Everything up to and including this transaction has been yielded.
+    Boundary {
+        scn: Scn,
+        /// Set if it has changed.
+        progress: Option<Box<Progress>>,
+        /// They must be stored together with the progress.
+        milestones: Vec<Milestone>,
+    },
+    /// The transaction has changed rows without row events.
+    Stale {
+        scn: Scn,
+        tables: TableSet,
+        reason: StaleReason,
+    },
+    /// The transaction has a change that cannot be read, or that the source has lost.
+    Lost {
+        scn: Scn,
+        tables: TableSet,
+        text: String,
+    },
+    Warning(String),
+    /// Why the snapshot is delayed. It applies until the progress changes.
+    SnapshotWaiting(String),
+    /// The last event.
+    Failed(Refusal),
+}
+
+#[derive(Clone, Debug)]
+pub struct Change {
+    pub kind: ChangeKind,
+    /// Either part is empty if a notice does not have it.
+    pub table: Arc<Name>,
+    pub scn: Scn,
+    /// Its number in the transaction or chunk, from 1.
+    pub line: u64,
+    pub defect: Option<Defect>,
+    /// Empty for a row without a key.
+    pub key: Bytes,
+    pub value: Bytes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeKind {
+    Upsert,
+    Delete,
+    /// A row of a snapshot.
+    Read,
+    /// DDL, or anything else that is not a row.
+    Notice,
+}
+
+/// Why a row's record does not describe the row completely.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defect {
+    UnknownNames,
+    /// An `ENUM` or `SET` value is given as a number.
+    UnknownMember,
+    PartialImage,
+}

@@ -1,0 +1,126 @@
+//! Writes a sink's keys and values, and records the event of each.
+
+use bytes::Bytes;
+use kingbus_api::sink_tables::TableSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::error::RowError;
+use kingbus_rows::image::Cell;
+use kingbus_rows::row::Row;
+use kingbus_rows::table_map::MetadataLevel;
+use serde_json::json;
+
+use super::recorder::Recorder;
+use super::{Lines, Notice, Op};
+use crate::event::{Change, ChangeKind, Defect, Event};
+use crate::snapshot::Milestone;
+
+impl Lines {
+    /// Records the current position, unless it is inside a transaction or chunk.
+    pub(crate) fn record_boundary(&mut self, milestones: Vec<Milestone>) {
+        let Some(recorder) = &mut self.recorder else {
+            return;
+        };
+        if self.is_reading || self.after_line.is_some() {
+            assert!(milestones.is_empty(), "a milestone needs a position");
+            return;
+        }
+        recorder.boundary(Scn(self.transaction.scn), milestones);
+    }
+
+    pub(super) fn record_row(
+        &mut self,
+        out: &mut Vec<u8>,
+        row: &Row<'_>,
+        op: &str,
+        schema: &[u8],
+    ) -> Result<(), Box<RowError>> {
+        let table = row.table;
+        let start = self.open(out, schema);
+        let written = if self.is_debezium_record {
+            self.put_debezium_row(out, row, op)?
+        } else {
+            self.put_head(out, (&table.database, Some(&table.name)));
+            row.put_record(out, op)?
+        };
+        let kind = match op {
+            _ if self.is_reading => ChangeKind::Read,
+            "d" | "delete" => ChangeKind::Delete,
+            _ => ChangeKind::Upsert,
+        };
+        let defect = if table.known < MetadataLevel::History {
+            Some(Defect::UnknownNames)
+        } else if written.has_unknown_member {
+            Some(Defect::UnknownMember)
+        } else {
+            is_partial(row).then_some(Defect::PartialImage)
+        };
+        let change = self.change(kind, &table.database, &table.name, written.key.into());
+        self.recorder()
+            .open(Event::Change(Change { defect, ..change }), start);
+        Ok(())
+    }
+
+    pub(super) fn record_notice(&mut self, out: &mut Vec<u8>, notice: &Notice<'_>) {
+        let Notice {
+            database, table, ..
+        } = *notice;
+        let start = self.open(out, &[]);
+        let event = if let Op::Incident | Op::Unreadable = notice.op {
+            Event::Lost {
+                scn: Scn(self.transaction.scn),
+                tables: table.map_or(TableSet::All, |table| {
+                    TableSet::Table((database.to_owned(), table.to_owned()))
+                }),
+                text: notice.text.unwrap_or_default().to_owned(),
+            }
+        } else {
+            let key = if self.is_debezium_record {
+                self.put_schema_change(out, notice)
+            } else {
+                self.put_notice(out, notice);
+                json!({ "database": database }).to_string()
+            };
+            Event::Change(self.change(
+                ChangeKind::Notice,
+                database,
+                table.unwrap_or_default(),
+                key.into(),
+            ))
+        };
+        self.recorder().open(event, start);
+    }
+
+    fn change(&mut self, kind: ChangeKind, database: &str, table: &str, key: Bytes) -> Change {
+        Change {
+            kind,
+            table: self.recorder().name(database, table),
+            scn: Scn(self.transaction.scn),
+            line: self.count,
+            defect: None,
+            key,
+            value: Bytes::new(),
+        }
+    }
+
+    fn recorder(&mut self) -> &mut Recorder {
+        self.recorder.as_mut().expect("the stream is a sink's")
+    }
+}
+
+/// Whether the images do not say which row has changed, or what it is now.
+fn is_partial(row: &Row<'_>) -> bool {
+    let lacks_before = |at: usize| row.before.get(at) == Some(&Cell::Absent);
+    let is_incomplete = |(at, cell): (usize, &Cell<'_>)| match cell {
+        Cell::Absent => true,
+        Cell::Patched(_) => row
+            .before
+            .get(at)
+            .is_none_or(|document| document.value().is_none()),
+        Cell::Null | Cell::Value(_) => false,
+    };
+    let lacks_identity = match &row.table.key[..] {
+        [] => row.before.contains(&Cell::Absent),
+        key => key.iter().copied().any(lacks_before),
+    };
+    lacks_identity || row.after.iter().enumerate().any(is_incomplete)
+}
