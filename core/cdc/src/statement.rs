@@ -78,7 +78,7 @@ pub(crate) fn statement<'a>(
         is_uncertain: query.error_code != 0,
         ..Statement::default()
     };
-    read_session(Reader::new(query.status), &mut statement);
+    read_session(Reader::new(query.status), &mut statement, &mut Vec::new());
     // Types have other meanings in that mode.
     statement.is_uncertain |= flavor.is_mariadb() && statement.sql_mode & sql_mode::ORACLE != 0;
     if statement.author == Author::Server {
@@ -109,6 +109,17 @@ pub(crate) fn statement<'a>(
     statement
 }
 
+/// Returns the databases that a statement has accessed, or none if the event does not list them.
+pub(crate) fn accessed_databases(query: &Query<'_>) -> Vec<String> {
+    let mut databases = Vec::new();
+    read_session(
+        Reader::new(query.status),
+        &mut Statement::default(),
+        &mut databases,
+    );
+    databases
+}
+
 /// Tells from its layout who wrote a statement. The event has no flag for that.
 fn author(text: &str) -> Author {
     // Only CREATE TABLE ... SELECT has this table option. It precedes those with a string.
@@ -128,7 +139,11 @@ fn author(text: &str) -> Author {
 }
 
 /// Reads the status variables up to the first one of another type. The server writes those last.
-fn read_session(mut r: Reader<'_>, statement: &mut Statement<'_>) -> Option<()> {
+fn read_session(
+    mut r: Reader<'_>,
+    statement: &mut Statement<'_>,
+    databases: &mut Vec<String>,
+) -> Option<()> {
     const FLAGS: u8 = 0;
     const SQL_MODE: u8 = 1;
     const AUTO_INCREMENT: u8 = 3;
@@ -161,7 +176,9 @@ fn read_session(mut r: Reader<'_>, statement: &mut Statement<'_>) -> Option<()> 
             MICROSECONDS => _ = r.u24()?,
             UPDATED_DATABASES => {
                 for _ in 0..r.u8().filter(|count| *count != TOO_MANY).unwrap_or(0) {
-                    while r.u8()? != 0 {}
+                    let len = r.rest().iter().position(|byte| *byte == 0)?;
+                    databases.push(String::from_utf8_lossy(r.bytes(len)?).into_owned());
+                    r.u8()?;
                 }
             }
             MARIADB_DEFAULT_COLLATIONS => {

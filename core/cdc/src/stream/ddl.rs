@@ -1,13 +1,13 @@
 //! Writes DDL as one line for each selected table that it affects.
 
 use kingbus_binlog::scn::Scn;
-use kingbus_rows::text::{put_name, put_string, put_text};
+
 use kingbus_schema::filter::shadow;
 use kingbus_schema::{
     Ddl, DdlKind, Definition, History, Name, SchemaFollower, Statement, TableEffect, fold_case,
 };
 
-use crate::line::{Lines, Op};
+use crate::line::{Columns, Detail, Lines, Notice, Op, TableDdl};
 use crate::table_cache::Scope;
 
 /// The unwritten lines of a statement.
@@ -85,9 +85,11 @@ impl PendingDdl {
     ) -> bool {
         let text = self.text.take();
         if let Some((database, kind)) = self.other.take() {
-            lines.put_with(out, Op::Ddl, (&database, None), text.as_deref(), |out| {
-                put_string(out, "kind", kind)
-            });
+            let notice = Notice {
+                detail: Detail::Ddl { kind },
+                ..Notice::new(Op::Ddl, &database, text.as_deref())
+            };
+            lines.notice(out, &notice);
         }
         let Some(effect) = self.effects.pop() else {
             return false;
@@ -105,44 +107,35 @@ impl PendingDdl {
         } else {
             Op::Ddl
         };
-        lines.put_with(out, op, (database, Some(table)), text.as_deref(), |out| {
-            put_string(out, "kind", kind.as_str());
-            put_other_name(out, "from", effect.from.as_ref(), scope);
-            put_other_name(out, "to", effect.to.as_ref(), scope);
-            if is_cutover {
-                out.extend_from_slice(b",\"cutover\":true");
+        let is_gone = kind == DdlKind::Drop || kind == DdlKind::Rename && effect.from.is_none();
+        let columns = match definition.or(self.created.as_ref()) {
+            _ if is_gone || op == Op::Truncate => Columns::Omitted,
+            Some(definition) => {
+                Columns::Known(definition.describe(|column| scope.wants_column(name, column)))
             }
-            let is_gone = kind == DdlKind::Drop || kind == DdlKind::Rename && effect.from.is_none();
-            match definition.or(self.created.as_ref()) {
-                _ if is_gone || op == Op::Truncate => {}
-                Some(definition) => {
-                    put_definition(out, definition, |column| scope.wants_column(name, column))
-                }
-                None => put_string(out, "unknown", "columns"),
-            }
+            None => Columns::Unknown,
+        };
+        let [from, to] = [&effect.from, &effect.to].map(|other| {
+            let other = other.as_ref()?;
+            Some(
+                scope
+                    .privileges
+                    .permits(&other.0, &other.1)
+                    .then_some(other),
+            )
         });
+        let notice = Notice {
+            table: Some(table),
+            detail: Detail::TableDdl(TableDdl {
+                kind,
+                from,
+                to,
+                is_cutover,
+                columns,
+            }),
+            ..Notice::new(op, database, text.as_deref())
+        };
+        lines.notice(out, &notice);
         !self.effects.is_empty()
     }
-}
-
-/// Writes the old or new name of a table. It is empty if the consumer may not read that table.
-fn put_other_name(out: &mut Vec<u8>, field: &str, name: Option<&Name>, scope: &Scope) {
-    let Some((database, table)) = name else {
-        return;
-    };
-    put_name(out, field);
-    out.push(b'{');
-    if scope.privileges.permits(database, table) {
-        out.extend_from_slice(b"\"database\":");
-        put_text(out, database);
-        put_string(out, "table", table);
-    }
-    out.push(b'}');
-}
-
-fn put_definition(out: &mut Vec<u8>, definition: &Definition, is_wanted: impl Fn(&str) -> bool) {
-    let described =
-        serde_json::to_vec(&definition.describe(is_wanted)).expect("it has only strings and lists");
-    out.push(b',');
-    out.extend_from_slice(&described[1..described.len() - 1]);
 }

@@ -11,6 +11,7 @@ use kingbus_schema::{Ddl, SchemaFollower, Statement, TableMap};
 
 use super::memory::{EVENT_EXPANSION, Memory, SMALL_EVENT_BYTES};
 use super::rows::{PendingRows, is_rows};
+use super::unlogged::Unlogged;
 use super::warnings::{TableWarning, Warnings};
 use super::xa::Xa;
 use super::{StreamOptions, Unreadable, ddl};
@@ -18,7 +19,7 @@ use crate::error::DecodeError;
 use crate::line::{Lines, Op, Transaction};
 use crate::scanner::STATEMENT_BYTES_SHOWN;
 use crate::snapshot::Snapshot;
-use crate::statement::{StatementKind, classify, statement};
+use crate::statement::{StatementKind, accessed_databases, classify, statement};
 use crate::table_cache::{Mapping, Tables};
 
 /// Longest event that is decoded. Only an event with a single huge row is longer.
@@ -29,6 +30,9 @@ const STATEMENT_BYTES_MAX: usize = 4 << 20;
 
 /// How many of a transaction's most recent savepoints are tracked.
 const SAVEPOINTS_MAX: usize = 1_024;
+
+/// The table ID and the flags of a rows event.
+const ROWS_HEADER_BYTES: usize = 8;
 
 /// The purpose of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +66,7 @@ pub(super) struct Decoder {
     pub(super) warnings: Warnings,
     pub(super) xa: Xa,
     pub(super) snapshot: Option<Box<Snapshot>>,
+    pub(super) unlogged: Option<Box<Unlogged>>,
     pub(super) pending: Option<Pending>,
     /// The version of the server that logged the transaction; 0 before 8.0.14.
     server_version: u32,
@@ -86,6 +91,10 @@ impl Decoder {
             lines: Lines::new(&options),
             warnings: Warnings::new(&options, &tables.scope),
             xa: Xa::new(&options),
+            unlogged: options
+                .snapshot
+                .as_ref()
+                .map(|_| Box::new(Unlogged::new(options.source.logs_cascades))),
             snapshot: options
                 .snapshot
                 .map(|options| Box::new(Snapshot::new(options))),
@@ -147,6 +156,9 @@ impl Decoder {
             None if self.is_snapshot_due() => {
                 let snapshot = self.snapshot.as_mut().expect("it is due");
                 snapshot.step(&mut self.tables, &mut self.lines, out);
+                self.lines.record_boundary(snapshot.take_milestones());
+                // A request may have added tables.
+                self.forget_cascades();
             }
             None => match self.xa.next_buffered() {
                 Some((head, event, checksum)) => self.event(&head, &event, checksum, out)?,
@@ -174,6 +186,12 @@ impl Decoder {
             kind::QUERY | kind::QUERY_COMPRESSED => len.min(STATEMENT_BYTES_MAX),
             kind::TABLE_MAP => len,
             _ if is_rows(head.kind) && !self.is_skipped(body) => len,
+            _ if is_rows(head.kind) && self.is_parent(body) => {
+                if !self.xa.skips_large_event() {
+                    self.report_cascades(head.kind, &body[..ROWS_HEADER_BYTES]);
+                }
+                return Ok(Some(0));
+            }
             _ => return Ok(Some(0)),
         };
         if self.xa.skips_large_event() {
@@ -218,6 +236,7 @@ impl Decoder {
                 if let Some(scn) = clock(event) {
                     self.end(out);
                     self.lines.transaction.scn = scn;
+                    self.forget_cascades();
                     self.schema
                         .skipped_to(Scn(scn), self.purpose != Purpose::Consumer);
                     if let (Purpose::Consumer, Some(history)) =
@@ -244,18 +263,24 @@ impl Decoder {
                 .or_else(|error| self.report(&error.to_string(), out))?,
             kind::MARIADB_GTID => self.begin_mariadb(head, event, checksum, out),
             kind::QUERY_COMPRESSED..=kind::DELETE_ROWS_COMPRESSED => self.compressed(event, out)?,
-            _ if is_rows(head.kind) => self.rows(head.kind, body, out)?,
+            _ if is_rows(head.kind) => {
+                self.report_cascades(head.kind, body);
+                self.rows(head.kind, body, out)?;
+            }
             kind::QUERY if self.is_uncommitted_alter => self.end(out),
             kind::QUERY => match Query::parse(event, checksum) {
                 Ok(query) if query.statement == b"BEGIN" => self.is_block = true,
                 Ok(query) => {
                     let mut statement = statement(&query, head, self.flavor, self.server_version);
                     statement.is_uncertain |= event.len() < head.len as usize;
-                    self.query(statement, out)?;
+                    self.query(&query, statement, out)?;
                 }
                 Err(_) => self.report("malformed query event", out)?,
             },
-            kind::EXECUTE_LOAD_QUERY => self.lines.put(out, Op::Statement, "", Some("LOAD DATA")),
+            kind::EXECUTE_LOAD_QUERY => {
+                self.report_statement(Vec::new());
+                self.lines.put(out, Op::Statement, "", Some("LOAD DATA"));
+            }
             kind::INCIDENT => {
                 self.lines
                     .put(out, Op::Incident, "", Some("the source lost events"));
@@ -302,7 +327,7 @@ impl Decoder {
         Ok(())
     }
 
-    fn scn(&self) -> Scn {
+    pub(super) fn scn(&self) -> Scn {
         Scn(self.lines.transaction.scn)
     }
 
@@ -344,6 +369,13 @@ impl Decoder {
             let (definition, _) = self.schema.at(&name, number);
             self.warnings
                 .note_table(&name, definition.is_some_and(|known| known.has_cascade()));
+        }
+        if let Some(unlogged) = &mut self.unlogged
+            && unlogged.lacks_cascades(self.server_version)
+        {
+            unlogged
+                .cascades
+                .describe(body, self.flavor, number, &self.schema, &self.tables.scope);
         }
         Ok(())
     }
@@ -423,6 +455,9 @@ impl Decoder {
         (self.is_inside, self.is_block) = (false, false);
         self.savepoints.clear();
         self.xa.transaction_ended();
+        if let Some(unlogged) = &mut self.unlogged {
+            unlogged.transaction_ended();
+        }
         if let Some(snapshot) = &mut self.snapshot
             && (std::mem::take(&mut self.lines.is_irregular) || self.lines.transaction.xa.is_some())
         {
@@ -441,7 +476,12 @@ impl Decoder {
         }
     }
 
-    fn query(&mut self, statement: Statement<'_>, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+    fn query(
+        &mut self,
+        query: &Query<'_>,
+        statement: Statement<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Unreadable> {
         match classify(&statement) {
             StatementKind::Nothing => {}
             StatementKind::Begin(id) => self.begin_block(id),
@@ -452,13 +492,13 @@ impl Decoder {
             }
             StatementKind::Rollback(Some(name)) => {
                 match self.savepoints.iter().find(|(known, _)| *known == name) {
-                    Some((_, kept)) => self.lines.rollback(out, *kept),
+                    Some((_, kept)) => self.roll_back(*kept, out),
                     None if self.lines.count() == 0 => {}
                     None => self.report("rollback to an unknown savepoint", out)?,
                 }
             }
             StatementKind::Rollback(None) => {
-                self.lines.rollback(out, 0);
+                self.roll_back(0, out);
                 self.end(out);
             }
             StatementKind::EndXa(op, id) if !self.xa.is_at_commit() => {
@@ -477,6 +517,7 @@ impl Decoder {
             StatementKind::Define => self.define(statement, out),
             // It may change any table, whatever its default database is.
             StatementKind::Change => {
+                self.report_statement(accessed_databases(query));
                 let scope = &self.tables.scope;
                 match scope.privileges.is_all() && !scope.filter.has_exclusions() {
                     true => self.lines.put(
@@ -506,6 +547,7 @@ impl Decoder {
         if self.folds_case {
             ddl.fold_case();
         }
+        self.report_ddl(&ddl);
         if ddl.affects_schema() {
             self.schema.define(number, &statement);
         }
@@ -553,6 +595,7 @@ impl Decoder {
         // An error is reported when the table map is replayed.
         let has_table = self.xa.is_withholding()
             && (is_rows(head.kind) || head.kind == kind::TABLE_MAP && self.table_map(body).is_ok());
-        has_table && self.is_skipped(body) || self.xa.take_event(head, event, checksum)
+        has_table && self.is_skipped(body) && !self.is_parent(body)
+            || self.xa.take_event(head, event, checksum)
     }
 }

@@ -6,12 +6,15 @@
 //! a prepared XA transaction ─> Input ─┘
 //! ```
 
+mod cascades;
 mod compressed;
 mod ddl;
 mod decoder;
 mod input;
 mod memory;
 mod rows;
+
+mod unlogged;
 mod warnings;
 mod xa;
 
@@ -29,6 +32,7 @@ use kingbus_schema::{History, Selection, SourceTraits};
 use self::decoder::{Decoder, Purpose};
 use self::input::Input;
 pub(crate) use self::memory::OUT_BYTES;
+use crate::event::{Encoding, Event};
 use crate::resume::LinePosition;
 use crate::scanner::NewScanner;
 use crate::snapshot::{Reply, Request, SnapshotOptions};
@@ -74,6 +78,8 @@ pub struct StreamOptions {
     pub decimals: Decimals,
     /// Write the result of this scan instead of the changes.
     pub scan: Option<Arc<dyn NewScanner>>,
+    /// Set for a sink, which [turns the output into events](Changes::events).
+    pub events: Option<Encoding>,
 }
 
 impl StreamOptions {
@@ -188,6 +194,12 @@ impl Changes {
             }
         }
         Ok(())
+    }
+
+    /// Takes all output so far of a sink's stream, and returns its events.
+    pub fn events(&mut self, out: Vec<u8>) -> Vec<Event> {
+        let recorder = self.decoder.lines.recorder.as_mut();
+        recorder.expect("the stream is a sink's").drain(out)
     }
 
     /// Whether [`take`](Self::take) can make progress without more input.

@@ -122,6 +122,9 @@ impl Decoder {
                     return self.report_rows(body, MALFORMED, out).map(|()| None);
                 };
                 rows.resume(unread_bytes);
+                if let Some(unlogged) = &mut self.unlogged {
+                    unlogged.note_write(&table.logged);
+                }
                 if let Some(scanner) = &mut self.lines.scanner {
                     scanner.flags(flags(body).unwrap_or_default());
                 }

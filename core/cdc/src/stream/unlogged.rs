@@ -1,0 +1,143 @@
+//! Tells the sink and the snapshot of rows that change without row events.
+
+use std::collections::BTreeSet;
+
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_rows::table_map::Table;
+use kingbus_schema::{Ddl, Name};
+
+use super::cascades::Cascades;
+use super::decoder::Decoder;
+use crate::event::Event;
+
+/// The first version of MySQL that can log cascades.
+const LOGS_CASCADES_VERSION: u32 = 90_600;
+
+/// Only a stream that can have a snapshot has one.
+#[derive(Debug, Default)]
+pub(super) struct Unlogged {
+    pub(super) cascades: Cascades,
+    source_logs_cascades: bool,
+    /// The selected tables with row events in the current transaction.
+    written: Vec<Name>,
+    /// What the current transaction has made stale so far, with the name of the reason.
+    reported: BTreeSet<(TableSet, &'static str)>,
+}
+
+impl Unlogged {
+    pub(super) fn new(source_logs_cascades: bool) -> Unlogged {
+        Unlogged {
+            source_logs_cascades,
+            ..Unlogged::default()
+        }
+    }
+
+    /// Whether cascades are missing from a transaction that a server of this version has logged.
+    pub(super) fn lacks_cascades(&self, server_version: u32) -> bool {
+        !self.source_logs_cascades || server_version < LOGS_CASCADES_VERSION
+    }
+
+    pub(super) fn note_write(&mut self, table: &Table) {
+        let is_same = |(database, name): &Name| *name == table.name && *database == table.database;
+        if !self.written.iter().rev().any(is_same) {
+            self.written
+                .push((table.database.clone(), table.name.clone()));
+        }
+    }
+
+    pub(super) fn transaction_ended(&mut self) {
+        self.cascades.transaction_ended();
+        self.written.clear();
+        self.reported.clear();
+    }
+}
+
+impl Decoder {
+    pub(super) fn is_parent(&self, body: &[u8]) -> bool {
+        self.unlogged
+            .as_ref()
+            .is_some_and(|unlogged| unlogged.cascades.is_parent(body))
+    }
+
+    pub(super) fn forget_cascades(&mut self) {
+        if let Some(unlogged) = &mut self.unlogged {
+            unlogged.cascades.clear();
+        }
+    }
+
+    pub(super) fn report_cascades(&mut self, event_kind: u8, body: &[u8]) {
+        let Some(unlogged) = &self.unlogged else {
+            return;
+        };
+        for cascade in unlogged.cascades.triggered_by(event_kind, body) {
+            self.report_write(
+                TableSet::Table(cascade.table),
+                StaleReason::Cascade,
+                cascade.may_change_key,
+            );
+        }
+    }
+
+    /// Reports a statement-format write. Through triggers and functions, it can change any table in the
+    /// databases that it has accessed. Only MySQL lists those, and not always.
+    pub(super) fn report_statement(&mut self, databases: Vec<String>) {
+        if databases.is_empty() || databases.iter().any(String::is_empty) {
+            return self.report_write(TableSet::All, StaleReason::Statement, true);
+        }
+        for database in databases {
+            self.report_write(TableSet::Database(database), StaleReason::Statement, true);
+        }
+    }
+
+    pub(super) fn report_ddl(&mut self, ddl: &Ddl<'_>) {
+        self.forget_cascades();
+        if self.lines.recorder.is_none() {
+            return;
+        }
+        let is_visible = |name: &Name, column: &str| self.tables.scope.wants_column(name, column);
+        for (tables, reason) in
+            ddl.stale_tables(self.schema.history(), self.scn().number(), is_visible)
+        {
+            self.report_stale(tables, reason);
+        }
+    }
+
+    /// Handles a rollback that keeps only this many of the transaction's lines.
+    pub(super) fn roll_back(&mut self, kept: u64, out: &mut Vec<u8>) {
+        if kept >= self.lines.count() {
+            return;
+        }
+        let written = self
+            .unlogged
+            .as_ref()
+            .map(|unlogged| unlogged.written.clone());
+        for name in written.unwrap_or_default() {
+            self.report_stale(TableSet::Table(name), StaleReason::Rollback);
+        }
+        self.lines.rollback(out, kept);
+    }
+
+    fn report_write(&mut self, tables: TableSet, reason: StaleReason, may_change_key: bool) {
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.changed_without_rows(&tables, may_change_key, &mut self.lines);
+        }
+        self.report_stale(tables, reason);
+    }
+
+    fn report_stale(&mut self, tables: TableSet, reason: StaleReason) {
+        let scn = self.scn();
+        let (Some(unlogged), Some(recorder)) = (&mut self.unlogged, &mut self.lines.recorder)
+        else {
+            return;
+        };
+        let scope = &self.tables.scope;
+        let is_selected = scope.filter.overlaps(&tables) && scope.privileges.overlaps(&tables);
+        if is_selected && unlogged.reported.insert((tables.clone(), reason.as_str())) {
+            recorder.push(Event::Stale {
+                scn,
+                tables,
+                reason,
+            });
+        }
+    }
+}
