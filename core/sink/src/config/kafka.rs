@@ -1,33 +1,13 @@
-//! Validates a sink's settings, and derives the options of its stream and of its Kafka producer.
+//! Derives the topics and the producer properties of a Kafka sink.
 
 use kingbus_api::input::{named, size};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::invalid::InvalidValue;
-use kingbus_cdc::StreamOptions;
-use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX};
-use kingbus_rows::{Decimals, Format};
-use kingbus_schema::Selection;
-use serde_json::{Map, Value, json};
 
 const TOPIC_BYTES_MAX: usize = 249;
 
 /// A broker closes the connection at a request of 100 MiB.
 const RECORD_BYTES: std::ops::RangeInclusive<u64> = 1 << 10..=96 << 20;
-
-/// The settings that apply to a webhook.
-const OF_WEBHOOK: [&str; 11] = [
-    "url",
-    "secret",
-    "tables",
-    "exclude_columns",
-    "format",
-    "schema",
-    "decimals",
-    "snapshot_rate",
-    "ssl_ca",
-    "ssl_cert",
-    "ssl_key",
-];
 
 /// The librdkafka properties that the guarantee depends on, and those that bound its delays.
 const PRODUCER: [(&str, &str); 12] = [
@@ -47,67 +27,15 @@ const PRODUCER: [(&str, &str); 12] = [
     ("log_level", "0"),
 ];
 
-/// Valid settings.
-pub struct Config {
-    pub settings: SinkSettings,
-    pub stream: StreamOptions,
-    /// `None` for a webhook.
-    pub topics: Option<Topics>,
-    pub producer: Vec<(&'static str, String)>,
-}
-
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topics {
-    template: String,
+    pub(super) template: String,
     pub(crate) ddl: String,
     pub(crate) has_tombstones: bool,
 }
 
-impl Config {
-    /// The error starts with the name of the setting.
-    pub fn new(name: &str, settings: SinkSettings) -> Result<Config, InvalidValue> {
-        let is_kafka = settings.kafka.is_some();
-        if is_kafka == settings.url.is_some() {
-            return Err(InvalidValue::new(
-                "give either kafka or url. To replace one by the other, set it to ''",
-            ));
-        }
-        let applies = |key: &str| {
-            if is_kafka {
-                key != "secret"
-            } else {
-                OF_WEBHOOK.contains(&key)
-            }
-        };
-        if let Some(key) = given(&settings).keys().find(|key| !applies(key)) {
-            return Err(InvalidValue::of(
-                key,
-                format!(
-                    "does not apply to {}",
-                    if is_kafka { "Kafka" } else { "a webhook" }
-                ),
-            ));
-        }
-        if settings.ssl_cert.is_some() != settings.ssl_key.is_some() {
-            return Err(InvalidValue::of(
-                "ssl_cert",
-                "give it together with ssl_key",
-            ));
-        }
-        let prefix = settings.topic_prefix.as_deref().unwrap_or(name);
-        Ok(Config {
-            stream: stream_options(&settings, prefix)?,
-            topics: is_kafka
-                .then(|| Topics::new(&settings, prefix))
-                .transpose()?,
-            producer: producer(name, &settings)?,
-            settings,
-        })
-    }
-}
-
 impl Topics {
-    fn new(settings: &SinkSettings, prefix: &str) -> Result<Topics, InvalidValue> {
+    pub(super) fn new(settings: &SinkSettings, prefix: &str) -> Result<Topics, InvalidValue> {
         let template = settings
             .topic
             .as_deref()
@@ -158,98 +86,11 @@ impl Topics {
     }
 }
 
-pub fn check_name(name: &str) -> Result<(), InvalidValue> {
-    match name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.chars().all(is_legal)
-        && name.len() <= CONSUMER_NAME_BYTES_MAX
-        && name != ARCHIVE
-    {
-        true => Ok(()),
-        false => Err(InvalidValue::new(format!(
-            "invalid sink name {name:?}: use up to {CONSUMER_NAME_BYTES_MAX} letters, digits, dots, dashes \
-             and underscores, starting with a letter or digit. The name '{ARCHIVE}' is reserved"
-        ))),
-    }
-}
-
-/// Applies changed settings to the stored ones.
-pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettings, InvalidValue> {
-    if stored.password.is_some()
-        && changed.password.is_none()
-        && changed.kafka.is_some()
-        && changed.kafka != stored.kafka
-    {
-        return Err(InvalidValue::of(
-            "password",
-            "missing. A stored password is never sent to other brokers",
-        ));
-    }
-    let mut all = given(stored);
-    all.extend(given(changed));
-    all.retain(|_, value| *value != "");
-    Ok(serde_json::from_value(all.into()).expect("the fields have kept their types"))
-}
-
-fn given(settings: &SinkSettings) -> Map<String, Value> {
-    let Value::Object(mut all) = json!(settings) else {
-        unreachable!("it is a struct")
-    };
-    all.retain(|_, value| !value.is_null());
-    all
-}
-
-fn is_legal(c: char) -> bool {
+pub(super) fn is_legal(c: char) -> bool {
     c.is_ascii_alphanumeric() || "._-".contains(c)
 }
 
-fn stream_options(settings: &SinkSettings, prefix: &str) -> Result<StreamOptions, InvalidValue> {
-    let is_kafka = settings.kafka.is_some();
-    let tables = settings
-        .tables
-        .as_deref()
-        .unwrap_or_default()
-        .parse::<Selection>();
-    let filter = tables
-        .map_err(|error| InvalidValue::of("tables", error))?
-        .without_columns(settings.exclude_columns.as_deref().unwrap_or_default());
-    let format =
-        settings
-            .format
-            .as_deref()
-            .unwrap_or(if is_kafka { "debezium" } else { "kingbus" });
-    let format = format
-        .parse()
-        .map_err(|error| InvalidValue::of("format", error))?;
-    let with_schema = settings.schema == Some(true);
-    if (with_schema || settings.decimals.is_some()) && format != Format::Debezium {
-        return Err(InvalidValue::of(
-            "format",
-            "schema and decimals apply only to the debezium format",
-        ));
-    }
-    let modes = [
-        ("string", Decimals::String),
-        ("precise", Decimals::Precise),
-        ("double", Decimals::Double),
-    ];
-    Ok(StreamOptions {
-        filter: filter.map_err(|error| InvalidValue::of("exclude_columns", error))?,
-        // Accounts and their password hashes are not for a sink.
-        privileges: "!mysql.*".parse().expect("a pattern"),
-        format,
-        with_keys: true,
-        with_schema,
-        xa_at_commit: true,
-        tolerant: true,
-        splits_key_changes: is_kafka,
-        server_name: Some(prefix.to_owned()),
-        decimals: named(settings.decimals.as_deref().unwrap_or("string"), &modes)
-            .map_err(|error| InvalidValue::of("decimals", error))?,
-        ..StreamOptions::default()
-    })
-}
-
-fn producer(
+pub(super) fn producer(
     name: &str,
     settings: &SinkSettings,
 ) -> Result<Vec<(&'static str, String)>, InvalidValue> {

@@ -1,0 +1,78 @@
+//! Parses the settings that say how a sink sends, and how it reacts to stale tables and rejections.
+
+use std::ops::RangeInclusive;
+
+use kingbus_api::input::{duration, named};
+use kingbus_api::sink_settings::SinkSettings;
+use kingbus_base::invalid::InvalidValue;
+
+const TIMEOUT_MS: RangeInclusive<u64> = 100..=600_000;
+const RESNAPSHOT_INTERVAL_MS_MIN: u64 = 1_000;
+
+#[derive(Clone, Debug)]
+pub struct Policy {
+    pub on_stale: OnStale,
+    pub resnapshot_interval_ms: u64,
+    pub has_markers: bool,
+    pub on_reject: OnReject,
+    pub batch_records_max: usize,
+    /// For a webhook's response.
+    pub timeout_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnStale {
+    Alert,
+    Resnapshot,
+    /// For a destination that keeps no copy.
+    Ignore,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnReject {
+    Stop,
+    Skip,
+}
+
+impl Policy {
+    pub(crate) fn new(settings: &SinkSettings) -> Result<Policy, InvalidValue> {
+        let duration_ms = |key, text: &Option<String>, default| {
+            duration::parse_ms(text.as_deref().unwrap_or(default))
+                .map_err(|error| InvalidValue::of(key, error))
+        };
+        let timeout_ms = duration_ms("timeout", &settings.timeout, "30s")?;
+        if !TIMEOUT_MS.contains(&timeout_ms) {
+            return Err(InvalidValue::of("timeout", "must be 100ms to 10m"));
+        }
+        let resnapshot_interval_ms =
+            duration_ms("resnapshot_interval", &settings.resnapshot_interval, "1m")?;
+        if resnapshot_interval_ms < RESNAPSHOT_INTERVAL_MS_MIN {
+            return Err(InvalidValue::of(
+                "resnapshot_interval",
+                "must be at least 1s",
+            ));
+        }
+        let on_stale = [
+            ("alert", OnStale::Alert),
+            ("resnapshot", OnStale::Resnapshot),
+            ("ignore", OnStale::Ignore),
+        ];
+        let on_reject = [("stop", OnReject::Stop), ("skip", OnReject::Skip)];
+        Ok(Policy {
+            on_stale: choice("on_stale", &settings.on_stale, &on_stale)?,
+            resnapshot_interval_ms,
+            has_markers: settings.markers == Some(true),
+            on_reject: choice("on_reject", &settings.on_reject, &on_reject)?,
+            batch_records_max: match settings.batch_size {
+                None | Some(0) => usize::MAX,
+                Some(records) => records as usize,
+            },
+            timeout_ms,
+        })
+    }
+}
+
+/// The first value is the default.
+fn choice<T: Copy>(key: &str, text: &Option<String>, all: &[(&str, T)]) -> Result<T, InvalidValue> {
+    named(text.as_deref().unwrap_or(all[0].0), all).map_err(|error| InvalidValue::of(key, error))
+}

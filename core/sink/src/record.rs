@@ -1,0 +1,152 @@
+//! Defines the records of a sink, and where they go.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_base::fingerprint::Fingerprint;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::delivery::DeliveryChange;
+use kingbus_schema::Name;
+use serde_json::{Value, json};
+
+/// A dead letter includes a value up to this length.
+const DEAD_VALUE_BYTES_MAX: usize = 16 << 10;
+/// An error shows this much of a key.
+const KEY_CHARS_MAX: usize = 200;
+
+/// A Kafka record, or a line of a webhook's request.
+#[derive(Clone, Debug)]
+pub struct Record {
+    pub route: Arc<Route>,
+    pub kind: RecordKind,
+    pub scn: Scn,
+    /// Only a row that is read again gets a new one.
+    pub id: String,
+    /// Empty for a table without a key.
+    pub key: Bytes,
+    /// A JSON object. Empty for a tombstone.
+    pub value: Bytes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordKind {
+    Upsert,
+    /// Also a tombstone.
+    Delete,
+    Read,
+    Notice,
+    Marker,
+}
+
+#[derive(Debug)]
+pub struct Route {
+    /// Empty for a webhook.
+    pub topic: String,
+    pub table: Arc<Name>,
+    pub partition: Partition,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Partition {
+    ByKey,
+    /// This keeps the DDL topic in order.
+    First,
+    /// A marker applies to the keys of the partition that it is in.
+    Every,
+}
+
+impl Record {
+    /// Appends its line of a webhook's request.
+    pub fn put_line(&self, body: &mut Vec<u8>) {
+        for part in [
+            br#"{"id":""#,
+            self.id.as_bytes(),
+            br#"","#,
+            &self.value[1..],
+            b"\n",
+        ] {
+            body.extend_from_slice(part);
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.id.len() + self.key.len() + self.value.len()
+    }
+
+    /// Returns what identifies it when it is produced again. A marker cannot be skipped, because an end
+    /// without its start would delete good rows.
+    pub(crate) fn fingerprint(&self) -> Option<u64> {
+        match self.kind {
+            RecordKind::Marker => None,
+            RecordKind::Read => Some(Fingerprint::of(&(&self.route.table, &self.key))),
+            RecordKind::Upsert | RecordKind::Delete | RecordKind::Notice => {
+                Some(Fingerprint::of(&self.id.trim_end_matches("/tombstone")))
+            }
+        }
+    }
+
+    /// Returns the consequence of not delivering it.
+    pub(crate) fn loss(&self) -> Option<DeliveryChange> {
+        let reason = match self.kind {
+            RecordKind::Notice | RecordKind::Marker => return None,
+            RecordKind::Read => StaleReason::Rejected,
+            // For Kafka, the change of a key is a separate delete.
+            RecordKind::Upsert if !self.route.topic.is_empty() => StaleReason::Rejected,
+            RecordKind::Upsert | RecordKind::Delete => StaleReason::Skipped,
+        };
+        let tables = TableSet::Table(Name::clone(&self.route.table));
+        Some(DeliveryChange::Stale {
+            tables,
+            reason,
+            scn: self.scn,
+        })
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        format!(
+            "record {} of {} with the key {:.KEY_CHARS_MAX$}",
+            self.id,
+            self.route.table_text(),
+            self.key_text()
+        )
+    }
+
+    pub(crate) fn dead_letter(&self, topic: &str, cause: &str) -> Record {
+        let value = (self.value.len() <= DEAD_VALUE_BYTES_MAX)
+            .then(|| String::from_utf8_lossy(&self.value));
+        let letter = json!({
+            "id": self.id,
+            "table": self.route.table_text(),
+            "topic": self.route.topic,
+            "key": self.key_text(),
+            "error": cause,
+            "value": value,
+        });
+        let route = Route {
+            topic: topic.to_owned(),
+            table: self.route.table.clone(),
+            partition: Partition::ByKey,
+        };
+        Record {
+            route: Arc::new(route),
+            value: letter.to_string().into(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the key without its schema.
+    fn key_text(&self) -> String {
+        let key: Value = serde_json::from_slice(&self.key).unwrap_or_default();
+        key.get("schema")
+            .and(key.get("payload"))
+            .unwrap_or(&key)
+            .to_string()
+    }
+}
+
+impl Route {
+    pub(crate) fn table_text(&self) -> String {
+        format!("{}.{}", self.table.0, self.table.1)
+    }
+}
