@@ -1,54 +1,62 @@
-//! Keeps two nodes from sending for one sink at the same time.
+//! Keeps two nodes from sending for one sink at the same time, and stores its progress with each renewal.
 //!
 //! A node may send for [`LEASE_MS`] after it has proposed a renewal that the log accepted. A claim ends the
 //! epoch, so no earlier renewal can outlast the claim by more than that, and the new holder waits that long.
+//!
 //! A paused process can still send after its time. It then rewinds the sink, so that the newer values follow
 //! its stale ones.
 
 use kingbus_api::stream_position::StreamPosition;
-use kingbus_log::state::cdc::Sink;
+use kingbus_log::state::delivery::DeliveryChange;
+
+use crate::outbox::Advance;
 
 pub const LEASE_MS: u64 = 3_000;
-
 /// A request that its sender has given up is assumed to take effect within this time, or never.
 pub const TRANSIT_MS_MAX: u64 = 1_000;
-
 const RENEWAL_MS: u64 = 1_000;
+/// With this many unstored changes, the sink renews at once and waits.
+const CHANGES_MAX: usize = 512;
 
 /// One node's time as the holder of a sink. Times are milliseconds on its monotonic clock.
 #[derive(Debug)]
-pub struct Lease {
+pub(crate) struct Lease {
     /// When the last accepted renewal was proposed.
     renewed_ms: Option<u64>,
-    /// The outstanding renewal.
-    proposed: Option<(u64, StreamPosition)>,
-    acknowledged: StreamPosition,
+    /// The renewal whose result is not known.
+    proposed: Option<(u64, Acknowledged)>,
+    acknowledged: Acknowledged,
     stored: StreamPosition,
     is_sending: bool,
     /// When a request ended after the lease, unless a later renewal shows that there was no other holder.
     overran_ms: Option<u64>,
 }
 
+/// A position that the destination has reached, and the changes since the stored one.
+#[derive(Clone, Debug)]
+pub(crate) struct Acknowledged {
+    pub(crate) position: StreamPosition,
+    pub(crate) changes: Vec<DeliveryChange>,
+}
+
 /// What to propose once the holder has closed its connections.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Ending {
-    Release(StreamPosition),
+pub(crate) enum Ending {
+    Release(Acknowledged),
     /// To be proposed after [`TRANSIT_MS_MAX`], and until it is applied.
     Rewind(StreamPosition),
+    /// Nothing, because the last renewal's changes must be applied neither twice nor too late.
+    Expire,
 }
 
 impl Lease {
-    /// Returns how long a node must wait after its claim is applied, before it sends or releases the sink.
-    /// `before` is the sink that it has claimed.
-    pub fn wait_ms(before: &Sink) -> u64 {
-        before.holder.map_or(0, |_| LEASE_MS + TRANSIT_MS_MAX)
-    }
-
-    pub fn new(position: StreamPosition) -> Lease {
+    pub(crate) fn new(position: StreamPosition) -> Lease {
         Lease {
             renewed_ms: None,
             proposed: None,
-            acknowledged: position.clone(),
+            acknowledged: Acknowledged {
+                position: position.clone(),
+                changes: Vec::new(),
+            },
             stored: position,
             is_sending: false,
             overran_ms: None,
@@ -56,13 +64,15 @@ impl Lease {
     }
 
     /// Starts a request if the lease allows it, and has time left for a renewal.
-    pub fn try_send(&mut self, now_ms: u64) -> bool {
+    pub(crate) fn try_send(&mut self, now_ms: u64) -> bool {
+        assert!(!self.is_sending, "one request at a time");
         self.is_sending = self.holds_at(now_ms + RENEWAL_MS);
         self.is_sending
     }
 
     /// Takes note that the request has ended, whatever its result.
-    pub fn sent(&mut self, now_ms: u64) {
+    pub(crate) fn sent(&mut self, now_ms: u64) {
+        assert!(self.is_sending, "a request was in flight");
         self.is_sending = false;
         if !self.holds_at(now_ms) {
             self.overran_ms = Some(now_ms);
@@ -70,46 +80,98 @@ impl Lease {
     }
 
     /// Whether the request in flight must be given up.
-    pub fn must_abort(&self, now_ms: u64) -> bool {
+    pub(crate) fn must_abort(&self, now_ms: u64) -> bool {
         self.is_sending && !self.holds_at(now_ms)
     }
 
-    pub fn is_sending(&self) -> bool {
+    pub(crate) fn is_sending(&self) -> bool {
         self.is_sending
     }
 
-    /// Takes note that the destination has acknowledged every record before this position.
-    pub fn acknowledge(&mut self, position: StreamPosition) {
-        self.acknowledged = position;
+    pub(crate) fn position(&self) -> &StreamPosition {
+        &self.acknowledged.position
     }
 
-    /// Returns the position to propose, if a renewal is due. An idle sink writes nothing to the log.
-    pub fn propose(&mut self, now_ms: u64, has_records: bool) -> Option<StreamPosition> {
-        let is_needed =
-            has_records || self.acknowledged != self.stored || self.overran_ms.is_some();
-        let is_due = self.proposed.is_none()
-            && self
+    pub(crate) fn advance(&mut self, advance: Advance) {
+        let position = &mut self.acknowledged.position;
+        assert!(
+            (advance.scn.number(), advance.lines) >= (position.scn.number(), position.lines),
+            "a position only advances"
+        );
+        position.scn = advance.scn;
+        position.lines = advance.lines;
+        if let Some(progress) = advance.progress {
+            position.progress = Some(*progress);
+        }
+        advance
+            .changes
+            .into_iter()
+            .for_each(|change| self.add(change));
+    }
+
+    /// Adds a change to the next renewal. A mark replaces an earlier one with the same reason.
+    pub(crate) fn add(&mut self, change: DeliveryChange) {
+        let changes = &mut self.acknowledged.changes;
+        if let DeliveryChange::Stale { tables, reason, .. } = &change {
+            let new = (tables, reason);
+            changes.retain(|earlier| match earlier {
+                DeliveryChange::Stale { tables, reason, .. } => (tables, reason) != new,
+                _ => true,
+            });
+        }
+        changes.push(change);
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.acknowledged.changes.len() >= CHANGES_MAX
+    }
+
+    /// Returns what to store, if a renewal is due. An idle sink writes nothing to the log.
+    pub(crate) fn propose(&mut self, now_ms: u64, has_records: bool) -> Option<Acknowledged> {
+        let is_due = self.is_full()
+            || self
                 .renewed_ms
                 .is_none_or(|last| now_ms >= last + RENEWAL_MS);
-        (is_needed && is_due).then(|| {
-            self.proposed
-                .insert((now_ms, self.acknowledged.clone()))
-                .1
-                .clone()
-        })
+        if self.proposed.is_some() || !is_due {
+            return None;
+        }
+        let Acknowledged { position, changes } = &mut self.acknowledged;
+        let has_progress = *position != self.stored || !changes.is_empty();
+        if !has_records && !has_progress && self.overran_ms.is_none() {
+            return None;
+        }
+        let renewal = Acknowledged {
+            position: position.clone(),
+            changes: std::mem::take(changes),
+        };
+        self.proposed = Some((now_ms, renewal.clone()));
+        Some(renewal)
     }
 
     /// Takes note that the log has accepted the renewal.
-    pub fn renewed(&mut self) {
-        let (proposed_ms, position) = self.proposed.take().expect("one was proposed");
-        (self.renewed_ms, self.stored) = (Some(proposed_ms), position);
+    pub(crate) fn renewed(&mut self) {
+        let (proposed_ms, renewal) = self.proposed.take().expect("one was proposed");
+        self.renewed_ms = Some(proposed_ms);
+        self.stored = renewal.position;
         self.overran_ms.take_if(|ms| *ms < proposed_ms + LEASE_MS);
     }
 
-    pub fn end(self) -> Ending {
-        match self.is_sending || self.overran_ms.is_some() {
-            true => Ending::Rewind(self.stored),
-            false => Ending::Release(self.acknowledged),
+    /// Takes note that the renewal has had no effect, and never will.
+    pub(crate) fn rejected(&mut self) {
+        let (_, renewal) = self.proposed.take().expect("one was proposed");
+        self.acknowledged.changes.splice(..0, renewal.changes);
+    }
+
+    pub(crate) fn end(self) -> Ending {
+        if self.is_sending || self.overran_ms.is_some() {
+            Ending::Rewind(self.stored)
+        } else if self
+            .proposed
+            .is_some_and(|(_, renewal)| !renewal.changes.is_empty())
+        {
+            Ending::Expire
+        } else {
+            Ending::Release(self.acknowledged)
         }
     }
 

@@ -1,30 +1,41 @@
-//! Sends records in order, one batch at a time, and decides what follows a failure.
+//! Queues records in order with what may be stored after them, and sends one batch at a time.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
 
+use kingbus_api::stream_position::Progress;
 use kingbus_base::backoff::Backoff;
-use serde_json::json;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::delivery::DeliveryChange;
 
-use crate::records::{Record, Route};
+use crate::Record;
+use crate::batch_size::BatchSize;
 
-/// No more records are taken from the stream at this size.
-const BYTES_MAX: usize = 512 << 10;
-
+const BATCH_BYTES_MAX: usize = 512 << 10;
+/// The next batch is collected while one is in flight.
+const BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
+/// The estimated memory of a [`DeliveryChange`].
+const CHANGE_BYTES: usize = 256;
 const BACKOFF: Backoff = Backoff::new(250, 15_000);
 const RETRY_AFTER_MS_MAX: u64 = 3_600_000;
 
-/// A dead letter includes a value up to this length.
-const DEAD_VALUE_BYTES_MAX: usize = 16 << 10;
-
-/// An alert shows this much of a key.
-const KEY_CHARS_MAX: usize = 200;
+#[derive(Clone, Debug)]
+pub struct Batch {
+    /// Within an epoch, only a retry of the same records has the same number.
+    pub number: u64,
+    pub records: Vec<Record>,
+}
 
 /// The result of a batch. An error has the number of records before the first one that failed.
 pub type Outcome = Result<(), (usize, Failure)>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub enum Failure {
     Transient {
+        text: String,
+        retry_after_ms: u64,
+    },
+    /// The destination may need a smaller batch.
+    TimedOut {
         text: String,
         retry_after_ms: u64,
     },
@@ -32,28 +43,39 @@ pub enum Failure {
     Rejected(String),
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub enum Next {
+/// What follows a batch.
+pub(crate) enum Next {
     Send,
-    Retry {
-        error: String,
-        after_ms: u64,
-    },
-    /// A record has been replaced by its dead letter, for this reason.
-    DeadLetter(String),
-    Stop(String),
+    /// It is retried after a pause, because of this error.
+    Retry(String),
+    /// This record was rejected on its own, and has been removed from the outbox.
+    Rejected(Record, String),
+}
+
+/// What may be stored once all earlier records are acknowledged. It is stored in one step.
+#[derive(Debug)]
+pub(crate) struct Advance {
+    pub(crate) scn: Scn,
+    pub(crate) lines: u64,
+    /// Set if it has changed.
+    pub(crate) progress: Option<Box<Progress>>,
+    pub(crate) changes: Vec<DeliveryChange>,
 }
 
 #[derive(Debug)]
-pub struct Outbox {
-    sink: String,
-    dead_letter_topic: Option<String>,
-    records: Vec<Record>,
-    acknowledged: usize,
+pub(crate) struct Outbox {
+    records: VecDeque<Record>,
+    /// Each with the number of records before it, including those that are done.
+    advances: VecDeque<(u64, Advance)>,
+    records_done: u64,
     bytes: usize,
-    /// After a rejection, batches grow from a single record, to find the one at fault.
-    batch_max: usize,
+    size: BatchSize,
+    batch_number: u64,
+    /// The length of the batch that is in flight or will be repeated, or 0.
+    batch_len: usize,
+    sent_ms: u64,
     backoff_ms: u64,
+    retry_ms: u64,
 }
 
 impl Failure {
@@ -65,12 +87,20 @@ impl Failure {
     }
 
     /// Judges a webhook's response. Only a status that blames the body rejects it.
-    pub fn of_status(status: u16, retry_after_ms: u64) -> Option<Failure> {
-        let text = format!("HTTP status {status}");
+    pub fn of_status(status: u16, reason: &str, retry_after_ms: u64) -> Option<Failure> {
+        let mut text = format!("HTTP status {status}");
+        if !reason.is_empty() {
+            text += &format!(" ({reason})");
+        }
         match status {
             200..300 => None,
             300..400 => Some(Failure::transient(text + "; redirects are not followed")),
             400 | 413 | 422 => Some(Failure::Rejected(text)),
+            // Gateways also use 502 and 503 for a backend that took too long. 524 is Cloudflare's.
+            408 | 502..=504 | 524 => Some(Failure::TimedOut {
+                text,
+                retry_after_ms,
+            }),
             _ => Some(Failure::Transient {
                 text,
                 retry_after_ms,
@@ -80,107 +110,149 @@ impl Failure {
 }
 
 impl Outbox {
-    pub fn new(sink: &str, dead_letter_topic: Option<String>) -> Outbox {
+    pub(crate) fn new(batch_records_max: usize) -> Outbox {
         Outbox {
-            sink: sink.to_owned(),
-            dead_letter_topic,
-            records: Vec::new(),
-            acknowledged: 0,
+            records: VecDeque::new(),
+            advances: VecDeque::new(),
+            records_done: 0,
             bytes: 0,
-            batch_max: usize::MAX,
+            size: BatchSize::new(batch_records_max),
+            batch_number: 0,
+            batch_len: 0,
+            sent_ms: 0,
             backoff_ms: 0,
+            retry_ms: 0,
         }
     }
 
-    pub fn push(&mut self, record: Record) {
-        self.bytes += size_of::<Record>() + record.key.len() + record.value.len();
-        self.records.push(record);
+    pub(crate) fn push(&mut self, record: Record) {
+        self.bytes += record.bytes();
+        self.records.push_back(record);
     }
 
-    pub fn is_full(&self) -> bool {
+    /// Puts a record in the place of the one that has just been rejected.
+    pub(crate) fn replace_rejected(&mut self, record: Record) {
+        self.bytes += record.bytes();
+        self.records_done -= 1;
+        self.records.push_front(record);
+    }
+
+    pub(crate) fn push_advance(&mut self, mut advance: Advance) {
+        let after = self.records_done + self.records.len() as u64;
+        let is_superseded =
+            |(at, last): &mut (u64, Advance)| *at == after && last.changes.is_empty();
+        if let Some((_, last)) = self.advances.pop_back_if(is_superseded) {
+            advance.progress = advance.progress.or(last.progress);
+        }
+        self.bytes += advance.changes.len() * CHANGE_BYTES;
+        self.advances.push_back((after, advance));
+    }
+
+    /// Returns the next advance whose records are done.
+    pub(crate) fn pop_advance(&mut self) -> Option<Advance> {
+        let (_, advance) = self
+            .advances
+            .pop_front_if(|(after, _)| *after <= self.records_done)?;
+        self.bytes -= advance.changes.len() * CHANGE_BYTES;
+        Some(advance)
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
     }
 
-    pub fn bytes(&self) -> usize {
-        self.bytes
+    pub(crate) fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.advances.is_empty()
     }
 
-    /// Returns the records to send. None are left once all have been acknowledged.
-    pub fn batch(&self) -> &[Record] {
-        let rest = &self.records[self.acknowledged..];
-        &rest[..rest.len().min(self.batch_max)]
+    pub(crate) fn is_retrying(&self) -> bool {
+        self.backoff_ms > 0
     }
 
-    /// Takes the result of that batch. All records after a failed one are sent again, which keeps the last
-    /// value of each key the newest.
-    pub fn finish(&mut self, outcome: Outcome) -> Next {
-        let len = self.batch().len();
-        let Err((succeeded, failure)) = outcome else {
-            (self.acknowledged, self.backoff_ms) = (self.acknowledged + len, 0);
-            self.batch_max = self.batch_max.saturating_mul(2);
-            if self.acknowledged == self.records.len() {
-                self.records.clear();
-                (self.acknowledged, self.bytes) = (0, 0);
-            }
-            return Next::Send;
-        };
-        self.acknowledged += succeeded;
-        match failure {
-            Failure::Transient {
-                text,
-                retry_after_ms,
-            } => {
-                self.backoff_ms = BACKOFF.next_ms(self.backoff_ms);
-                Next::Retry {
-                    error: text,
-                    after_ms: retry_after_ms.clamp(self.backoff_ms, RETRY_AFTER_MS_MAX),
+    /// Whether there are records to send now, or in flight.
+    pub(crate) fn is_due(&self, now_ms: u64) -> bool {
+        !self.records.is_empty() && now_ms >= self.retry_ms
+    }
+
+    pub(crate) fn start_batch(&mut self, now_ms: u64) -> Batch {
+        if self.batch_len == 0 {
+            let mut bytes = 0;
+            for record in self.records.iter().take(self.size.limit()) {
+                bytes += record.bytes();
+                self.batch_len += 1;
+                if bytes >= BATCH_BYTES_MAX {
+                    break;
                 }
             }
-            Failure::Rejected(_) if len > 1 => {
-                self.batch_max = 1;
-                Next::Send
-            }
-            Failure::Rejected(cause) => self.reject(&cause),
+            self.batch_number += 1;
+        }
+        self.sent_ms = now_ms;
+        Batch {
+            number: self.batch_number,
+            records: self.records.range(..self.batch_len).cloned().collect(),
         }
     }
 
-    fn reject(&mut self, cause: &str) -> Next {
-        let record = &mut self.records[self.acknowledged];
-        let (Record { id, route, .. }, key) = (&*record, record.key_text());
-        let text = format!(
-            "the destination rejected record {id} of {} with the key {key:.KEY_CHARS_MAX$}: {cause}",
-            route.table
-        );
-        let Some(topic) = self
-            .dead_letter_topic
-            .clone()
-            .filter(|topic| *topic != route.topic)
-        else {
-            let sink = &self.sink;
-            let settings = if route.topic.is_empty() {
-                ""
-            } else {
-                ", or set --max-record-size or --dead-letter-topic"
-            };
-            let skip = record.position().map(|after| {
-                format!(". To skip it, run `kingbus sink reset {sink} --after {after}`")
-            });
-            return Next::Stop(format!(
-                "{text}. Make the destination accept it{settings}{}",
-                skip.unwrap_or_default()
-            ));
+    /// Takes the result of that batch, and returns how many records it has acknowledged. All records after a
+    /// failed one are sent again, which keeps the last value of each key the newest.
+    pub(crate) fn finish_batch(&mut self, outcome: Outcome, now_ms: u64) -> (usize, Next) {
+        let len = std::mem::take(&mut self.batch_len);
+        let elapsed_ms = now_ms - self.sent_ms;
+        let Err((succeeded, failure)) = outcome else {
+            self.remove(len);
+            self.size.succeeded(len, elapsed_ms);
+            self.backoff_ms = 0;
+            return (len, Next::Send);
         };
-        let value = (record.value.len() <= DEAD_VALUE_BYTES_MAX)
-            .then(|| String::from_utf8_lossy(&record.value));
-        let letter = json!({
-            "id": id, "table": route.table, "topic": route.topic, "key": key, "error": cause, "value": value,
-        });
-        record.route = Arc::new(Route {
-            topic,
-            table: route.table.clone(),
-            is_ddl: false,
-        });
-        record.value = letter.to_string().into_bytes();
-        Next::DeadLetter(text)
+        assert!(succeeded < len, "a record of the batch has failed");
+        self.remove(succeeded);
+        let next = match failure {
+            Failure::TimedOut {
+                text,
+                retry_after_ms,
+            } if len > 1 => {
+                self.size.timed_out(len, elapsed_ms);
+                self.retry(text, retry_after_ms, now_ms)
+            }
+            Failure::TimedOut {
+                text,
+                retry_after_ms,
+            }
+            | Failure::Transient {
+                text,
+                retry_after_ms,
+            } => {
+                if succeeded == 0 {
+                    self.batch_len = len;
+                }
+                self.retry(text, retry_after_ms, now_ms)
+            }
+            Failure::Rejected(_) if len > 1 => {
+                self.size.rejected();
+                Next::Send
+            }
+            Failure::Rejected(cause) => {
+                let record = self.records[0].clone();
+                self.remove(1);
+                self.backoff_ms = 0;
+                Next::Rejected(record, cause)
+            }
+        };
+        (succeeded, next)
+    }
+
+    fn retry(&mut self, error: String, retry_after_ms: u64, now_ms: u64) -> Next {
+        self.backoff_ms = BACKOFF.next_ms(self.backoff_ms);
+        self.retry_ms = now_ms + retry_after_ms.clamp(self.backoff_ms, RETRY_AFTER_MS_MAX);
+        Next::Retry(error)
+    }
+
+    fn remove(&mut self, count: usize) {
+        self.bytes -= self
+            .records
+            .drain(..count)
+            .map(|record| record.bytes())
+            .sum::<usize>();
+        self.records_done += count as u64;
     }
 }

@@ -1,0 +1,266 @@
+//! Turns the events of a change stream into records, and into what may be stored after each of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_api::stream_position::{Progress, StreamPosition};
+use kingbus_base::fingerprint::Fingerprint;
+use kingbus_binlog::scn::Scn;
+use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
+use kingbus_log::state::delivery::{Delivery, DeliveryChange};
+use kingbus_schema::Name;
+
+use crate::outbox::{Advance, Outbox};
+use crate::reads::Reads;
+use crate::worker::End;
+use crate::{Config, OnStale, Partition, Record, RecordKind, Route};
+
+/// The cache of routes is emptied at this size.
+const ROUTES_MAX: usize = 4_096;
+
+#[derive(Debug)]
+pub(crate) struct Intake {
+    config: Arc<Config>,
+    reads: Reads,
+    routes: BTreeMap<Arc<Name>, Arc<Route>>,
+    /// The position after all records so far.
+    scn: Scn,
+    lines: u64,
+    has_snapshot: bool,
+    /// The stream's latest warning.
+    warning: Option<String>,
+    snapshot_delay: Option<String>,
+}
+
+impl Intake {
+    pub(crate) fn new(config: Arc<Config>, position: &StreamPosition, reads: Reads) -> Intake {
+        Intake {
+            config,
+            reads,
+            routes: BTreeMap::new(),
+            scn: position.scn,
+            lines: position.lines,
+            has_snapshot: position
+                .progress
+                .as_ref()
+                .is_some_and(|progress| !progress.jobs.is_empty()),
+            warning: None,
+            snapshot_delay: None,
+        }
+    }
+
+    pub(crate) fn has_snapshot(&self) -> bool {
+        self.has_snapshot
+    }
+
+    pub(crate) fn warning(&self) -> Option<&str> {
+        self.snapshot_delay.as_deref().or(self.warning.as_deref())
+    }
+
+    /// Fails if the stream has ended, or the sink must not pass this event.
+    pub(crate) fn take(
+        &mut self,
+        event: Event,
+        stored: &Delivery,
+        outbox: &mut Outbox,
+    ) -> Result<(), End> {
+        match event {
+            Event::Change(change) => self.change(change, stored, outbox)?,
+            Event::Boundary {
+                scn,
+                progress,
+                milestones,
+            } => {
+                // A dump can start before the position.
+                if (scn.number(), 0) >= (self.scn.number(), self.lines) {
+                    self.scn = scn;
+                    self.lines = 0;
+                }
+                if let Some(progress) = &progress {
+                    self.has_snapshot = !progress.jobs.is_empty();
+                    self.snapshot_delay = None;
+                }
+                let changes = self.reads.take(milestones, self.scn, stored, outbox)?;
+                self.advance(progress, changes, outbox);
+            }
+            Event::Stale {
+                scn,
+                tables,
+                reason,
+            } => self.mark(tables, reason, scn, outbox),
+            Event::Lost { scn, tables, text } => {
+                let obstacle = Fingerprint::of(&scn);
+                if !stored.skipped.contains(&obstacle)
+                    && self.config.policy.on_stale != OnStale::Resnapshot
+                {
+                    let text = format!("transaction {scn}: {text}. {}", self.config.skip_advice());
+                    return Err(End::Failed {
+                        text,
+                        obstacle: Some(obstacle),
+                    });
+                }
+                self.mark(tables, StaleReason::Skipped, scn, outbox);
+            }
+            Event::Warning(text) => self.warning = Some(text),
+            Event::SnapshotWaiting(text) => self.snapshot_delay = Some(text),
+            Event::Failed(refusal) => return Err(refusal.into()),
+        }
+        Ok(())
+    }
+
+    fn change(
+        &mut self,
+        change: Change,
+        stored: &Delivery,
+        outbox: &mut Outbox,
+    ) -> Result<(), End> {
+        let Change {
+            kind,
+            scn,
+            line,
+            defect,
+            ..
+        } = change;
+        // Without names, a record would have no key, and Kafka could never replace it.
+        let is_withheld = defect == Some(Defect::UnknownNames) && self.config.topics.is_some();
+        if is_withheld {
+            self.require_skip(&change, stored)?;
+        }
+        if let Some(defect) = defect {
+            let reason = match defect {
+                Defect::UnknownNames | Defect::UnknownMember => StaleReason::UnknownColumns,
+                Defect::PartialImage => StaleReason::PartialImage,
+            };
+            self.mark(
+                TableSet::Table(Name::clone(&change.table)),
+                reason,
+                scn,
+                outbox,
+            );
+        }
+        if !is_withheld {
+            self.push_records(change, outbox);
+        }
+        if kind != ChangeKind::Read {
+            assert!(
+                scn.number() > self.scn.number(),
+                "changes follow the position"
+            );
+            self.scn = Scn(scn.0 - 1);
+            self.lines = line;
+            self.advance(None, Vec::new(), outbox);
+        }
+        Ok(())
+    }
+
+    /// Fails unless the operator has given up on the table's rows without names.
+    fn require_skip(&self, change: &Change, stored: &Delivery) -> Result<(), End> {
+        let obstacle = Fingerprint::of(&(change.scn.generation(), &change.table));
+        if stored.skipped.contains(&obstacle) {
+            return Ok(());
+        }
+        let (database, table) = &*change.table;
+        let text = format!(
+            "transaction {}: the column names of {database}.{table} are unknown. The sink continues once the \
+             schema history has them, which needs the REFERENCES privilege. {}",
+            change.scn,
+            self.config.skip_advice()
+        );
+        Err(End::Interrupted {
+            text,
+            obstacle: Some(obstacle),
+        })
+    }
+
+    fn push_records(&mut self, change: Change, outbox: &mut Outbox) {
+        let Change {
+            table,
+            scn,
+            line,
+            key,
+            value,
+            ..
+        } = change;
+        let (kind, route) = match change.kind {
+            ChangeKind::Upsert => (RecordKind::Upsert, self.route(table)),
+            ChangeKind::Delete => (RecordKind::Delete, self.route(table)),
+            ChangeKind::Read => (RecordKind::Read, self.route(table)),
+            ChangeKind::Notice => (
+                RecordKind::Notice,
+                self.config.route(table, Partition::First),
+            ),
+        };
+        let id = if kind != RecordKind::Read {
+            format!("{scn}/{line}")
+        } else if key.is_empty() {
+            format!("{scn}/read/{:016x}", self.reads.next_row_id())
+        } else {
+            format!(
+                "{scn}/read/{:016x}",
+                Fingerprint::of(&(route.table_text(), &key[..]))
+            )
+        };
+        let record = Record {
+            route,
+            kind,
+            scn,
+            id,
+            key,
+            value,
+        };
+        let has_tombstones = self
+            .config
+            .topics
+            .as_ref()
+            .is_some_and(|topics| topics.has_tombstones);
+        if has_tombstones && kind == RecordKind::Delete && !record.key.is_empty() {
+            outbox.push(record.clone());
+            outbox.push(Record {
+                id: format!("{}/tombstone", record.id),
+                value: Bytes::new(),
+                ..record
+            });
+        } else {
+            outbox.push(record);
+        }
+    }
+
+    fn route(&mut self, table: Arc<Name>) -> Arc<Route> {
+        if self.routes.len() >= ROUTES_MAX {
+            self.routes.clear();
+        }
+        let route = self
+            .routes
+            .entry(table)
+            .or_insert_with_key(|table| self.config.route(table.clone(), Partition::ByKey));
+        route.clone()
+    }
+
+    fn mark(&self, tables: TableSet, reason: StaleReason, scn: Scn, outbox: &mut Outbox) {
+        self.advance(
+            None,
+            vec![DeliveryChange::Stale {
+                tables,
+                reason,
+                scn,
+            }],
+            outbox,
+        );
+    }
+
+    fn advance(
+        &self,
+        progress: Option<Box<Progress>>,
+        changes: Vec<DeliveryChange>,
+        outbox: &mut Outbox,
+    ) {
+        outbox.push_advance(Advance {
+            scn: self.scn,
+            lines: self.lines,
+            progress,
+            changes,
+        });
+    }
+}

@@ -1,0 +1,231 @@
+//! Turns the milestones of a snapshot into markers, and into the reads that repair stale tables.
+//!
+//! Each start marker has a higher generation than all before it. The destination stamps rows with the highest
+//! that it has seen, and deletes those with a lower one at the end marker. A repeated marker is harmless.
+
+use std::sync::Arc;
+
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_api::stream_position::Job;
+use kingbus_base::fingerprint::Fingerprint;
+use kingbus_binlog::scn::Scn;
+use kingbus_cdc::snapshot::Milestone;
+use kingbus_log::state::delivery::{Delivery, DeliveryChange, SEQUENCE_STEP};
+use kingbus_rows::Format;
+use serde_json::json;
+
+use crate::outbox::Outbox;
+use crate::tables::selection_of;
+use crate::worker::{End, shortened};
+use crate::{Config, Partition, Record, RecordKind};
+
+#[derive(Debug)]
+pub(crate) struct Reads {
+    config: Arc<Config>,
+    /// Has the reads as they will be stored once the outbox is empty.
+    projected: Delivery,
+    /// The results of the current milestones.
+    changes: Vec<DeliveryChange>,
+    markers: Vec<Marker>,
+    generations_used: u64,
+    keyless_rows: u64,
+    /// During a new sink's first job, the tables after this one have never been read.
+    unread_after: Option<TableSet>,
+    /// The table, if the current job is for only one. The job's read then stands for the table's.
+    only_table: Option<TableSet>,
+}
+
+#[derive(Debug)]
+struct Marker {
+    op: &'static str,
+    tables: TableSet,
+    generation: u64,
+}
+
+impl Reads {
+    /// `is_new` says that the sink has never sent anything.
+    pub(crate) fn new(config: Arc<Config>, claimed: Delivery, is_new: bool) -> Reads {
+        Reads {
+            config,
+            projected: claimed,
+            changes: Vec::new(),
+            markers: Vec::new(),
+            generations_used: 0,
+            keyless_rows: 0,
+            unread_after: is_new.then_some(TableSet::All),
+            only_table: None,
+        }
+    }
+
+    /// Queues the markers of these milestones, and returns what to store after them.
+    pub(crate) fn take(
+        &mut self,
+        milestones: Vec<Milestone>,
+        scn: Scn,
+        stored: &Delivery,
+        outbox: &mut Outbox,
+    ) -> Result<Vec<DeliveryChange>, End> {
+        if self.generations_used + milestones.len() as u64 >= SEQUENCE_STEP {
+            return Err(End::Superseded);
+        }
+        for milestone in milestones {
+            self.take_one(milestone, scn, stored);
+        }
+        for marker in self.markers.drain(..) {
+            outbox.push(marker.record(scn, &self.config));
+        }
+        Ok(std::mem::take(&mut self.changes))
+    }
+
+    /// Returns a unique number for a row without a key.
+    pub(crate) fn next_row_id(&mut self) -> u64 {
+        self.keyless_rows += 1;
+        Fingerprint::of(&(self.projected.sequence, self.keyless_rows))
+    }
+
+    fn take_one(&mut self, milestone: Milestone, scn: Scn, stored: &Delivery) {
+        match milestone {
+            Milestone::JobStarted(job) => self.start_job(&job, stored),
+            Milestone::TableStarted { table, has_key } => {
+                self.start_table(TableSet::Table(table), has_key, scn)
+            }
+            Milestone::TableEnded(table) => self.end(TableSet::Table(table)),
+            Milestone::JobEnded(job) => {
+                if let Some(tables) = selection_of(&job.tables).as_set() {
+                    self.end(tables);
+                }
+                self.unread_after = None;
+            }
+            Milestone::Cancelled(jobs) => {
+                self.store(DeliveryChange::AbandonReads);
+                for tables in jobs
+                    .iter()
+                    .flat_map(|job| selection_of(&job.tables).table_sets())
+                {
+                    self.store(DeliveryChange::Stale {
+                        tables,
+                        reason: StaleReason::NotRead,
+                        scn,
+                    });
+                }
+            }
+            Milestone::Suspended(text) => self.set_error(Some(shortened(&text))),
+            Milestone::Resumed => self.set_error(None),
+        }
+    }
+
+    /// A job has a read of its own, which repairs marks for many tables and for tables that are gone.
+    fn start_job(&mut self, job: &Job, stored: &Delivery) {
+        self.only_table = None;
+        let Some(tables) = selection_of(&job.tables).as_set() else {
+            return;
+        };
+        if tables.table().is_some() {
+            self.only_table = Some(tables.clone());
+            self.start(tables);
+        } else if stored
+            .stale
+            .marks()
+            .any(|(marked, _)| tables.contains(marked))
+        {
+            self.start(tables);
+        }
+    }
+
+    fn start_table(&mut self, table: TableSet, has_key: bool, scn: Scn) {
+        let has_started = self.only_table.take().as_ref() == Some(&table);
+        if !has_started || !has_key {
+            self.start(table.clone());
+        }
+        let is_first_read = self.unread_after.as_ref().is_some_and(|last| *last < table);
+        if is_first_read {
+            self.unread_after = Some(table);
+        } else if !has_key && !self.config.policy.has_markers {
+            self.store(DeliveryChange::Stale {
+                tables: table,
+                reason: StaleReason::Repeated,
+                scn,
+            });
+        }
+    }
+
+    fn start(&mut self, tables: TableSet) {
+        let generation = self.projected.sequence + self.generations_used;
+        let generation = self.config.policy.has_markers.then_some(generation);
+        if let Some(generation) = generation {
+            self.generations_used += 1;
+            self.markers.push(Marker {
+                op: "snapshot-start",
+                tables: tables.clone(),
+                generation,
+            });
+        }
+        self.store(DeliveryChange::StartRead { tables, generation });
+    }
+
+    fn end(&mut self, tables: TableSet) {
+        let Some(read) = self.projected.stale.read_of(&tables) else {
+            return;
+        };
+        let generation = read.generation.filter(|_| self.config.policy.has_markers);
+        if let Some(generation) = generation {
+            self.markers.push(Marker {
+                op: "snapshot-end",
+                tables: tables.clone(),
+                generation,
+            });
+        }
+        self.store(DeliveryChange::EndRead {
+            tables,
+            is_swept: generation.is_some(),
+        });
+    }
+
+    fn set_error(&mut self, error: Option<String>) {
+        if self.projected.snapshot_error != error {
+            self.store(DeliveryChange::SetSnapshotError(error));
+        }
+    }
+
+    fn store(&mut self, change: DeliveryChange) {
+        self.projected.apply(change.clone());
+        self.changes.push(change);
+    }
+}
+
+impl Marker {
+    fn record(&self, scn: Scn, config: &Config) -> Record {
+        let Marker {
+            op,
+            tables,
+            generation,
+        } = self;
+        // Debezium consumers treat every record with `op` as a row change.
+        let field = match config.stream.format {
+            Format::Kingbus => "op",
+            Format::Debezium | Format::Maxwell => "type",
+        };
+        let key = json!({ field: op, "database": tables.database(), "table": tables.table() });
+        let mut value = key.clone();
+        value["scn"] = scn.0.into();
+        value["generation"] = (*generation).into();
+        let [key, value] = [key, value].map(|mut payload| {
+            if config.stream.with_schema {
+                payload = json!({ "schema": null, "payload": payload });
+            }
+            payload.to_string().into()
+        });
+        let name = [tables.database(), tables.table()].map(|part| part.unwrap_or("*").to_owned());
+        let partition = tables
+            .table()
+            .map_or(Partition::First, |_| Partition::Every);
+        Record {
+            route: config.route(Arc::new(name.into()), partition),
+            kind: RecordKind::Marker,
+            scn,
+            id: format!("{generation}/{op}"),
+            key,
+            value,
+        }
+    }
+}
