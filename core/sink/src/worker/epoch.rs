@@ -1,0 +1,219 @@
+//! Keeps the lease while a node holds a sink, and decides when that ends.
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_binlog::scn::Scn;
+
+use super::activity::Activity;
+use super::io::Step;
+use super::pipeline::Pipeline;
+use super::{Assignment, Input, Output, Proposal, is_final};
+use crate::lease::{Ending, Lease};
+use crate::repairs::Repairs;
+
+#[derive(Debug)]
+pub(super) struct Epoch {
+    /// The sink as it was last observed in this epoch.
+    claimed: Box<Assignment>,
+    /// Whether the sink has never sent anything.
+    is_new: bool,
+    lease: Lease,
+    is_renewing: bool,
+    phase: Phase,
+    /// Set once no further batch may start.
+    end: Option<End>,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Opening,
+    Open(Box<Pipeline>),
+    Closing,
+    Closed,
+}
+
+/// Why an epoch ends. An obstacle is the fingerprint of what an operator could skip.
+#[derive(Debug)]
+pub(crate) enum End {
+    /// An operator or an election has ended it, or it has used up its numbers.
+    Superseded,
+    /// The next epoch tries again.
+    Interrupted {
+        text: String,
+        obstacle: Option<u64>,
+    },
+    Failed {
+        text: String,
+        obstacle: Option<u64>,
+    },
+}
+
+impl From<Refusal> for End {
+    fn from(Refusal { code, text }: Refusal) -> End {
+        let obstacle = None;
+        match code {
+            ErrorCode::Purged => {
+                let text =
+                    format!("{text}. Run `kingbus sink reset` with --after latest and --snapshot");
+                End::Failed { text, obstacle }
+            }
+            ErrorCode::Rejected | ErrorCode::Diverged | ErrorCode::InvalidRequest => {
+                End::Failed { text, obstacle }
+            }
+            _ => End::Interrupted { text, obstacle },
+        }
+    }
+}
+
+impl Epoch {
+    pub(super) fn new(claimed: Box<Assignment>, is_new: bool) -> Epoch {
+        Epoch {
+            lease: Lease::new(claimed.position.clone()),
+            claimed,
+            is_new,
+            is_renewing: false,
+            phase: Phase::Opening,
+            end: None,
+        }
+    }
+
+    pub(super) fn step(&mut self, input: Input, now_ms: u64, activity: &mut Activity) {
+        match (input, &mut self.phase) {
+            (Input::Proposed(result), _) => self.renewed(result, activity),
+            (Input::Opened(Ok(config)), Phase::Opening) => {
+                let pipeline = Pipeline::new(config, &self.claimed, self.is_new, now_ms);
+                pipeline.adopt_settings(&self.claimed, &mut self.lease);
+                self.phase = Phase::Open(Box::new(pipeline));
+            }
+            (Input::Opened(Err(refusal)), Phase::Opening) => self.stop(refusal.into()),
+            (Input::Events(events), Phase::Open(pipeline)) => {
+                pipeline.take(events, &self.claimed, activity)
+            }
+            (Input::Stalled(text), Phase::Open(_)) => activity.fail(&text),
+            (Input::Sent(outcome), Phase::Open(pipeline)) => {
+                self.lease.sent(now_ms);
+                if let Err(end) = pipeline.sent(
+                    outcome,
+                    &self.claimed.delivery,
+                    &mut self.lease,
+                    now_ms,
+                    activity,
+                ) {
+                    self.stop(end);
+                }
+            }
+            (Input::Closed, Phase::Closing) => self.phase = Phase::Closed,
+            (_, Phase::Opening | Phase::Open(_) | Phase::Closing | Phase::Closed) => {
+                unreachable!("the input was not asked for")
+            }
+        }
+    }
+
+    /// Does whatever has become possible or necessary.
+    pub(super) fn drive(
+        &mut self,
+        observed: Option<&Assignment>,
+        repairs: &mut Repairs,
+        now_ms: u64,
+        activity: &mut Activity,
+    ) {
+        self.observe(observed);
+        if let Phase::Open(pipeline) = &mut self.phase
+            && let Err(end) =
+                pipeline.advance(&self.claimed.delivery, &mut self.lease, now_ms, activity)
+        {
+            self.stop(end);
+        }
+        let must_abort = self.lease.must_abort(now_ms);
+        if must_abort {
+            self.stop(Refusal::unavailable("its lease was not renewed in time").into());
+        }
+        match &mut self.phase {
+            Phase::Open(pipeline) if self.end.is_none() => {
+                pipeline.send(&mut self.lease, now_ms, activity);
+                pipeline.repair(&self.claimed, repairs, now_ms, activity);
+                let has_records = pipeline.has_records(now_ms);
+                self.renew(has_records, now_ms, activity);
+            }
+            // A batch in flight may finish within the lease.
+            Phase::Opening | Phase::Open(_)
+                if self.end.is_some() && (must_abort || !self.lease.is_sending()) =>
+            {
+                activity.outputs.push_back(Output::Close);
+                self.phase = Phase::Closing;
+            }
+            Phase::Opening | Phase::Open(_) | Phase::Closing | Phase::Closed => {}
+        }
+    }
+
+    pub(super) fn wants_events(&self) -> bool {
+        self.end.is_none()
+            && matches!(&self.phase, Phase::Open(pipeline) if pipeline.wants_events())
+    }
+
+    /// Returns `None` unless it delivers.
+    pub(super) fn acknowledged(&self) -> Option<Scn> {
+        matches!(self.phase, Phase::Open(_)).then(|| self.lease.position().scn)
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        matches!(self.phase, Phase::Closed) && !self.is_renewing
+    }
+
+    pub(super) fn finish(self) -> (Box<Assignment>, End, Ending) {
+        (
+            self.claimed,
+            self.end.expect("it is over"),
+            self.lease.end(),
+        )
+    }
+
+    fn observe(&mut self, observed: Option<&Assignment>) {
+        let is_current = |observed: &&Assignment| {
+            observed.sink.should_run() && observed.sink.epoch == self.claimed.sink.epoch
+        };
+        let Some(observed) = observed.filter(is_current) else {
+            return self.stop(End::Superseded);
+        };
+        if *observed != *self.claimed {
+            *self.claimed = observed.clone();
+        }
+    }
+
+    fn renew(&mut self, has_records: bool, now_ms: u64, activity: &mut Activity) {
+        let Some(acknowledged) = self.lease.propose(now_ms, has_records) else {
+            return;
+        };
+        self.is_renewing = true;
+        activity
+            .outputs
+            .push_back(Output::Propose(Box::new(Proposal {
+                step: Step::Renew {
+                    epoch: self.claimed.sink.epoch,
+                },
+                acknowledged,
+                cluster_version: self.claimed.cluster_version,
+            })));
+    }
+
+    fn renewed(&mut self, result: Result<(), Refusal>, activity: &mut Activity) {
+        assert!(self.is_renewing, "a renewal was proposed");
+        self.is_renewing = false;
+        match result {
+            Ok(()) => self.lease.renewed(),
+            Err(refusal) if is_final(&refusal) => {
+                self.lease.rejected();
+                // The next one could be rejected too, for example because the state is too large.
+                activity.interruptions += 1;
+                self.stop(End::Superseded);
+            }
+            Err(Refusal { text, .. }) => self.stop(End::Interrupted {
+                text,
+                obstacle: None,
+            }),
+        }
+    }
+
+    fn stop(&mut self, end: End) {
+        self.end.get_or_insert(end);
+    }
+}

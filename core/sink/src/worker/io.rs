@@ -1,0 +1,166 @@
+//! Defines the inputs and outputs of a [`Worker`](super::Worker).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kingbus_api::refusal::Refusal;
+use kingbus_api::stream_position::{Job, StreamPosition};
+use kingbus_base::types::{Index, NodeId};
+use kingbus_base::version::Version;
+use kingbus_cdc::event::Event;
+use kingbus_log::state::catalog::Catalog;
+use kingbus_log::state::cdc::{CdcChange, Checkpoint, Sink, SinkChange, SinkUpdate};
+use kingbus_log::state::delivery::{Delivery, DeliveryChange};
+use kingbus_schema::{Selection, SourceTraits};
+
+use crate::lease::Acknowledged;
+use crate::tables::selection_of;
+use crate::{Batch, Config, Outcome};
+
+/// The longest time between two inputs.
+pub const TICK_MS: u64 = 100;
+
+#[derive(Debug)]
+pub enum Input {
+    Tick,
+    /// The sink's applied state, at least once a second. `None` if it is gone or this node does not lead.
+    Observed(Option<Box<Assignment>>),
+    Proposed(Result<(), Refusal>),
+    Opened(Result<Arc<Config>, Refusal>),
+    /// Only while the worker [wants them](super::Worker::wants_events).
+    Events(Vec<Event>),
+    /// The batch in flight takes too long, for this reason.
+    Stalled(String),
+    Sent(Outcome),
+    Closed,
+}
+
+/// The first four are answered by the input of the same name, and one of each is outstanding at most.
+#[derive(Debug)]
+pub enum Output {
+    Propose(Box<Proposal>),
+    /// Decrypt the settings, and open the change stream and the destination.
+    Open(Box<Assignment>),
+    Send(Batch),
+    /// Give up any `Open` or `Send`, end the stream, and answer once nothing more can be sent.
+    Close,
+    /// Pass these jobs to the stream. They may be dropped.
+    Reread(Vec<Job>),
+    /// For the server log.
+    Warning(String),
+}
+
+/// The replicated state of one sink.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    pub sink: Sink,
+    pub position: StreamPosition,
+    pub delivery: Delivery,
+    /// The snapshots that are not in the position yet.
+    pub requests: Vec<Job>,
+    /// The patterns that snapshot requests have added to its tables.
+    pub added_tables: BTreeSet<String>,
+    pub folds_case: Option<bool>,
+    pub cluster_version: Version,
+}
+
+/// A change of the sink that still needs the [`Checkpoint`] of its position.
+#[derive(Clone, Debug)]
+pub struct Proposal {
+    pub(super) step: Step,
+    pub(super) acknowledged: Acknowledged,
+    pub(super) cluster_version: Version,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    Claim {
+        epoch: Index,
+        node: NodeId,
+    },
+    Renew {
+        epoch: Index,
+    },
+    Release {
+        epoch: Index,
+        failure: Option<String>,
+    },
+    Rewind {
+        reset: Index,
+    },
+}
+
+impl Assignment {
+    pub fn of(catalog: &Catalog, name: &str, cluster_version: Version) -> Option<Box<Assignment>> {
+        let consumer = catalog.cdc.consumers.get(name)?;
+        Some(Box::new(Assignment {
+            sink: catalog.cdc.sinks.get(name)?.clone(),
+            position: catalog.position(name)?,
+            delivery: catalog
+                .cdc
+                .deliveries
+                .get(name)
+                .cloned()
+                .unwrap_or_default(),
+            requests: consumer.requests.values().flatten().cloned().collect(),
+            added_tables: consumer.tables.clone(),
+            folds_case: catalog
+                .identity
+                .as_ref()
+                .and_then(|source| SourceTraits::of(&source.variables).folds_case),
+            cluster_version,
+        }))
+    }
+
+    /// Returns its unfinished snapshots, in order.
+    pub fn jobs(&self) -> impl Iterator<Item = &Job> {
+        let started = self
+            .position
+            .progress
+            .iter()
+            .flat_map(|progress| &progress.jobs);
+        started.chain(&self.requests)
+    }
+
+    /// Returns the tables and columns that it delivers with these settings.
+    pub fn selection(&self, config: &Config) -> Selection {
+        let mut selection = config.stream.filter.clone();
+        for patterns in &self.added_tables {
+            selection.widen(selection_of(patterns));
+        }
+        selection.for_source(self.folds_case)
+    }
+
+    /// Returns a number that is higher in each epoch, also before cluster version 5.
+    pub fn sequence(&self) -> u64 {
+        self.delivery.sequence.max(self.sink.epoch.0)
+    }
+}
+
+impl Proposal {
+    pub fn position(&self) -> &StreamPosition {
+        &self.acknowledged.position
+    }
+
+    pub fn into_change(self, name: &str, at: Checkpoint) -> CdcChange {
+        assert_eq!(at.position, self.acknowledged.position);
+        let mut delivery = self.acknowledged.changes;
+        let change = match self.step {
+            Step::Claim { epoch, node } => {
+                delivery.push(DeliveryChange::AdvanceSequence {
+                    unix_us: at.unix_s.saturating_mul(1_000_000),
+                });
+                SinkChange::Claim { epoch, node }
+            }
+            Step::Renew { epoch } => SinkChange::Renew { epoch, at },
+            Step::Release { epoch, failure } => SinkChange::Release { epoch, at, failure },
+            Step::Rewind { reset } => SinkChange::Rewind { reset, to: at },
+        };
+        let update = SinkUpdate {
+            change: Some(change),
+            delivery,
+            ..SinkUpdate::default()
+        };
+        CdcChange::of_sink(name, update, self.cluster_version)
+    }
+}
