@@ -112,6 +112,8 @@ pub struct SinkUpdate {
     pub expected_settings: Option<Sealed>,
     /// The patterns to take out of [`ConsumerState::tables`].
     pub removed_tables: BTreeSet<String>,
+    /// A snapshot to request.
+    pub snapshot: Option<Job>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -277,12 +279,17 @@ impl Cdc {
             }
             CdcChange::RequestSnapshot(name, job) => {
                 consumers.get(&name).ok_or(Rejection::NoSuchConsumer)?;
+                let tracks_tables = self.deliveries.contains_key(&name);
                 let state = self.consumers.entry(name).or_default();
                 match &job {
-                    Some(job) => drop(state.tables.insert(job.tables.clone())),
+                    Some(job) => {
+                        require(state.requests.len() < REQUESTS_MAX, Rejection::LimitReached)?;
+                        state.tables.insert(job.tables.clone());
+                    }
+                    // The sink must see the cancelled requests, whose tables become stale.
+                    None if tracks_tables => state.requests.retain(|_, job| job.is_some()),
                     None => state.requests.clear(),
                 }
-                require(state.requests.len() < REQUESTS_MAX, Rejection::LimitReached)?;
                 state.requests.insert(index.0, job);
             }
             CdcChange::AddSink(name, definition, at) => {
@@ -344,6 +351,13 @@ impl Cdc {
         changes
             .into_iter()
             .for_each(|change| delivery.apply(change));
+        if update.snapshot.is_some() {
+            self.apply(
+                consumers,
+                CdcChange::RequestSnapshot(name.clone(), update.snapshot),
+                index,
+            )?;
+        }
         match update.change {
             Some(change) => self.change_sink(consumers, name, change, index),
             None => Ok(()),
@@ -351,7 +365,7 @@ impl Cdc {
     }
 
     /// Takes note that the source has transactions that the cluster will never have.
-    pub(super) fn note_gap(&mut self, scn: Scn) {
+    pub fn note_gap(&mut self, scn: Scn) {
         for name in self.sinks.keys() {
             self.deliveries
                 .entry(name.clone())

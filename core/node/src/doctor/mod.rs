@@ -26,6 +26,8 @@ pub struct Evidence<'a> {
     pub candidates: Vec<(Server, Result<Observation, Failure>)>,
     /// Set if the query server's account can read passwords. It includes the remedy.
     pub password_warning: Option<String>,
+    /// Each sink, with what will make its tables stale. The warnings include their remedies.
+    pub sinks: Vec<(String, Vec<String>)>,
     /// Whether the cluster has other streams, although the operator has named none.
     pub skips_streams: bool,
 }
@@ -67,6 +69,16 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
         let text = "Only the stream 'default' is checked. Run `kingbus doctor --stream NAME` for each of \
                     the others.";
         report.skip("streams", text);
+    }
+    for (name, warnings) in &evidence.sinks {
+        report.subject(format!("sink {name}"));
+        for text in warnings {
+            report.warn("stale-tables", text, "");
+        }
+        report.otherwise_ok(
+            "stale-tables",
+            "No setting or foreign key makes its tables stale.",
+        );
     }
     report.subject(format!("node {}", evidence.status.node));
     cluster::check_node(&mut report, &evidence.settings);

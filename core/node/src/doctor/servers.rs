@@ -46,6 +46,15 @@ pub(super) fn check_source(
         let text = format!("binlog_format is {format}, so consumers do not get row changes.");
         report.warn("binlog-format", text, &set(seen, "binlog_format", "'ROW'"));
     }
+    let image = seen.variable("binlog_row_image");
+    if !["FULL", ""].contains(&image) {
+        let text = format!("binlog_row_image is {image}, so consumers get incomplete rows.");
+        report.warn(
+            "binlog-format",
+            text,
+            &set(seen, "binlog_row_image", "'FULL'"),
+        );
+    }
     report.otherwise_ok("binlog-format", "binlog_format is ROW.");
 
     if matches!(status.commits, Commits::Blocked | Commits::MayBeBlocked) {

@@ -121,6 +121,7 @@ impl Setup {
             }),
             candidates: vec![(Server { host, port }, Ok(self.candidate))],
             password_warning: None,
+            sinks: Vec::new(),
             skips_streams: false,
         });
         all.retain(|one| one.verdict != Verdict::Ok);

@@ -178,9 +178,14 @@ fn cdc_change(change: &CdcChange) -> Option<(Verb, String)> {
         CdcChange::SetIndexedTables(Some(tables)) => (SET, format!("the row index to {tables}")),
         CdcChange::SetIndexedTables(None) => (REMOVE, "the row index".to_owned()),
         CdcChange::SavePosition(..) => return None,
-        CdcChange::RequestSnapshot(name, Some(job)) => {
-            (START, format!("a snapshot of {} for '{name}'", job.tables))
-        }
+        CdcChange::RequestSnapshot(name, Some(job))
+        | CdcChange::UpdateSink(
+            name,
+            SinkUpdate {
+                snapshot: Some(job),
+                ..
+            },
+        ) => (START, format!("a snapshot of {} for '{name}'", job.tables)),
         CdcChange::RequestSnapshot(name, None) => (
             ("cancel", "Cancelled"),
             format!("the snapshots of '{name}'"),

@@ -1,0 +1,114 @@
+//! Decides when stale tables are read again.
+//!
+//! Repairs run in rounds, while the sink has no other snapshot. After a round, its tables rest for the
+//! configured interval, or for as long as the round took if that is longer.
+
+use std::collections::BTreeMap;
+
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_api::stream_position::Job;
+use kingbus_log::state::stale_tables::StaleTables;
+use kingbus_schema::filter::pattern_of;
+
+use crate::Policy;
+
+/// The jobs of a round are part of the position.
+const ROUND_JOBS_MAX: usize = 16;
+/// The time for a round's jobs to show up in the position.
+const ROUND_MS_MIN: u64 = 1_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Repairs {
+    round: Vec<TableSet>,
+    round_started_ms: u64,
+    resting: BTreeMap<TableSet, Rest>,
+}
+
+#[derive(Debug)]
+struct Rest {
+    started_ms: u64,
+    round_ms: u64,
+}
+
+impl Repairs {
+    /// Returns the jobs of a new round. Call it only while there is no snapshot.
+    pub(crate) fn next_round(
+        &mut self,
+        stale: &StaleTables,
+        policy: &Policy,
+        now_ms: u64,
+    ) -> Vec<Job> {
+        let round_ms = now_ms - self.round_started_ms;
+        if round_ms < ROUND_MS_MIN {
+            return Vec::new();
+        }
+        for tables in self.round.drain(..) {
+            self.resting.insert(
+                tables,
+                Rest {
+                    started_ms: now_ms,
+                    round_ms,
+                },
+            );
+        }
+        self.resting.retain(|_, rest| {
+            now_ms - rest.started_ms < policy.resnapshot_interval_ms.max(rest.round_ms)
+        });
+        // Larger sets come first.
+        for (tables, mark) in stale.marks() {
+            let mut recent = self.round.iter().chain(self.resting.keys());
+            let is_due =
+                !recent.any(|read| read.contains(tables)) && can_repair(mark.reason, policy);
+            if is_due && self.round.len() < ROUND_JOBS_MAX {
+                self.round.push(tables.clone());
+            }
+        }
+        self.round_started_ms = now_ms;
+        self.round
+            .iter()
+            .map(|tables| Job {
+                tables: pattern_of(tables),
+                ..Job::default()
+            })
+            .collect()
+    }
+}
+
+fn can_repair(reason: StaleReason, policy: &Policy) -> bool {
+    match reason {
+        // The destination would reject the row again.
+        StaleReason::Rejected => false,
+        StaleReason::LeftoverRows | StaleReason::Repeated => policy.has_markers,
+        _ => true,
+    }
+}
+
+#[test]
+fn table_that_is_always_stale_is_read_at_most_half_of_the_time() {
+    use kingbus_log::state::delivery::{Delivery, DeliveryChange};
+
+    let mut delivery = Delivery::default();
+    delivery.apply(DeliveryChange::Stale {
+        tables: TableSet::All,
+        reason: StaleReason::Cascade,
+        scn: Default::default(),
+    });
+    let policy = Policy::new(&Default::default()).expect("the defaults");
+    for (read_s, expected) in [(10, [1, 71, 141]), (100, [1, 201, 401])] {
+        let mut repairs = Repairs::default();
+        let mut starts_s = Vec::new();
+        for now_s in 0..500 {
+            let is_reading = starts_s
+                .last()
+                .is_some_and(|start_s| now_s < start_s + read_s);
+            if !is_reading
+                && !repairs
+                    .next_round(&delivery.stale, &policy, now_s * 1_000)
+                    .is_empty()
+            {
+                starts_s.push(now_s);
+            }
+        }
+        assert_eq!(starts_s[..3], expected);
+    }
+}

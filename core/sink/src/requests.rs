@@ -1,0 +1,167 @@
+//! Turns an operator's requests into updates of a sink, with their consequences for its tables.
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_api::stream_position::Job;
+use kingbus_base::version::Version;
+use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition, SinkUpdate};
+use kingbus_log::state::delivery::DeliveryChange;
+use kingbus_schema::{History, Selection};
+
+use crate::Config;
+use crate::tables::selection_of;
+use crate::worker::Assignment;
+
+/// Replaces the settings. With `names_tables`, the tables that earlier snapshots have added are removed.
+pub fn configure(
+    stored: &Assignment,
+    old: &Config,
+    new: &Config,
+    definition: SinkDefinition,
+    names_tables: bool,
+    history: Option<&History>,
+) -> SinkUpdate {
+    let mut after = stored.clone();
+    if names_tables {
+        // A request that has not started would add them again.
+        after
+            .added_tables
+            .retain(|patterns| stored.requests.iter().any(|job| job.tables == *patterns));
+    }
+    let old_selection = stored.selection(old);
+    let new_selection = after.selection(new);
+    let mut reshaped = new_selection.changed_columns(&old_selection);
+    if let Some(history) = history {
+        reshaped.extend(with_inherited_rules(
+            history,
+            [&old_selection, &new_selection],
+        ));
+    }
+    if !new.has_same_records(old) {
+        reshaped = vec![TableSet::All];
+    }
+    let mut delivery = mark(stored, reshaped, StaleReason::Settings);
+    delivery.extend(mark_added(
+        stored,
+        new_selection.gained_over(&old_selection),
+    ));
+    if !old_selection.gained_over(&new_selection).is_empty() {
+        delivery.push(DeliveryChange::Narrow);
+    }
+    SinkUpdate {
+        change: Some(SinkChange::Configure(definition)),
+        delivery,
+        expected_settings: Some(stored.sink.definition.settings.clone()),
+        removed_tables: &stored.added_tables - &after.added_tables,
+        snapshot: None,
+    }
+}
+
+/// Requests a snapshot, which adds its tables to the sink.
+pub fn snapshot(stored: &Assignment, config: &Config, job: Job) -> CdcChange {
+    let added = selection_of(&job.tables)
+        .for_source(stored.folds_case)
+        .gained_over(&stored.selection(config));
+    let is_complete = job.from.is_none() && job.to.is_none() && !stored.delivery.was_narrowed;
+    if added.is_empty() || is_complete || stored.cluster_version < Version::FIFTH {
+        return CdcChange::RequestSnapshot(config.name.clone(), Some(job));
+    }
+    let update = SinkUpdate {
+        delivery: mark_added(stored, added),
+        snapshot: Some(job),
+        ..SinkUpdate::default()
+    };
+    CdcChange::UpdateSink(config.name.clone(), update)
+}
+
+pub fn reset(to: Checkpoint) -> SinkUpdate {
+    SinkUpdate {
+        change: Some(SinkChange::Reset(to)),
+        ..SinkUpdate::default()
+    }
+}
+
+/// Lets the sink pass the record or transaction that it is stuck at.
+pub fn skip(stored: &Assignment) -> Result<SinkUpdate, Refusal> {
+    if stored.cluster_version < Version::FIFTH {
+        let text = "This needs cluster version 5. Upgrade all nodes, or run `kingbus sink reset --after ID`.";
+        return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
+    }
+    let Some(obstacle) = stored.delivery.obstacle else {
+        return Err(Refusal::rejected(
+            "The sink is not stuck at a rejected or unreadable record. See `kingbus sink show`.",
+        ));
+    };
+    Ok(SinkUpdate {
+        change: Some(SinkChange::Resume),
+        delivery: vec![DeliveryChange::Skip(obstacle)],
+        ..SinkUpdate::default()
+    })
+}
+
+/// Makes these stale tables live. One that becomes stale again in the meantime stays stale.
+pub fn acknowledge(stored: &Assignment, selection: Selection) -> Result<SinkUpdate, Refusal> {
+    let selection = selection.for_source(stored.folds_case);
+    let mut update = SinkUpdate::default();
+    for (tables, mark) in stored.delivery.stale.marks() {
+        if selection.covers(tables) {
+            update.delivery.push(DeliveryChange::Clear {
+                tables: tables.clone(),
+                serial: mark.serial,
+            });
+        } else if selection.overlaps(tables) {
+            return Err(Refusal::rejected(format!(
+                "The tables in {tables} are stale as a group. Acknowledge or repair all of them."
+            )));
+        }
+    }
+    if update.delivery.is_empty() && !selection.is_all() {
+        return Err(Refusal::new(
+            ErrorCode::NotFound,
+            "No stale table matches. See `kingbus sink show`.",
+        ));
+    }
+    Ok(update)
+}
+
+/// Returns the tables whose columns change under the rules that they have inherited through renames.
+fn with_inherited_rules(history: &History, selections: [&Selection; 2]) -> Vec<TableSet> {
+    let [old, new] = selections.map(|selection| {
+        let mut selection = selection.clone();
+        selection.follow_renames(history.renames(), u64::MAX);
+        selection
+    });
+    let known = new.changed_columns(&old);
+    let changed = history.tables().filter(|(name, columns)| {
+        new.wants(&name.0, &name.1)
+            && columns
+                .iter()
+                .flatten()
+                .any(|column| old.treatment(name, column) != new.treatment(name, column))
+    });
+    changed
+        .map(|(name, _)| TableSet::Table(name.clone()))
+        .filter(|table| !known.iter().any(|tables| tables.contains(table)))
+        .collect()
+}
+
+fn mark_added(stored: &Assignment, added: Vec<TableSet>) -> Vec<DeliveryChange> {
+    // A table that comes back may have lost rows while it was out.
+    let reason = if stored.delivery.was_narrowed {
+        StaleReason::Skipped
+    } else {
+        StaleReason::NotRead
+    };
+    mark(stored, added, reason)
+}
+
+fn mark(stored: &Assignment, sets: Vec<TableSet>, reason: StaleReason) -> Vec<DeliveryChange> {
+    let scn = stored.position.scn;
+    sets.into_iter()
+        .map(|tables| DeliveryChange::Stale {
+            tables,
+            reason,
+            scn,
+        })
+        .collect()
+}

@@ -1,0 +1,119 @@
+//! Says beforehand what will make a sink's tables stale, or keep kingbus from noticing it.
+
+use std::collections::BTreeMap;
+
+use kingbus_api::schema::KnownTable;
+
+use crate::{Config, OnStale};
+
+/// A warning names this many tables.
+const NAMED_MAX: usize = 5;
+
+pub struct Evidence<'a> {
+    /// The source's system variables.
+    pub variables: &'a BTreeMap<String, String>,
+    /// Its `binlog-do-db` and `binlog-ignore-db` options.
+    pub binlog_filters: &'a str,
+    /// The sink's tables. `None` if there is no schema history.
+    pub tables: Option<&'a [KnownTable]>,
+    pub has_query_server: bool,
+}
+
+/// Returns warnings that include their remedies.
+pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
+    let mut warnings = of_source(evidence);
+    match evidence.tables {
+        Some(tables) => warnings.extend(of_tables(config, tables)),
+        None => warnings.push(
+            "There is no schema history, so foreign key cascades go unnoticed, and columns have names only \
+             with binlog_row_metadata = FULL. Grant REFERENCES ON *.* to the replication account."
+                .to_owned(),
+        ),
+    }
+    if config.policy.on_stale == OnStale::Resnapshot {
+        if !evidence.has_query_server {
+            let text =
+                "Stale tables cannot be read again until you run `kingbus query-server set`.";
+            warnings.push(text.to_owned());
+        }
+        if !config.policy.has_markers {
+            let text = "Without --markers, a new snapshot deletes no rows at the destination, so a table \
+                        that may have lost rows stays stale until you acknowledge it.";
+            warnings.push(text.to_owned());
+        }
+    }
+    warnings
+}
+
+fn of_source(evidence: &Evidence<'_>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, wanted, effect) in [
+        ("binlog_format", "ROW", "writes can be logged without rows"),
+        (
+            "binlog_row_image",
+            "FULL",
+            "rows can be logged incompletely",
+        ),
+    ] {
+        if let Some(value) = evidence
+            .variables
+            .get(name)
+            .filter(|value| *value != wanted)
+        {
+            warnings.push(format!(
+                "The source has {name} = {value}, so {effect}, which makes tables stale. \
+                 Set it to {wanted}."
+            ));
+        }
+    }
+    if !evidence.binlog_filters.is_empty() {
+        warnings.push(format!(
+            "The source filters its binlog ({}), so changes can go unnoticed. Remove the filters.",
+            evidence.binlog_filters
+        ));
+    }
+    warnings
+}
+
+fn of_tables(config: &Config, tables: &[KnownTable]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Some(names) = names(tables, |table| table.unlogged_cascades) {
+        warnings.push(format!(
+            "The source does not log foreign key cascades, so deleting a parent row or changing its key \
+             makes {names} stale. --on-stale resnapshot with --markers repairs that."
+        ));
+    }
+    if let Some(names) = names(tables, |table| table.definition.is_none()) {
+        warnings.push(format!(
+            "The schema history has no definition of {names}, so column names and foreign keys may be \
+             unknown. Run `kingbus schema snapshot`."
+        ));
+    }
+    let lacks_key = |table: &KnownTable| {
+        table
+            .definition
+            .as_ref()
+            .is_some_and(|known| known.primary_key.is_empty())
+    };
+    if let Some(names) = names(tables, lacks_key).filter(|_| !config.policy.has_markers) {
+        warnings.push(format!(
+            "The rows of {names} have no key, so a snapshot that restarts repeats them. Add or include a \
+             primary key, or use --markers."
+        ));
+    }
+    warnings
+}
+
+fn names(tables: &[KnownTable], applies: impl Fn(&KnownTable) -> bool) -> Option<String> {
+    let mut matching = tables.iter().filter(|table| applies(table));
+    let named: Vec<_> = matching
+        .by_ref()
+        .take(NAMED_MAX)
+        .map(|table| format!("{}.{}", table.database, table.table))
+        .collect();
+    match matching.count() {
+        _ if named.is_empty() => None,
+        0 => Some(named.join(", ")),
+        others => Some(format!("{} and {others} more", named.join(", "))),
+    }
+}

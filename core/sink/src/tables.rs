@@ -1,0 +1,44 @@
+//! Derives the state of each of a sink's tables from its stale marks and its snapshot's progress.
+
+use std::collections::BTreeSet;
+
+use kingbus_api::sink_tables::{SinkTable, TableSet, TableState};
+use kingbus_schema::{Name, Selection};
+
+use crate::worker::Assignment;
+
+/// Returns the state of these tables at the stored position, and of all stale ones.
+pub fn list(stored: &Assignment, names: impl IntoIterator<Item = Name>) -> Vec<SinkTable> {
+    let stale = &stored.delivery.stale;
+    let jobs: Vec<_> = stored
+        .jobs()
+        .map(|job| selection_of(&job.tables).for_source(stored.folds_case))
+        .collect();
+    let cursor = stored
+        .position
+        .progress
+        .as_ref()
+        .and_then(|progress| progress.cursor.as_ref());
+    let is_unread = |name: &Name| {
+        let is_past_first_job = cursor.is_some_and(|cursor| *name < cursor.table);
+        jobs.iter()
+            .skip(is_past_first_job.into())
+            .any(|job| job.wants(&name.0, &name.1))
+    };
+    let mut all: BTreeSet<_> = names.into_iter().map(TableSet::Table).collect();
+    all.extend(stale.marks().map(|(tables, _)| tables.clone()));
+    all.extend(cursor.map(|cursor| TableSet::Table(cursor.table.clone())));
+    let describe = |tables: &TableSet| match (stale.mark_of(tables), tables) {
+        (Some(mark), _) => mark.describe(tables),
+        (None, TableSet::Table(name)) if is_unread(name) => {
+            SinkTable::new(tables.to_string(), TableState::Reading)
+        }
+        (None, _) => SinkTable::new(tables.to_string(), TableState::Live),
+    };
+    all.iter().map(describe).collect()
+}
+
+/// Parses patterns that were validated before they were stored.
+pub(crate) fn selection_of(patterns: &str) -> Selection {
+    patterns.parse().unwrap_or_default()
+}
