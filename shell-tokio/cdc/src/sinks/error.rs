@@ -19,6 +19,8 @@ pub enum SinkError {
     ClientSetting { key: String },
     #[error("the node is shutting down")]
     ShuttingDown,
+    #[error("the topic {topic} is missing or not accessible. Create it, or set --create-topics")]
+    NoPartitions { topic: String },
     #[error("cannot create topics: {error}")]
     CreateTopics { error: KafkaError },
     #[error("cannot create the topic {topic}: {code}")]

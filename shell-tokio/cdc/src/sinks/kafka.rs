@@ -1,13 +1,13 @@
 //! Produces a sink's records with librdkafka.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::user_input;
 use kingbus_platform::os;
-use kingbus_sink::{Config, Failure, Outcome, Record};
+use kingbus_sink::{Config, Failure, Outcome, Partition, Record};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -16,7 +16,7 @@ use rdkafka::producer::{
     BaseRecord, DeliveryResult, Producer as _, ProducerContext, ThreadedProducer,
 };
 use rdkafka::{ClientConfig, ClientContext};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::sinks::error::SinkError;
@@ -38,7 +38,7 @@ type Producer = ThreadedProducer<Deliveries>;
 
 pub(super) struct Kafka {
     config: ClientConfig,
-    producer: Option<Producer>,
+    producer: Option<Arc<Producer>>,
     /// The partitions and replicas of new topics, if they are created. -1 is the broker's default.
     new_topics: Option<[i32; 2]>,
     known_topics: BTreeSet<String>,
@@ -94,22 +94,24 @@ impl Kafka {
     pub(super) async fn send(
         &mut self,
         records: &[Record],
-        stalled: &(dyn Fn(String) + Sync),
+        stalls: &watch::Sender<String>,
     ) -> Outcome {
         let transient = |error: SinkError| (0, Failure::transient(error.to_string()));
         self.create_topics(records).await.map_err(transient)?;
         let producer = self.connect().await.map_err(transient)?;
+        let messages = assign_partitions(producer, records)
+            .await
+            .map_err(transient)?;
         let deliveries = producer.context();
-        deliveries.lock().pending = records.len();
-        if let Some((at, error)) = records
-            .iter()
-            .enumerate()
-            .find_map(|(at, record)| Some((at, produce(producer, record, at).err()?)))
-        {
-            deliveries.finish(records.len() - at, Some((at, error)));
+        deliveries.lock().pending = messages.len();
+        for (produced, &(at, partition)) in messages.iter().enumerate() {
+            if let Err(error) = produce(producer, &records[at], at, partition) {
+                deliveries.finish(messages.len() - produced, Some((at, error)));
+                break;
+            }
         }
         while timeout(STALL, deliveries.done.notified()).await.is_err() {
-            stalled(
+            stalls.send_replace(
                 deliveries
                     .lock()
                     .cause
@@ -152,11 +154,15 @@ impl Kafka {
         os::blocking(|| drop(producer)).await;
     }
 
-    async fn connect(&mut self) -> Result<&Producer, SinkError> {
+    async fn connect(&mut self) -> Result<&Arc<Producer>, SinkError> {
         if self.producer.is_none() {
             let config = self.config.clone();
-            let created =
-                os::blocking(move || config.create_with_context(Deliveries::default())).await;
+            let created = os::blocking(move || {
+                config
+                    .create_with_context(Deliveries::default())
+                    .map(Arc::new)
+            })
+            .await;
             self.producer = created.transpose().map_err(|error| match error {
                 // Its full text has the value, which may be a secret.
                 KafkaError::ClientConfig(_, _, key, _) => SinkError::ClientSetting { key },
@@ -175,7 +181,16 @@ impl Kafka {
             .map(|record| &record.route)
             .filter(|route| !self.known_topics.contains(&route.topic));
         let unknown: BTreeSet<_> = unknown
-            .map(|route| (&*route.topic, if route.is_ddl { 1 } else { partitions }))
+            .map(|route| {
+                (
+                    &*route.topic,
+                    if route.partition == Partition::First {
+                        1
+                    } else {
+                        partitions
+                    },
+                )
+            })
             .collect();
         if unknown.is_empty() {
             return Ok(());
@@ -242,7 +257,49 @@ fn explain(reason: &str) -> String {
     format!("{cause}. {CHECK}")
 }
 
-fn produce(producer: &Producer, record: &Record, at: usize) -> Result<(), KafkaError> {
+/// Returns the index of each message's record, and its partition unless the key decides that.
+async fn assign_partitions(
+    producer: &Arc<Producer>,
+    records: &[Record],
+) -> Result<Vec<(usize, Option<i32>)>, SinkError> {
+    let mut messages = Vec::with_capacity(records.len());
+    for (at, record) in records.iter().enumerate() {
+        match record.route.partition {
+            Partition::ByKey => messages.push((at, None)),
+            Partition::First => messages.push((at, Some(0))),
+            Partition::Every => {
+                let count = count_partitions(producer.clone(), record.route.topic.clone()).await?;
+                messages.extend((0..count).map(|partition| (at, Some(partition))));
+            }
+        }
+    }
+    Ok(messages)
+}
+
+async fn count_partitions(producer: Arc<Producer>, topic: String) -> Result<i32, SinkError> {
+    let counted = os::blocking(move || {
+        let metadata = producer
+            .client()
+            .fetch_metadata(Some(&topic), STALL)
+            .map_err(SinkError::Client)?;
+        match metadata
+            .topics()
+            .first()
+            .map_or(0, |found| found.partitions().len())
+        {
+            0 => Err(SinkError::NoPartitions { topic }),
+            count => Ok(count as i32),
+        }
+    });
+    counted.await.ok_or(SinkError::ShuttingDown)?
+}
+
+fn produce(
+    producer: &Producer,
+    record: &Record,
+    at: usize,
+    partition: Option<i32>,
+) -> Result<(), KafkaError> {
     let [key, payload] = [&record.key, &record.value]
         .map(|bytes| Some(&bytes[..]).filter(|bytes| !bytes.is_empty()));
     let headers = Some(OwnedHeaders::new_with_capacity(1).insert(Header {
@@ -253,7 +310,7 @@ fn produce(producer: &Producer, record: &Record, at: usize) -> Result<(), KafkaE
         key,
         payload,
         headers,
-        partition: record.route.is_ddl.then_some(0),
+        partition,
         ..BaseRecord::with_opaque_to(&record.route.topic, at)
     };
     producer.send(record).map_err(|(error, _)| error)

@@ -2,34 +2,32 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use hmac::{Hmac, Mac};
-use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::invalid::InvalidValue;
-use kingbus_base::types::Index;
+use kingbus_base::text::printable;
 use kingbus_platform::os;
-use kingbus_platform::webhook::{Options, WebhookClient};
-use kingbus_sink::{Failure, Record};
+use kingbus_platform::webhook::{Options, WebhookClient, WebhookError};
+use kingbus_sink::{Batch, Config, Failure};
 use reqwest::header::RETRY_AFTER;
-use reqwest::{Certificate, Identity, Url};
-use sha2::Sha256;
+use reqwest::{Certificate, Identity, Response, Url};
+use tokio::time::timeout;
+
+use super::headers::Headers;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// A response's body is read up to these limits. Beyond them, its connection is not used again.
+const BODY_BYTES_MAX: usize = 64 << 10;
+const BODY_TIMEOUT: Duration = Duration::from_secs(1);
+/// An error shows this much of it.
+const REASON_CHARS_MAX: usize = 200;
 
 pub(super) struct Webhook {
     client: WebhookClient,
-    sink: String,
-    signer: Hmac<Sha256>,
-    epoch: Index,
-    requests: u64,
+    headers: Headers,
 }
 
 impl Webhook {
-    pub(super) async fn new(
-        sink: &str,
-        settings: &SinkSettings,
-        epoch: Index,
-    ) -> Result<Webhook, InvalidValue> {
+    pub(super) async fn new(config: &Config, sequence: u64) -> Result<Webhook, InvalidValue> {
+        let settings = &config.settings;
         let url = settings
             .url
             .as_deref()
@@ -39,12 +37,9 @@ impl Webhook {
             .ok_or_else(|| {
                 InvalidValue::of("url", "must be a URL that starts with http:// or https://")
             })?;
-        let secret = settings
-            .secret
-            .as_ref()
-            .ok_or_else(|| InvalidValue::of("secret", "must not be empty"))?;
+
         let mut options = Options {
-            timeout: TIMEOUT,
+            timeout: Duration::from_millis(config.policy.timeout_ms),
             connect_timeout: Some(CONNECT_TIMEOUT),
             follows_redirects: false,
             ca: None,
@@ -70,10 +65,7 @@ impl Webhook {
         let client = WebhookClient::new(url, options).await;
         Ok(Webhook {
             client: client.map_err(InvalidValue::new)?,
-            sink: sink.to_owned(),
-            signer: Hmac::new_from_slice(secret.as_bytes()).expect("a key can have any length"),
-            epoch,
-            requests: 0,
+            headers: Headers::new(config, sequence)?,
         })
     }
 
@@ -81,42 +73,62 @@ impl Webhook {
         self.client.origin()
     }
 
-    pub(super) async fn send(&mut self, records: &[Record]) -> Result<(), Failure> {
-        let body = records
+    pub(super) async fn send(&mut self, batch: &Batch) -> Result<(), Failure> {
+        let mut body = Vec::new();
+        batch
+            .records
             .iter()
-            .map(|record| &record.value[..])
-            .collect::<Vec<_>>()
-            .concat();
-        let now = os::unix_time();
-        let signature = self
-            .signer
-            .clone()
-            .chain_update(format!("{now}."))
-            .chain_update(&body)
-            .finalize();
-        self.requests += 1;
-        let sequence = format!("{:020}.{:020}", self.epoch.0, self.requests);
-        let signature = format!("t={now},v1={}", hex::encode(signature.into_bytes()));
-        let headers = [
-            ("content-type", "application/x-ndjson"),
-            ("kingbus-sink", &self.sink),
-            ("kingbus-sequence", &sequence),
-            ("kingbus-signature", &signature),
-            ("user-agent", concat!("kingbus/", env!("CARGO_PKG_VERSION"))),
-        ];
-        let response = self.client.post(&headers, body).await;
-        let response =
-            response.map_err(|error| Failure::transient(format!("{}: {error}", self.origin())))?;
+            .for_each(|record| record.put_line(&mut body));
+        let headers = self.headers.next(batch.number, &body, os::unix_time());
+        let headers: Vec<_> = headers
+            .iter()
+            .map(|(name, value)| (&**name, &**value))
+            .collect();
+        let response = self
+            .client
+            .post(&headers, body)
+            .await
+            .map_err(|error| self.failure(&error))?;
+        let status = response.status().as_u16();
         let wait_s = response
             .headers()
             .get(RETRY_AFTER)
             .and_then(|value| retry_after_s(value.to_str().ok()?, os::unix_time()));
-        Failure::of_status(
-            response.status().as_u16(),
-            wait_s.unwrap_or(0).saturating_mul(1_000),
-        )
-        .map_or(Ok(()), Err)
+        let reason = self.headers.redact(read_body(response).await);
+        let reason = format!("{:.REASON_CHARS_MAX$}", printable(&reason));
+        match Failure::of_status(status, &reason, wait_s.unwrap_or(0).saturating_mul(1_000)) {
+            Some(failure) => Err(failure),
+            None => Ok(()),
+        }
     }
+
+    fn failure(&self, error: &WebhookError) -> Failure {
+        let text = format!("{}: {error}", self.origin());
+        match error {
+            // A server or proxy may also close the connection of a request that takes too long.
+            WebhookError::Http(error) if !error.is_connect() => Failure::TimedOut {
+                text,
+                retry_after_ms: 0,
+            },
+            WebhookError::Http(_) | WebhookError::ShuttingDown => Failure::transient(text),
+        }
+    }
+}
+
+/// Returns the body as one line. It has no backticks, which mark the commands that an alert recommends.
+async fn read_body(mut response: Response) -> String {
+    let mut body = Vec::new();
+    let read = async {
+        while body.len() < BODY_BYTES_MAX
+            && let Ok(Some(chunk)) = response.chunk().await
+        {
+            body.extend_from_slice(&chunk);
+        }
+    };
+    // The status has decided the outcome.
+    let _ = timeout(BODY_TIMEOUT, read).await;
+    let text = String::from_utf8_lossy(&body).replace('`', "'");
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 fn retry_after_s(value: &str, unix_s: u64) -> Option<u64> {

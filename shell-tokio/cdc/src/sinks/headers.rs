@@ -1,0 +1,180 @@
+//! Builds the headers of a webhook's requests: the operator's own, the sequence and the signatures.
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use hmac::{Hmac, Mac};
+use kingbus_base::invalid::InvalidValue;
+use kingbus_sink::Config;
+use reqwest::header::{HeaderName, HeaderValue};
+use sha2::Sha256;
+
+const CUSTOM_BYTES_MAX: usize = 8 << 10;
+/// The prefixes of the headers that kingbus or HTTP itself needs.
+const RESERVED: [&str; 8] = [
+    "kingbus-",
+    "webhook-id",
+    "webhook-timestamp",
+    "webhook-signature",
+    "content-length",
+    "content-encoding",
+    "transfer-encoding",
+    "connection",
+];
+const DEFAULTS: [(&str, &str); 2] = [
+    ("content-type", "application/x-ndjson"),
+    ("user-agent", concat!("kingbus/", env!("CARGO_PKG_VERSION"))),
+];
+
+pub(super) struct Headers {
+    fixed: Vec<(String, String)>,
+    sink: String,
+    secret: String,
+    sequence: u64,
+    requests: u64,
+}
+
+impl Headers {
+    pub(super) fn new(config: &Config, sequence: u64) -> Result<Headers, InvalidValue> {
+        let Config { name, settings, .. } = config;
+        let secret = settings
+            .secret
+            .clone()
+            .ok_or_else(|| InvalidValue::of("secret", "must not be empty"))?;
+        let custom = settings.headers.as_deref().unwrap_or_default();
+        if custom.iter().map(String::len).sum::<usize>() > CUSTOM_BYTES_MAX {
+            return Err(InvalidValue::of(
+                "headers",
+                "must not exceed 8 KiB in total",
+            ));
+        }
+        let mut fixed: Vec<_> = custom
+            .iter()
+            .map(|text| parse(text))
+            .collect::<Result<_, _>>()?;
+        for (name, value) in DEFAULTS {
+            if fixed.iter().all(|(given, _)| given != name) {
+                fixed.push((name.to_owned(), value.to_owned()));
+            }
+        }
+        Ok(Headers {
+            fixed,
+            sink: name.clone(),
+            secret,
+            sequence,
+            requests: 0,
+        })
+    }
+
+    pub(super) fn next(&mut self, batch: u64, body: &[u8], unix_s: u64) -> Vec<(String, String)> {
+        self.requests += 1;
+        let Headers {
+            sink,
+            secret,
+            sequence,
+            requests,
+            ..
+        } = &*self;
+        let signature = hex::encode(sign(secret.as_bytes(), &format!("{unix_s}."), body));
+        // The specification forbids dots.
+        let id = format!("msg_{}_{sequence}_{batch}", sink.replace('.', "~"));
+        let own = [
+            ("kingbus-sink", sink.clone()),
+            ("kingbus-sequence", format!("{sequence:020}.{requests:020}")),
+            ("kingbus-signature", format!("t={unix_s},v1={signature}")),
+            (
+                "webhook-signature",
+                standard_signature(secret, &id, unix_s, body),
+            ),
+            ("webhook-id", id),
+            ("webhook-timestamp", unix_s.to_string()),
+        ];
+        let mut all = self.fixed.clone();
+        all.extend(own.map(|(name, value)| (name.to_owned(), value)));
+        all
+    }
+
+    /// Removes the values of the operator's headers from a text, which may quote them.
+    pub(super) fn redact(&self, mut text: String) -> String {
+        const SECRET_BYTES_MIN: usize = 6;
+        let words = self
+            .fixed
+            .iter()
+            .filter(|(name, _)| name != DEFAULTS[0].0)
+            .filter_map(|(_, value)| value.split(' ').next_back());
+        for secret in words.filter(|word| word.len() >= SECRET_BYTES_MIN) {
+            text = text.replace(secret, "(hidden)");
+        }
+        text
+    }
+}
+
+/// An error does not quote the text, which may be a secret.
+fn parse(text: &str) -> Result<(String, String), InvalidValue> {
+    let malformed = || InvalidValue::of("headers", "each must be NAME:VALUE, in one line of ASCII");
+    let (name, value) = text.split_once(':').ok_or_else(malformed)?;
+    let name = name.trim().parse::<HeaderName>().map_err(|_| malformed())?;
+    let value = value.trim();
+    if !value.is_ascii() || HeaderValue::from_str(value).is_err() {
+        return Err(malformed());
+    }
+    if RESERVED
+        .iter()
+        .any(|prefix| name.as_str().starts_with(prefix))
+    {
+        return Err(InvalidValue::of(
+            "headers",
+            format!("{name} is set by kingbus"),
+        ));
+    }
+    Ok((name.to_string(), value.to_owned()))
+}
+
+/// Signs as Standard Webhooks specifies. Its libraries read a secret as base64, after an optional prefix.
+fn standard_signature(secret: &str, id: &str, unix_s: u64, body: &[u8]) -> String {
+    let encoded = secret
+        .strip_prefix("whsec_")
+        .unwrap_or(secret)
+        .trim_end_matches('=');
+    let key = STANDARD_NO_PAD
+        .decode(encoded)
+        .unwrap_or_else(|_| secret.into());
+    format!(
+        "v1,{}",
+        STANDARD.encode(sign(&key, &format!("{id}.{unix_s}."), body))
+    )
+}
+
+fn sign(key: &[u8], prefix: &str, body: &[u8]) -> [u8; 32] {
+    let signer = Hmac::<Sha256>::new_from_slice(key).expect("a key can have any length");
+    signer
+        .chain_update(prefix)
+        .chain_update(body)
+        .finalize()
+        .into_bytes()
+        .into()
+}
+
+#[test]
+fn signature_matches_the_test_vector_of_the_standard_webhooks_libraries() {
+    let secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+    let signature = standard_signature(
+        secret,
+        "msg_p5jXN8AQM9LWM0D4loKWxJek",
+        1_614_265_330,
+        br#"{"test": 2432232314}"#,
+    );
+    assert_eq!(signature, "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=");
+}
+
+#[test]
+fn malformed_or_reserved_header_is_refused_without_its_value() {
+    for text in [
+        "s3cret",
+        "a b:s3cret",
+        "a:s3cret\r\nb:c",
+        "Kingbus-Sink:s3cret",
+    ] {
+        let error = parse(text).expect_err(text).to_string();
+        assert!(!error.contains("s3cret"), "{error}");
+    }
+}
