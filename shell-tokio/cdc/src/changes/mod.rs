@@ -1,5 +1,6 @@
 //! Starts change streams, for HTTP consumers, sinks and scans.
 
+mod outlet;
 mod snapshot_reader;
 mod snapshots;
 mod stream;
@@ -29,6 +30,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tracing::warn;
 
+pub(crate) use self::outlet::EventStream;
+use self::outlet::Outlet;
 use self::snapshot_reader::SnapshotReader;
 use self::snapshots::Snapshots;
 use self::stream::Stream;
@@ -73,8 +76,36 @@ impl Streams {
         &self,
         reader: Reader,
         executed: GtidSet,
-        mut options: StreamOptions,
+        options: StreamOptions,
     ) -> Result<Output, Refusal> {
+        let (to, output) = mpsc::channel(BUFFERS_MAX);
+        self.start(reader, executed, options, Outlet::Lines(to), None)
+            .await?;
+        Ok(output)
+    }
+
+    /// Starts a sink's stream after these transactions.
+    pub(crate) async fn open_events(
+        &self,
+        reader: Reader,
+        executed: GtidSet,
+        options: StreamOptions,
+    ) -> Result<EventStream, Refusal> {
+        let (to, events) = mpsc::channel(1);
+        let (rereads, jobs) = mpsc::channel(1);
+        self.start(reader, executed, options, Outlet::Events(to), Some(jobs))
+            .await?;
+        Ok(EventStream { events, rereads })
+    }
+
+    async fn start(
+        &self,
+        reader: Reader,
+        executed: GtidSet,
+        mut options: StreamOptions,
+        to: Outlet,
+        rereads: Option<mpsc::Receiver<Vec<Job>>>,
+    ) -> Result<(), Refusal> {
         let node = &self.node;
         options.source = self
             .tracker
@@ -100,7 +131,7 @@ impl Streams {
         if let Some(snapshot) = &mut options.snapshot {
             snapshot.executed.clone_from(&executed);
         }
-        let (share, (to, output)) = (options.share.clone(), mpsc::channel(BUFFERS_MAX));
+        let share = options.share.clone();
         let mut snapshots = Snapshots::new(self, &options, reader.consumer.clone());
         let mut changes = Changes::new(options);
         snapshots
@@ -123,12 +154,13 @@ impl Streams {
             snapshots,
             share,
             to,
+            rereads,
             schema,
             out: Vec::new(),
             flushed: Instant::now(),
         };
         node.tasks.spawn(stream.run(dump));
-        Ok(output)
+        Ok(())
     }
 
     /// Starts a scan at the transaction with this number.

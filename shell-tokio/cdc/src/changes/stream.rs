@@ -12,9 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kingbus_api::refusal::Refusal;
+use kingbus_api::stream_position::Job;
 use kingbus_base::budget::Share;
 use kingbus_base::types::Slice;
 use kingbus_cdc::Changes;
+use kingbus_cdc::event::Event;
 use kingbus_cdc::resume::{self, HEARTBEAT_MS};
 use kingbus_mysql_port::local_dump::{Body, Ended, LocalDump, Piece};
 use kingbus_platform::tasks::Panicked;
@@ -23,6 +25,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
+use super::outlet::Outlet;
 use super::snapshots::{Snapshots, Update};
 use super::{Reader, Streams};
 use crate::schema::subscriber::SchemaSubscriber;
@@ -32,6 +35,9 @@ const LINES_BYTES: usize = 64 << 10;
 
 /// Longer lines are passed on in pieces, so that the response never holds more than the allowance.
 const BUFFER_BYTES_MAX: usize = LINES_BYTES + LINES_BYTES / 2;
+
+/// A sink's stream keeps the memory of longer lines reserved while the sink is busy.
+const LARGE_LINES_BYTES: usize = 1 << 20;
 
 /// Shorter runs of events are decoded without waiting for a turn.
 const TURN_BYTES_MIN: usize = 16 << 10;
@@ -61,7 +67,9 @@ pub(super) struct Stream {
     pub(super) reader: Reader,
     pub(super) snapshots: Snapshots,
     pub(super) share: Share,
-    pub(super) to: mpsc::Sender<Option<Bytes>>,
+    pub(super) to: Outlet,
+    /// The jobs with which a sink repairs stale tables.
+    pub(super) rereads: Option<mpsc::Receiver<Vec<Job>>>,
     pub(super) schema: SchemaSubscriber,
     /// Lines not yet sent.
     pub(super) out: Vec<u8>,
@@ -133,7 +141,10 @@ impl Stream {
             flushed = self.flush() => flushed,
         };
         drop(self);
-        if flushed.is_ok() && ended.is_ok() {
+        if flushed.is_ok()
+            && ended.is_ok()
+            && let Outlet::Lines(to) = to
+        {
             let _ = to.send(None).await;
         }
     }
@@ -172,6 +183,10 @@ impl Stream {
             let update = tokio::select! {
                 biased;
                 update = self.snapshots.next() => update,
+                Some(jobs) = async { self.rereads.as_mut()?.recv().await } => {
+                    jobs.into_iter().for_each(|job| self.changes.reread(job));
+                    continue;
+                }
                 piece = &mut next => return Ok(piece?),
             };
             match update {
@@ -283,24 +298,56 @@ impl Stream {
     /// Passes on the pending lines. Fails if the client has been disconnected.
     async fn flush(&mut self) -> Result<(), Refusal> {
         let lines = std::mem::take(&mut self.out);
-        if lines.is_empty() {
-            return Ok(());
-        }
-        self.flushed = Instant::now();
-        if lines.len() <= BUFFER_BYTES_MAX {
-            self.send(lines.into()).await?;
-        } else {
-            for piece in lines.chunks(LINES_BYTES) {
-                self.send(Bytes::copy_from_slice(piece)).await?;
-            }
+        match self.to.clone() {
+            Outlet::Lines(to) => self.flush_lines(&to, lines).await?,
+            Outlet::Events(to) => self.flush_events(&to, lines).await?,
         }
         self.changes.sent();
         Ok(())
     }
 
-    async fn send(&mut self, lines: Bytes) -> Result<(), Refusal> {
+    async fn flush_lines(
+        &mut self,
+        to: &mpsc::Sender<Option<Bytes>>,
+        lines: Vec<u8>,
+    ) -> Result<(), Refusal> {
+        if lines.is_empty() {
+            return Ok(());
+        }
+        self.flushed = Instant::now();
+        if lines.len() <= BUFFER_BYTES_MAX {
+            self.send(to, Some(lines.into())).await?;
+        } else {
+            for piece in lines.chunks(LINES_BYTES) {
+                self.send(to, Some(Bytes::copy_from_slice(piece))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn flush_events(
+        &mut self,
+        to: &mpsc::Sender<Vec<Event>>,
+        lines: Vec<u8>,
+    ) -> Result<(), Refusal> {
+        let is_large = lines.len() > LARGE_LINES_BYTES;
+        let events = self.changes.events(lines);
+        if !events.is_empty() {
+            self.flushed = Instant::now();
+            self.send(to, events).await?;
+        }
+        if is_large {
+            // A sink reserves no memory of its own. The second message fits once the sink has taken the first,
+            // and so has delivered its large rows.
+            self.send(to, Vec::new()).await?;
+            self.send(to, Vec::new()).await?;
+        }
+        Ok(())
+    }
+
+    async fn send<T>(&mut self, to: &mpsc::Sender<T>, message: T) -> Result<(), Refusal> {
         let gone = || Refusal::unavailable("the reader has disconnected");
-        let mut sending = pin!(self.to.send(Some(lines)));
+        let mut sending = pin!(to.send(message));
         while self.changes.holds_shared_memory() {
             let denials = self.streams.budget.usage().denials;
             if let Ok(sent) = timeout(STALL_MAX, &mut sending).await {

@@ -1,0 +1,201 @@
+//! Executes the outputs of a sink's [`Worker`], and gives it their results.
+
+use std::future::pending;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_api::cdc::SinkReport;
+use kingbus_api::refusal::Refusal;
+use kingbus_base::types::NodeId;
+use kingbus_binlog::scn::Scn;
+use kingbus_cdc::StreamOptions;
+use kingbus_platform::tasks::{Restarts, catch_panic};
+use kingbus_sink::worker::{Assignment, Input, Output, TICK_MS};
+use kingbus_sink::{Config, Worker};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::{Destination, config_of};
+use crate::changes::{EventStream, Reader, Streams};
+
+/// A sink's connection with its supervisor.
+#[derive(Clone)]
+pub(super) struct Link {
+    pub(super) streams: Streams,
+    pub(super) name: String,
+    /// Closed once the sink is gone or this node no longer leads.
+    pub(super) observed: watch::Receiver<Box<Assignment>>,
+    /// With the last acknowledged transaction.
+    pub(super) report: watch::Sender<Option<(SinkReport, Scn)>>,
+}
+
+type Operation<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
+
+type Opened = (Arc<Config>, EventStream, Destination);
+
+struct Runner {
+    link: Link,
+    is_supervised: bool,
+    worker: Worker,
+    events: Option<EventStream>,
+    destination: Option<Arc<Mutex<Destination>>>,
+    proposing: Operation<Input>,
+    opening: Operation<Result<Opened, Refusal>>,
+    /// A send or a close.
+    calling: Operation<Input>,
+    /// Why the batch in flight is slow. It is closed while there is none.
+    stalls: watch::Receiver<String>,
+}
+
+/// Runs a sink until its supervisor has dropped it, and it has been handed back.
+pub(super) async fn run(link: Link, node: NodeId) {
+    let mut restarts = Restarts::new("sink");
+    // As after a crash, the next worker waits for the lease to expire.
+    while let Err(panicked) = catch_panic("sink", Runner::new(link.clone(), node).run()).await {
+        let report = SinkReport {
+            error: Some(panicked.to_string()),
+            ..SinkReport::default()
+        };
+        link.report
+            .send_replace(Some((report, link.observed.borrow().position.scn)));
+        restarts.wait().await;
+        if link.observed.has_changed().is_err() {
+            return;
+        }
+    }
+}
+
+impl Runner {
+    fn new(mut link: Link, node: NodeId) -> Runner {
+        link.observed.mark_changed();
+        Runner {
+            worker: Worker::new(&link.name, node),
+            link,
+            is_supervised: true,
+            events: None,
+            destination: None,
+            proposing: None,
+            opening: None,
+            calling: None,
+            stalls: watch::Sender::default().subscribe(),
+        }
+    }
+
+    async fn run(mut self) {
+        let started = Instant::now();
+        while self.is_supervised || !self.worker.is_finished() {
+            let input = self.next_input().await;
+            self.worker
+                .step(input, started.elapsed().as_millis() as u64);
+            while let Some(output) = self.worker.poll() {
+                self.execute(output);
+            }
+            self.link.report.send_replace(self.worker.report());
+        }
+    }
+
+    async fn next_input(&mut self) -> Input {
+        let events = self.events.as_mut().filter(|_| self.worker.wants_events());
+        let is_calling = self.calling.is_some();
+        tokio::select! {
+            biased;
+            changed = self.link.observed.changed(), if self.is_supervised => {
+                self.is_supervised = changed.is_ok();
+                Input::Observed(changed.ok().map(|()| self.link.observed.borrow().clone()))
+            }
+            input = finish(&mut self.proposing) => input,
+            input = finish(&mut self.calling) => input,
+            opened = finish(&mut self.opening) => Input::Opened(opened.map(|(config, events, to)| {
+                self.events = Some(events);
+                self.destination = Some(Arc::new(Mutex::new(to)));
+                config
+            })),
+            Ok(()) = self.stalls.changed(), if is_calling => Input::Stalled(self.stalls.borrow().clone()),
+            Some(events) = async { Some(events?.next().await) } => Input::Events(events),
+            () = sleep(Duration::from_millis(TICK_MS)) => Input::Tick,
+        }
+    }
+
+    fn execute(&mut self, output: Output) {
+        match output {
+            Output::Propose(proposal) => {
+                let Link { streams, name, .. } = self.link.clone();
+                self.proposing = Some(Box::pin(async move {
+                    Input::Proposed(
+                        match streams.checkpoint(proposal.position().clone()).await {
+                            Ok(at) => {
+                                streams
+                                    .node
+                                    .change_cdc(proposal.into_change(&name, at))
+                                    .await
+                            }
+                            Err(refusal) => Err(Refusal::unavailable(refusal.text)),
+                        },
+                    )
+                }));
+            }
+            Output::Open(claimed) => {
+                self.opening = Some(Box::pin(open(self.link.clone(), claimed)))
+            }
+            Output::Send(batch) => {
+                let destination = self.destination.clone().expect("it has been opened");
+                let stalls = watch::Sender::default();
+                self.stalls = stalls.subscribe();
+                self.calling = Some(Box::pin(async move {
+                    Input::Sent(destination.lock().await.send(&batch, &stalls).await)
+                }));
+            }
+            Output::Close => {
+                self.events = None;
+                self.opening = None;
+                self.stalls.mark_unchanged();
+                let destination = self.destination.take();
+                self.calling = Some(Box::pin(async move {
+                    if let Some(destination) = destination {
+                        destination.lock().await.close().await;
+                    }
+                    Input::Closed
+                }));
+            }
+            Output::Reread(jobs) => self
+                .events
+                .as_ref()
+                .expect("it has been opened")
+                .reread(jobs),
+            Output::Warning(text) => warn!("{text}"),
+        }
+    }
+}
+
+async fn open(link: Link, claimed: Box<Assignment>) -> Result<Opened, Refusal> {
+    let Link { streams, name, .. } = link;
+    let config = config_of(&name, &claimed.sink, &streams.keys).map_err(Refusal::unavailable)?;
+    let destination = Destination::new(&config, claimed.sequence())
+        .await
+        .map_err(Refusal::unavailable)?;
+    let client = format!("sink {name}");
+    let options = StreamOptions {
+        share: streams.budget.share(&client),
+        ..config.stream_at(&claimed.position)
+    };
+    let reader = Reader {
+        client,
+        consumer: Some(name),
+        ..Reader::default()
+    };
+    let executed = streams.executed_through(claimed.position.scn).await?;
+    let events = streams.open_events(reader, executed, options).await?;
+    Ok((Arc::new(config), events, destination))
+}
+
+/// Waits for an operation, or for ever if there is none. Cancel safe.
+async fn finish<T>(operation: &mut Operation<T>) -> T {
+    let Some(running) = operation else {
+        return pending().await;
+    };
+    let result = running.await;
+    *operation = None;
+    result
+}
