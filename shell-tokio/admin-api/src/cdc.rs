@@ -4,6 +4,7 @@ use std::ops::Not;
 
 use kingbus_api::cdc::SinkStatus;
 use kingbus_api::sink_settings::SinkSettings;
+use kingbus_api::sink_tables::SinkTable;
 use serde::{Deserialize, Serialize};
 
 use crate::Done;
@@ -172,6 +173,21 @@ pub struct SinkDetails {
     pub snapshot: Option<String>,
     /// The patterns that `kingbus consumers snapshot` has added to its tables.
     pub added_tables: Vec<String>,
+    /// The state of each table that the schema history knows, and of all stale ones.
+    #[serde(default)]
+    pub tables: Vec<SinkTable>,
+    /// What will make its tables stale or keep kingbus from noticing that, with the remedies.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The settings that were given, without secrets. A generated `secret` is shown when the sink is added.
     pub settings: SinkSettings,
+}
+
+/// The stale tables of a sink that are to count as live again.
+#[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SinkAcknowledgement {
+    /// Table patterns; defaults to all.
+    pub tables: Option<String>,
 }

@@ -21,8 +21,8 @@ use crate::binlog::{
     Wanted, WantedPoint,
 };
 use crate::cdc::{
-    NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SinkDetails, SinkReset,
-    WantedChanges, WantedTables,
+    NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SinkAcknowledgement,
+    SinkDetails, SinkReset, WantedChanges, WantedTables,
 };
 use crate::cluster::{
     Change, EventsQuery, LeaderTransfer, NewLeader, NewPassword, NewUser, NodeStatus, Operation,
@@ -124,6 +124,9 @@ pub const REMOVE_SINK: Endpoint<Id, (), (), Done> = at("DELETE /v1/sinks/{name}"
 pub const PAUSE_SINK: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/pause");
 pub const RESUME_SINK: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/resume");
 pub const RESET_SINK: Endpoint<Id, (), SinkReset, Done> = at("POST /v1/sinks/{name}/reset");
+pub const SKIP_RECORD: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/skip");
+pub const ACKNOWLEDGE_STALE: Endpoint<Id, (), SinkAcknowledgement, Done> =
+    at("POST /v1/sinks/{name}/ack");
 
 // Inspection and undo
 pub const TOP: Endpoint<(), TopQuery, (), Top> = at("GET /v1/top");

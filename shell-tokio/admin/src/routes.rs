@@ -474,6 +474,16 @@ fn row_routes() -> Vec<Route> {
             "Moves a sink's position, or restarts its snapshot",
         ),
         declared(
+            endpoints::SKIP_RECORD,
+            sinks::skip,
+            "Skips the record that a sink is stuck at",
+        ),
+        declared(
+            endpoints::ACKNOWLEDGE_STALE,
+            sinks::acknowledge,
+            "Acknowledges stale tables of a sink",
+        ),
+        declared(
             endpoints::TOP,
             inspection::top,
             "Lists the largest transactions and the busiest tables of a range",

@@ -1,6 +1,7 @@
 //! Exports the metrics of the query server and the sinks.
 
 use kingbus_api::cdc::{SinkState, SinkStatus};
+use kingbus_api::sink_tables::TableState;
 use kingbus_api::status::Status;
 use kingbus_platform::metrics::exposition::Exposition;
 
@@ -42,6 +43,16 @@ pub(crate) fn add(page: &mut Exposition, status: &Status) {
         "Age of a sink's oldest unacknowledged transaction",
         each(|sink| sink.report.lag_ms as f64 / 1e3),
     );
+    page.gauge(
+        "sink_stale_tables",
+        "Stale tables of a sink. A group such as shop.* counts as one",
+        each(|sink| count_tables(sink, TableState::Stale)),
+    );
+    page.gauge(
+        "sink_snapshot_running",
+        "Whether a sink has tables left to read",
+        each(|sink| count_tables(sink, TableState::Reading)),
+    );
     page.counters(
         "sink_records_total",
         "Acknowledged records",
@@ -57,4 +68,11 @@ pub(crate) fn add(page: &mut Exposition, status: &Status) {
         "Records sent to the dead-letter topic",
         each(|sink| sink.report.dead_letters as f64),
     );
+}
+
+fn count_tables(sink: &SinkStatus, state: TableState) -> f64 {
+    sink.tables
+        .iter()
+        .filter(|table| table.state == state)
+        .count() as f64
 }

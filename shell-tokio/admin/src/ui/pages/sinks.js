@@ -7,8 +7,10 @@ import { capitalize, count, duration, number } from '../format.js';
 
 /** @import { Schema } from '../api.js' */
 
+const TABLES_SHOWN_MAX = 500;
+
 /** @type {Record<string, import('../dom.js').Tone>} */
-const TONES = { running: 'ok', retrying: 'warning', stopped: 'critical' };
+const TONES = { running: 'ok', retrying: 'warning', stopped: 'critical', live: 'ok', stale: 'warning' };
 
 /**
  * @param {import('../main.js').Visit} visit
@@ -21,7 +23,7 @@ export function sinksPage({ query, signal }) {
     const selected = sinks.find(({ name }) => name === query.get('name'));
     const sink = selected && await (await request(pathOf(selected.name), {}, { signal })).json();
     render(element, panel('Destinations', button('Add a sink', add), sinkTable(sinks)),
-      sink && details(sink));
+      sink && [details(sink), tableStates(sink)]);
   };
   return { element, load, loadIntervalMs: 1000 };
 }
@@ -39,9 +41,10 @@ function sinkTable(sinks) {
   return table(sinks, [
     ['Name', ({ name }) => h('a', { href: `#/sinks?name=${encodeURIComponent(name)}` }, name), 'name'],
     ['Destination', ({ destination }) => destination],
-    ['State', ({ state, report }) => [
-      badge(TONES[state] ?? 'notice', capitalize(state)), ' ', message(report.error ?? report.warning ?? ''),
+    ['State', ({ state, report, snapshot_error: snapshotError }) => [
+      stateBadge(state), ' ', message(report.error ?? snapshotError ?? report.warning ?? ''),
     ], 'wide'],
+    ['Tables', ({ tables = [] }) => stateBadge(tables.at(-1)?.state ?? 'live')],
     ['Lag', (sink) =>
       `${count(sink.lag_transactions, 'transaction')}, ${duration(sink.report.lag_ms / 1000)}`],
     ['Records/s', ({ report }) => number(report.records_per_s)],
@@ -49,6 +52,7 @@ function sinkTable(sinks) {
       state === 'paused' || state === 'stopped'
         ? button('Resume', () => resume(name))
         : button('Pause', () => pause(name)),
+      state === 'stopped' && button('Skip', () => skip(name)),
       button('Reset', () => reset(name)), button('Remove', () => drop(name))), 'nowrap'],
   ], 'No sink delivers row changes to Kafka or to a webhook.');
 }
@@ -65,6 +69,24 @@ function details({ status: { name, node, report }, position, snapshot, settings 
     ['Dead letters', number(report.dead_letters)],
     ['Settings', given.map(([setting, value]) => h('div', { class: 'mono' }, `${setting} = ${value}`))],
   ]));
+}
+
+/** @param {string} state Of a sink or a table. */
+function stateBadge(state) {
+  return badge(TONES[state] ?? 'notice', capitalize(state));
+}
+
+/** @param {Schema<'SinkDetails'>} sink */
+function tableStates({ status: { name }, tables = [], warnings = [] }) {
+  const sorted = ['stale', 'reading', 'live'].flatMap((state) => tables.filter((row) => row.state === state));
+  return panel('Tables', sorted[0]?.state === 'stale' ? button('Acknowledge', () => acknowledge(name)) : null,
+    warnings.map((text) => banner('warning', text)),
+    table(sorted.slice(0, TABLES_SHOWN_MAX), [
+      ['Table', (row) => row.table, 'name'],
+      ['State', ({ state }) => stateBadge(state)],
+      ['Reason', ({ text }) => capitalize(text ?? ''), 'wide'],
+    ], 'The schema history knows none of its tables.'),
+    tables.length > TABLES_SHOWN_MAX && h('p', {}, `And ${number(tables.length - TABLES_SHOWN_MAX)} more.`));
 }
 
 /** @param {string} placeholder The default position. */
@@ -119,6 +141,21 @@ function reset(name) {
   const warning = banner('warning', 'An earlier position repeats changes, and a later one skips them.');
   confirm(`Reset ${name}?`, 'Reset', [warning, ...start.labels], () =>
     post(pathOf(name, '/reset'), start.values()).then(() => 'The sink has been reset.'));
+}
+
+/** @param {string} name */
+function skip(name) {
+  const body = banner('warning', 'The rejected record is not delivered, and its table becomes stale.');
+  confirm(`Skip a record of ${name}?`, 'Skip', body,
+    () => post(pathOf(name, '/skip')).then(() => 'The sink has resumed.'));
+}
+
+/** @param {string} name */
+function acknowledge(name) {
+  const tables = textInput('all');
+  const warning = banner('warning', 'The tables count as live again. Nothing changes at the destination.');
+  confirm(`Acknowledge stale tables of ${name}?`, 'Acknowledge', [warning, h('label', {}, 'Tables', tables)],
+    () => post(pathOf(name, '/ack'), { tables: tables.value }).then(() => 'Acknowledged the tables.'));
 }
 
 /** @param {string} name */

@@ -10,13 +10,12 @@ use kingbus_api::status::ConsumerStatus;
 use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
-use kingbus_cdc_runtime::sinks;
 use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange};
 use kingbus_schema::Selection;
-use kingbus_sink::Config;
+use kingbus_sink::requests;
 
-use super::inspection;
+use super::{inspection, sink_details};
 use crate::server::errors::Failure;
 use crate::server::signature::JsonBody;
 use crate::{Port, bad_request, node_refusal};
@@ -98,17 +97,33 @@ pub(crate) async fn snapshot(
     } else if (from.is_some() || to.is_some()) && selection.single_table().is_none() {
         return Err("tables: a key range needs exactly one table".into());
     }
-    let mut options = match streams.node.catalog().await?.cdc.sinks.get(&name) {
-        Some(_) if privileges.is_some() => {
-            return Err(BELONGS_TO_SINK.into());
-        }
-        Some(sink) => Config::new(&name, sinks::settings_of(sink, &port.keys)?)?.stream,
-        None => StreamOptions::default(),
-    };
-    options.privileges = privileges.map(|one| one.0).unwrap_or_default();
     let job = Job { tables, from, to };
-    streams.check_snapshot(&job, options).await?;
-    port.change_cdc(CdcChange::RequestSnapshot(name, Some(job)))
+    if !streams.node.catalog().await?.cdc.sinks.contains_key(&name) {
+        let options = StreamOptions {
+            privileges: privileges.map(|one| one.0).unwrap_or_default(),
+            ..StreamOptions::default()
+        };
+        streams.check_snapshot(&job, options).await?;
+        return port
+            .change_cdc(CdcChange::RequestSnapshot(name, Some(job)))
+            .await;
+    }
+    if privileges.is_some() {
+        return Err(BELONGS_TO_SINK.into());
+    }
+    let (stored, config) = sink_details::load(&port, &name).await?;
+    // A table that is gone can still be repaired: its markers remove its rows.
+    let is_stale = selection.as_set().is_some_and(|tables| {
+        stored
+            .delivery
+            .stale
+            .marks()
+            .any(|(marked, _)| *marked == tables)
+    });
+    if !is_stale || !config.policy.has_markers {
+        streams.check_snapshot(&job, config.stream.clone()).await?;
+    }
+    port.change_cdc(requests::snapshot(&stored, &config, job))
         .await
 }
 

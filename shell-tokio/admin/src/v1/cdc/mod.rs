@@ -7,5 +7,6 @@ mod freshness;
 pub(crate) mod inspection;
 pub(crate) mod query_server;
 pub(crate) mod schema;
+pub(crate) mod sink_details;
 pub(crate) mod sinks;
 pub(crate) mod undo;

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::Path;
 use axum::response::Response;
 use kingbus_admin_api::Done;
-use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset};
+use kingbus_admin_api::cdc::{NewSink, SinkAcknowledgement, SinkDetails, SinkReset};
 use kingbus_api::cdc::SinkStatus;
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -13,15 +13,16 @@ use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::sinks;
-use kingbus_log::state::catalog::Catalog;
-use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange};
+use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition};
 use kingbus_platform::os;
-use kingbus_sink::{Config, check_name, merge};
+use kingbus_sink::{Config, check_name, merge, requests, required_version};
 
-use super::change_range;
+use super::sink_details::{describe, load};
+use super::{change_range, inspection};
 use crate::Port;
 use crate::server::errors::Failure;
 use crate::server::signature::JsonBody;
+use crate::v1::cluster::doctor::inspect_source;
 
 pub(crate) async fn list(port: Port) -> Result<Json<Vec<SinkStatus>>, Response> {
     Ok(Json(port.status().await?.sinks))
@@ -31,38 +32,7 @@ pub(crate) async fn get(
     port: Port,
     Path(name): Path<String>,
 ) -> Result<Json<SinkDetails>, Failure> {
-    let node = port.node().await?;
-    let catalog = node.catalog().await?;
-    let status = node
-        .current_status()
-        .await?
-        .sinks
-        .into_iter()
-        .find(|sink| sink.name == name)
-        .ok_or_else(not_found)?;
-    let stored = settings(&port, &catalog, &name)?;
-    let consumer = catalog.cdc.consumers.get(&name);
-    let url = stored.url.map(|_| status.destination.clone());
-    Ok(Json(SinkDetails {
-        status,
-        position: StreamPosition {
-            progress: None,
-            ..catalog.position(&name).unwrap_or_default()
-        }
-        .to_string(),
-        added_tables: consumer
-            .iter()
-            .flat_map(|state| state.tables.clone())
-            .collect(),
-        snapshot: consumer.and_then(|state| state.snapshot_text()),
-        settings: SinkSettings {
-            url,
-            password: None,
-            ssl_key: None,
-            secret: None,
-            ..stored
-        },
-    }))
+    Ok(Json(describe(&port, &name, None).await?))
 }
 
 pub(crate) async fn add(port: Port, body: JsonBody<NewSink>) -> Result<Json<SinkDetails>, Failure> {
@@ -75,23 +45,19 @@ pub(crate) async fn add(port: Port, body: JsonBody<NewSink>) -> Result<Json<Sink
     check_name(&name)?;
     let mut settings = merge(&SinkSettings::default(), &settings)?;
     let generates = settings.url.is_some() && settings.secret.is_none();
-    let generated = generates.then(|| {
-        settings
-            .secret
-            .insert(hex::encode(os::random::<[u8; 32]>()))
-            .clone()
-    });
-    let (definition, config) = sinks::define(&name, settings, &port.keys).await?;
+    let generated = generates.then(|| settings.secret.insert(random_key()).clone());
+    let (definition, config) = define(&port, &name, settings).await?;
     let streams = port.streams().await?;
     let position = resolve(&streams, after.as_deref().unwrap_or("latest")).await?;
     let start = checkpoint(&streams, position, snapshot.then_some(config)).await?;
+    let source = inspect_source(&port).await;
     streams
         .node
         .change_cdc(CdcChange::AddSink(name.clone(), definition, start))
         .await?;
-    let mut details = get(port, Path(name)).await?;
+    let mut details = describe(&port, &name, source.as_ref()).await?;
     details.settings.secret = generated;
-    Ok(details)
+    Ok(Json(details))
 }
 
 pub(crate) async fn patch(
@@ -99,10 +65,23 @@ pub(crate) async fn patch(
     Path(name): Path<String>,
     body: JsonBody<SinkSettings>,
 ) -> Result<Json<Done>, Failure> {
-    let stored = settings(&port, &port.node().await?.catalog().await?, &name)?;
-    let (definition, _) =
-        sinks::define(&name, merge(&stored, &body.parse_redacted()?)?, &port.keys).await?;
-    port.change_cdc(CdcChange::Sink(name, SinkChange::Configure(definition)))
+    let changed = body.parse_redacted()?;
+    let (stored, old) = load(&port, &name).await?;
+    let (definition, new) = define(&port, &name, merge(&old.settings, &changed)?).await?;
+    let history = port
+        .tracker
+        .current(&*port.node().await?)
+        .await
+        .unwrap_or_default();
+    let update = requests::configure(
+        &stored,
+        &old,
+        &new,
+        definition,
+        changed.tables.is_some(),
+        history.as_deref(),
+    );
+    port.change_cdc(CdcChange::of_sink(&name, update, stored.cluster_version))
         .await
 }
 
@@ -112,16 +91,39 @@ pub(crate) async fn reset(
     body: JsonBody<SinkReset>,
 ) -> Result<Json<Done>, Failure> {
     let (SinkReset { after, snapshot }, streams) = (body.parse()?, port.streams().await?);
-    let catalog = streams.node.catalog().await?;
-    let config = Config::new(&name, settings(&port, &catalog, &name)?)?;
+    let (stored, config) = load(&port, &name).await?;
     let position = match after {
         Some(after) => resolve(&streams, &after).await?,
-        None if snapshot => catalog.position(&name).unwrap_or_default(),
+        None if snapshot => stored.position,
         None => return Err("give after, snapshot, or both".into()),
     };
     let start = checkpoint(&streams, position, snapshot.then_some(config)).await?;
-    port.change_cdc(CdcChange::Sink(name, SinkChange::Reset(start)))
+    port.change_cdc(CdcChange::of_sink(
+        &name,
+        requests::reset(start),
+        stored.cluster_version,
+    ))
+    .await
+}
+
+pub(crate) async fn skip(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Failure> {
+    let (stored, _) = load(&port, &name).await?;
+    port.change_cdc(CdcChange::UpdateSink(name, requests::skip(&stored)?))
         .await
+}
+
+pub(crate) async fn acknowledge(
+    port: Port,
+    Path(name): Path<String>,
+    body: JsonBody<SinkAcknowledgement>,
+) -> Result<Json<Done>, Failure> {
+    let tables = inspection::tables(body.parse()?.tables.as_deref())?;
+    let (stored, _) = load(&port, &name).await?;
+    port.change_cdc(CdcChange::UpdateSink(
+        name,
+        requests::acknowledge(&stored, tables)?,
+    ))
+    .await
 }
 
 pub(crate) async fn pause(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Failure> {
@@ -139,12 +141,24 @@ pub(crate) async fn delete(port: Port, Path(name): Path<String>) -> Result<Json<
         .await
 }
 
-fn settings(port: &Port, catalog: &Catalog, name: &str) -> Result<SinkSettings, Refusal> {
-    sinks::settings_of(
-        catalog.cdc.sinks.get(name).ok_or_else(not_found)?,
-        &port.keys,
-    )
-    .map_err(Refusal::unavailable)
+async fn define(
+    port: &Port,
+    name: &str,
+    mut settings: SinkSettings,
+) -> Result<(SinkDefinition, Config), Failure> {
+    if settings.mask_columns.is_some() {
+        settings.mask_key.get_or_insert_with(random_key);
+    }
+    let version = required_version(&settings);
+    if port.node().await?.current_status().await?.cluster_version < version.0 {
+        let text = format!("These settings need cluster version {version}. Upgrade all nodes.");
+        return Err(Refusal::new(ErrorCode::UpgradeRequired, text).into());
+    }
+    Ok(sinks::define(name, settings, &port.keys).await?)
+}
+
+fn random_key() -> String {
+    hex::encode(os::random::<[u8; 32]>())
 }
 
 /// Returns the position before the first transaction that a reader lacks when it starts after this one.
@@ -183,11 +197,4 @@ async fn checkpoint(
         position.progress = Some(Progress::initial());
     }
     streams.checkpoint(position).await
-}
-
-fn not_found() -> Refusal {
-    Refusal::new(
-        ErrorCode::NotFound,
-        "There is no such sink. See `kingbus sink list`.",
-    )
 }

@@ -1,11 +1,14 @@
 //! Gathers the evidence for the production checks, and serves their results.
 
+use std::time::Duration;
+
 use axum::response::Response;
 use axum::{Extension, Json};
 use futures_util::future::join_all;
 use kingbus_admin_api::headers::is_loopback;
 use kingbus_admin_api::source::leaders_source;
 use kingbus_api::doctor::Diagnosis;
+use kingbus_failover::mysql::Observation;
 use kingbus_ingest::{Identity, check, inspect};
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_mysql_port::query::QuerySession;
@@ -14,23 +17,18 @@ use kingbus_platform::config::Config;
 use kingbus_platform::os;
 use kingbus_platform::tls::Validity;
 use kingbus_sql_client::logins::Logins;
+use tokio::time::timeout;
 
 use crate::Port;
 use crate::server::dispatch::Named;
+use crate::v1::cdc::sink_details;
 
 pub(crate) async fn doctor(
     port: Port,
     named: Option<Extension<Named>>,
 ) -> Result<Json<Vec<Diagnosis>>, Response> {
     let (catalog, config) = (port.catalog().await?, port.config.borrow().clone());
-    let identity = Identity {
-        server_id: port.own.server_id,
-        server_uuid: port.own.server_uuid,
-        port: 0,
-        keys: port.keys.clone(),
-        logins: Logins::default(),
-        config: None,
-    };
+    let identity = identity(&port);
     let source = async {
         let definition = catalog.source.clone()?;
         let (tested, observed) = tokio::join!(
@@ -59,6 +57,17 @@ pub(crate) async fn doctor(
     let candidates = join_all(candidates.collect::<Vec<_>>());
     let (source, candidates, password_warning) = tokio::join!(source, candidates, password_warning);
     let status = port.status().await?;
+    let seen = source
+        .as_ref()
+        .and_then(|source| source.observed.as_ref().ok());
+    let mut sinks = Vec::new();
+    for name in catalog.cdc.sinks.keys() {
+        let warnings = match sink_details::describe(&port, name, seen).await {
+            Ok(details) => details.warnings,
+            Err(refusal) => vec![refusal.text],
+        };
+        sinks.push((name.clone(), warnings));
+    }
     let archive_error = port.dumps.archive().list(&status).await.err();
     Ok(Json(diagnose(&Evidence {
         status: &status,
@@ -71,8 +80,31 @@ pub(crate) async fn doctor(
         source,
         candidates,
         password_warning,
+        sinks,
         skips_streams: port.is_about_all(&named),
     })))
+}
+
+/// Returns the source's current settings, if it responds quickly.
+pub(crate) async fn inspect_source(port: &Port) -> Option<Observation> {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    let source = port.catalog().await.ok()?.source?;
+    let config = port.config.borrow().clone();
+    timeout(TIMEOUT, inspect(&identity(port), &config, &source))
+        .await
+        .ok()?
+        .ok()
+}
+
+fn identity(port: &Port) -> Identity {
+    Identity {
+        server_id: port.own.server_id,
+        server_uuid: port.own.server_uuid,
+        port: 0,
+        keys: port.keys.clone(),
+        logins: Logins::default(),
+        config: None,
+    }
 }
 
 fn node_settings(
