@@ -1,0 +1,220 @@
+//! Implements `kingbus sink`.
+
+mod settings;
+mod text;
+
+use anyhow::{Result, bail};
+use clap::{ArgGroup, Args, Subcommand};
+use kingbus_admin_api::cdc::{NewSink, SinkAcknowledgement, SinkDetails, SinkReset};
+use kingbus_admin_api::request::{Endpoint, Id};
+use kingbus_admin_api::{Done, endpoints};
+use kingbus_base::text::printable;
+use serde::Deserialize;
+use serde_json::Value;
+
+use self::settings::SettingsArgs;
+pub(crate) use self::text::describe;
+use self::text::{consequences, details, list};
+use crate::client::node_args::NodeArgs;
+use crate::client::{Json, is_unset};
+use crate::terminal::confirm::ConfirmArgs;
+use crate::terminal::output::{done, message, note, response};
+
+#[derive(Debug, Subcommand)]
+pub enum SinkCommand {
+    /// List the sinks, with their state, lag and rate
+    List(NodeArgs),
+    /// Show a sink's settings, position, tables and errors
+    Show(Named),
+    /// Start delivering row changes to Kafka or to a webhook
+    #[command(group(ArgGroup::new("destination").required(true).args(["kafka", "url"])))]
+    Add {
+        #[command(flatten)]
+        sink: Named,
+        #[command(flatten)]
+        start: StartArgs,
+        #[command(flatten)]
+        settings: Box<SettingsArgs>,
+    },
+    /// Change a sink's settings, and restart it if it has stopped. An empty value restores the default
+    Set {
+        #[command(flatten)]
+        sink: Named,
+        #[command(flatten)]
+        settings: Box<SettingsArgs>,
+    },
+    /// Stop delivering until the sink is resumed
+    Pause(Named),
+    /// Continue a paused or stopped sink at its position
+    Resume(Named),
+    /// Move a sink's position, or deliver the existing rows again
+    #[command(group(ArgGroup::new("start").required(true).multiple(true).args(["after", "snapshot"])))]
+    Reset {
+        #[command(flatten)]
+        sink: Named,
+        #[command(flatten)]
+        start: StartArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+    /// Skip the rejected or unreadable record that a sink is stuck at. Its table becomes stale
+    Skip(Named),
+    /// Acknowledge stale tables, after you have repaired the destination or accepted the difference
+    #[command(alias = "acknowledge")]
+    Ack {
+        #[command(flatten)]
+        sink: Named,
+        /// Tables, such as 'shop.orders' [default: all]
+        #[arg(long, value_name = "PATTERNS")]
+        tables: Option<String>,
+    },
+    /// Remove a sink and its position. Topics are kept
+    Remove {
+        #[command(flatten)]
+        sink: Named,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Named {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Name of the sink
+    name: String,
+}
+
+#[derive(Debug, Args)]
+pub struct StartArgs {
+    /// Deliver the changes after this position [default: latest for a new sink]
+    #[arg(long, value_name = "POSITION")]
+    after: Option<String>,
+    /// Also deliver the existing rows, from the query server
+    #[arg(long)]
+    snapshot: bool,
+}
+
+impl SinkCommand {
+    pub fn run(self) -> Result<()> {
+        match self {
+            SinkCommand::List(node) => response(node.client()?.call(&endpoints::SINKS)?, list),
+            SinkCommand::Show(sink) => response(sink.details()?, details),
+            SinkCommand::Add {
+                sink: Named { node, name },
+                start,
+                settings,
+            } => {
+                let body = NewSink {
+                    name: name.clone(),
+                    after: start.after,
+                    snapshot: start.snapshot,
+                    settings: settings.body()?,
+                };
+                let added = node.client()?.call(&endpoints::ADD_SINK.body(&body))?;
+                for warning in added.value["warnings"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter_map(Value::as_str)
+                {
+                    warn(warning);
+                }
+                let secret = generated_secret(&added.value)
+                    .map(|key| format!("Signing secret, shown only now: {key}"));
+                let text =
+                    format!("Added sink '{name}'. Check it with `kingbus sink show {name}`.\n");
+                done(&(text + &secret.unwrap_or_default()), added.value)
+            }
+            SinkCommand::Set { sink, settings } => {
+                let body = settings.body()?;
+                if is_unset(&body) {
+                    bail!("Nothing to change. Give an option.");
+                }
+                sink.change(endpoints::CHANGE_SINK.body(&body), "Changed")?;
+                // The change has succeeded, even if its consequences cannot be shown.
+                if let Ok(details) = sink.details().and_then(|details| Ok(details.parse()?)) {
+                    consequences(&body, details)
+                        .iter()
+                        .for_each(|text| warn(text));
+                }
+                Ok(())
+            }
+            SinkCommand::Pause(sink) => sink.change(endpoints::PAUSE_SINK, "Paused"),
+            SinkCommand::Resume(sink) => sink.change(endpoints::RESUME_SINK, "Resumed"),
+            SinkCommand::Reset {
+                sink,
+                start: StartArgs { after, snapshot },
+                confirm,
+            } => match confirm.proceed("Reset it?", || {
+                sink.standing(
+                    "A later position skips changes. An earlier one, or a snapshot, repeats them.",
+                )
+            })? {
+                true => sink.change(
+                    endpoints::RESET_SINK.body(&SinkReset { after, snapshot }),
+                    "Reset",
+                ),
+                false => Ok(()),
+            },
+            SinkCommand::Skip(sink) => {
+                sink.change(endpoints::SKIP_RECORD, "Skipping the record, and resuming")
+            }
+            SinkCommand::Ack { sink, tables } => sink.change(
+                endpoints::ACKNOWLEDGE_STALE.body(&SinkAcknowledgement { tables }),
+                "Acknowledged the stale tables of",
+            ),
+            SinkCommand::Remove { sink, confirm } => match confirm
+                .proceed("Remove it?", || sink.standing("Its position will be lost."))?
+            {
+                true => sink.change(endpoints::REMOVE_SINK, "Removed"),
+                false => Ok(()),
+            },
+        }
+    }
+}
+
+impl Named {
+    fn details(&self) -> Result<Json<SinkDetails>> {
+        Ok(self.node.client()?.call(&endpoints::SINK.of(&self.name))?)
+    }
+
+    fn change(&self, endpoint: Endpoint<Id, (), (), Done>, verb: &str) -> Result<()> {
+        self.node.client()?.call(&endpoint.of(&self.name))?;
+        message(&format!("{verb} sink '{}'.", self.name))
+    }
+
+    fn standing(&self, consequence: &str) -> Result<String> {
+        let SinkDetails {
+            position, status, ..
+        } = self.details()?.parse()?;
+        Ok(format!(
+            "Sink '{}' is at {position} and lags by {} transaction(s). {consequence}\n",
+            self.name, status.lag_transactions
+        ))
+    }
+}
+
+/// Reads only the secret of a [`SinkDetails`]. It is sent once, and `SinkSettings` would reject the
+/// settings of a newer node.
+fn generated_secret(added: &Value) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Details {
+        settings: Settings,
+    }
+    #[derive(Deserialize)]
+    struct Settings {
+        secret: Option<String>,
+    }
+    Details::deserialize(added).ok()?.settings.secret
+}
+
+fn warn(text: &str) {
+    note(&format!("warning: {}", printable(text)));
+}
+
+#[test]
+fn secret_is_shown_despite_unknown_settings() {
+    let added = json!({ "settings": { "secret": "key", "from_a_newer_node": 1 } });
+    assert_eq!(generated_secret(&added).as_deref(), Some("key"));
+}

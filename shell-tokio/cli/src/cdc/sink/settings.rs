@@ -1,0 +1,197 @@
+//! Defines the options for a sink's settings, and reads the files that they name.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use kingbus_api::sink_settings::SinkSettings;
+
+use crate::option_files::{optional_text, secret};
+
+#[derive(Debug, Args)]
+pub struct SettingsArgs {
+    /// Kafka brokers
+    #[arg(long, value_name = "HOST:PORT,...")]
+    kafka: Option<String>,
+    /// URL of a webhook
+    #[arg(long)]
+    url: Option<String>,
+    /// Tables, such as 'shop.*,!shop.log' [default: all]
+    #[arg(long, value_name = "PATTERNS")]
+    tables: Option<String>,
+    /// Columns to leave out, such as 'shop.users.email'
+    #[arg(long, value_name = "PATTERNS")]
+    exclude_columns: Option<String>,
+    /// The only columns to deliver of the tables that they name, such as 'shop.users.id,shop.users.name'
+    #[arg(long, value_name = "PATTERNS")]
+    include_columns: Option<String>,
+    /// Columns to replace by a keyed hash, or by a constant: 'shop.users.email,shop.users.phone=hidden'
+    #[arg(long, value_name = "PATTERNS")]
+    mask_columns: Option<String>,
+    /// File with the key of that hash; or set KINGBUS_SINK_MASK_KEY [default: generated]
+    #[arg(long, value_name = "FILE")]
+    mask_key_file: Option<PathBuf>,
+    /// kingbus, debezium or maxwell [default: debezium for Kafka, otherwise kingbus]
+    #[arg(long, value_name = "NAME")]
+    format: Option<String>,
+    /// Add the Kafka Connect schema to the Debezium format
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    schema: Option<bool>,
+    /// DECIMAL in the Debezium format: string, precise or double [default: string]
+    #[arg(long, value_name = "MODE")]
+    decimals: Option<String>,
+    /// Maximum rows per second of a snapshot [default: 0, no limit]
+    #[arg(long, value_name = "ROWS")]
+    snapshot_rate: Option<u64>,
+    /// When a table becomes stale: alert, resnapshot or ignore [default: alert]
+    #[arg(long, value_name = "ACTION")]
+    on_stale: Option<String>,
+    /// Shortest pause between two automatic snapshots of a table [default: 1m]
+    #[arg(long, value_name = "DURATION")]
+    resnapshot_interval: Option<String>,
+    /// Mark the start and the end of each table's snapshot, so that the destination can delete old rows
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    markers: Option<bool>,
+    /// When the destination rejects a record: stop or skip [default: stop]
+    #[arg(long, value_name = "ACTION")]
+    on_reject: Option<String>,
+    /// Maximum records in one request [default: 0, as many as fit in 512 KiB]
+    #[arg(long, value_name = "RECORDS")]
+    batch_size: Option<u32>,
+    /// File with the CA certificates of the destination [default: the system's]
+    #[arg(long, value_name = "FILE")]
+    ssl_ca: Option<PathBuf>,
+    /// File with a client certificate
+    #[arg(long, value_name = "FILE")]
+    ssl_cert: Option<PathBuf>,
+    /// File with its private key
+    #[arg(long, value_name = "FILE")]
+    ssl_key: Option<PathBuf>,
+    /// File with the key that signs a webhook's requests; or set KINGBUS_SINK_SECRET [default: generated]
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Header of a webhook's requests, or @FILE with one per line. Repeatable; replaces the earlier ones
+    #[arg(long, value_name = "NAME:VALUE")]
+    header: Option<Vec<String>>,
+    /// Time for a webhook to respond [default: 30s]
+    #[arg(long, value_name = "DURATION")]
+    timeout: Option<String>,
+    #[command(flatten)]
+    of_kafka: KafkaArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Kafka")]
+struct KafkaArgs {
+    /// Debezium's topic.prefix [default: the sink's name]
+    #[arg(long, value_name = "NAME")]
+    topic_prefix: Option<String>,
+    /// Topic of a table [default: {prefix}.{database}.{table}]
+    #[arg(long, value_name = "TEMPLATE")]
+    topic: Option<String>,
+    /// Topic for DDL [default: the prefix]
+    #[arg(long, value_name = "NAME")]
+    ddl_topic: Option<String>,
+    /// Topic for rejected records, which otherwise stop the sink
+    #[arg(long, value_name = "NAME")]
+    dead_letter_topic: Option<String>,
+    /// Create missing topics
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    create_topics: Option<bool>,
+    /// Partitions of a created topic [default: the broker's]
+    #[arg(long, value_name = "COUNT")]
+    partitions: Option<u16>,
+    /// Replication factor of a created topic [default: the broker's]
+    #[arg(long, value_name = "COUNT")]
+    replication_factor: Option<u16>,
+    /// Send a tombstone after each delete [default: true]
+    #[arg(long, value_name = "BOOL")]
+    tombstones: Option<bool>,
+    /// lz4, zstd, snappy, gzip or none [default: lz4]
+    #[arg(long, value_name = "CODEC")]
+    compression: Option<String>,
+    /// Size of the largest record [default: 1MiB]
+    #[arg(long, value_name = "SIZE")]
+    max_record_size: Option<String>,
+    /// Use TLS. It is implied by --ssl-ca and --ssl-cert
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    tls: Option<bool>,
+    /// PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512
+    #[arg(long, value_name = "NAME")]
+    sasl_mechanism: Option<String>,
+    /// SASL user name
+    #[arg(long)]
+    user: Option<String>,
+    /// File containing the SASL password; or set KINGBUS_SINK_PASSWORD with --user
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+}
+
+impl SettingsArgs {
+    pub(super) fn body(self) -> Result<SinkSettings> {
+        let kafka = self.of_kafka;
+        Ok(SinkSettings {
+            ssl_ca: optional_text(&self.ssl_ca, "--ssl-ca")?,
+            ssl_cert: optional_text(&self.ssl_cert, "--ssl-cert")?,
+            ssl_key: optional_text(&self.ssl_key, "--ssl-key")?,
+            password: credential("password", kafka.password_file, kafka.user.as_deref())?,
+            secret: credential("secret", self.secret_file, self.url.as_deref())?,
+            kafka: self.kafka,
+            url: self.url,
+            tables: self.tables,
+            exclude_columns: self.exclude_columns,
+            format: self.format,
+            schema: self.schema,
+            decimals: self.decimals,
+            snapshot_rate: self.snapshot_rate,
+            topic_prefix: kafka.topic_prefix,
+            topic: kafka.topic,
+            ddl_topic: kafka.ddl_topic,
+            dead_letter_topic: kafka.dead_letter_topic,
+            create_topics: kafka.create_topics,
+            partitions: kafka.partitions,
+            replication_factor: kafka.replication_factor,
+            tombstones: kafka.tombstones,
+            compression: kafka.compression,
+            max_record_size: kafka.max_record_size,
+            tls: kafka.tls,
+            sasl_mechanism: kafka.sasl_mechanism,
+            user: kafka.user,
+            mask_key: credential("mask-key", self.mask_key_file, self.mask_columns.as_deref())?,
+            include_columns: self.include_columns,
+            mask_columns: self.mask_columns,
+            on_stale: self.on_stale,
+            resnapshot_interval: self.resnapshot_interval,
+            markers: self.markers,
+            on_reject: self.on_reject,
+            headers: self.header.map(read_headers).transpose()?,
+            batch_size: self.batch_size,
+            timeout: self.timeout,
+        })
+    }
+}
+
+/// Replaces each `@FILE` by its lines.
+fn read_headers(given: Vec<String>) -> Result<Vec<String>> {
+    let mut headers = Vec::new();
+    for header in given {
+        match optional_text(&header.strip_prefix('@').map(PathBuf::from), "--header")? {
+            Some(text) => headers.extend(text.lines().map(str::to_owned)),
+            None => headers.push(header),
+        }
+    }
+    headers.retain(|header| !header.trim().is_empty());
+    Ok(headers)
+}
+
+/// Reads a user's password, or the key of a URL or of masks. An empty `owner` removes it.
+fn credential(name: &str, file: Option<PathBuf>, owner: Option<&str>) -> Result<Option<String>> {
+    let variable = format!("KINGBUS_SINK_{}", name.to_uppercase().replace('-', "_"));
+    let given = secret(file.as_ref(), &format!("--{name}-file"), &variable)?;
+    if owner == Some("") {
+        return Ok(Some(String::new()));
+    }
+    // A variable that was exported for another sink must not apply on the side.
+    let given = given.filter(|_| file.is_some() || owner.is_some());
+    Ok(given.map(|secret| secret.reveal().to_owned()))
+}

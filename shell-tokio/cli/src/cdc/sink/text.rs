@@ -1,0 +1,203 @@
+//! Describes sinks and their tables for people.
+
+use kingbus_admin_api::cdc::SinkDetails;
+use kingbus_api::cdc::SinkStatus;
+use kingbus_api::sink_settings::SinkSettings;
+use kingbus_api::sink_tables::{SinkTable, TableState};
+use kingbus_base::text::printable;
+use kingbus_platform::config::units::span;
+use serde_json::{Value, json};
+
+use crate::status::text::table;
+
+const TABLES_SHOWN_MAX: usize = 50;
+
+/// Describes a sink in one line.
+pub(crate) fn describe(sink: &SinkStatus) -> String {
+    let node = sink
+        .node
+        .map(|id| format!(" on node {id}"))
+        .unwrap_or_default();
+    format!(
+        "{} to {}: {}{node}, lag {}, {} records/s, tables {}",
+        sink.name,
+        sink.destination,
+        sink.state,
+        span(sink.report.lag_ms / 1_000),
+        sink.report.records_per_s,
+        summarize(&sink.tables)
+    )
+}
+
+pub(super) fn list(all: Vec<SinkStatus>) -> String {
+    let rows = all.into_iter().map(
+        |SinkStatus {
+             name,
+             destination,
+             state,
+             node,
+             report,
+             tables,
+             snapshot_error,
+             ..
+         }| {
+            [
+                name,
+                destination,
+                state.to_string(),
+                node.map(|id| id.to_string()).unwrap_or_default(),
+                span(report.lag_ms / 1_000),
+                report.records_per_s.to_string(),
+                summarize(&tables),
+                report.error.or(snapshot_error).unwrap_or_default(),
+            ]
+        },
+    );
+    table(
+        [
+            "SINK",
+            "DESTINATION",
+            "STATE",
+            "NODE",
+            "LAG",
+            "RECORDS/S",
+            "TABLES",
+            "ERROR",
+        ],
+        &rows.collect::<Vec<_>>(),
+    )
+}
+
+pub(super) fn details(
+    SinkDetails {
+        status,
+        position,
+        added_tables,
+        snapshot,
+        settings,
+        tables,
+        warnings,
+    }: SinkDetails,
+) -> String {
+    let report = &status.report;
+    let state = json!({
+        "position": position,
+        "snapshot": snapshot,
+        "snapshot error": status.snapshot_error,
+        "tables added by snapshots": (!added_tables.is_empty()).then(|| added_tables.join(",")),
+        "error": report.error,
+        "warning": report.warning,
+        "records": report.records,
+        "failed attempts": report.errors,
+        "dead letters": report.dead_letters,
+    });
+    let lines = |fields: Value| -> String {
+        let line = |(name, value): (&String, &Value)| match value {
+            Value::Null => String::new(),
+            Value::String(text) if text.contains("-----BEGIN") => format!("  {name}: (PEM)\n"),
+            Value::String(text) => format!("  {name}: {}\n", printable(text)),
+            other => format!("  {name}: {other}\n"),
+        };
+        fields.as_object().into_iter().flatten().map(line).collect()
+    };
+    let mut text = format!("{}\n{}", describe(&status), lines(state));
+    text += &table_states(tables);
+    if status
+        .tables
+        .iter()
+        .any(|table| table.state == TableState::Stale)
+    {
+        text += &repair_advice(&status.name, settings.markers == Some(true));
+    }
+    for warning in warnings {
+        text += &format!("Note: {}\n", printable(&warning));
+    }
+    text + "Settings:\n" + &lines(json!(settings))
+}
+
+/// Returns what an operator should know after changing these settings.
+pub(super) fn consequences(changed: &SinkSettings, details: SinkDetails) -> Vec<String> {
+    let SinkDetails {
+        status,
+        added_tables,
+        mut warnings,
+        ..
+    } = details;
+    if status
+        .tables
+        .iter()
+        .any(|table| table.state == TableState::Stale)
+    {
+        warnings.extend(
+            status
+                .report
+                .warning
+                .map(|text| format!("{text}. See `kingbus sink show {}`.", status.name)),
+        );
+    }
+    if changed.tables.is_some() && !added_tables.is_empty() {
+        warnings.push(format!(
+            "A snapshot request keeps {} in the sink. Exclude it with `!`.",
+            added_tables.join(",")
+        ));
+    }
+    if changed.url.is_some() || changed.kafka.is_some() {
+        let text =
+            "If this destination lacks the earlier rows, run `kingbus sink reset` with --snapshot.";
+        warnings.push(text.to_owned());
+    }
+    warnings
+}
+
+/// Summarizes the tables that are not live.
+fn summarize(tables: &[SinkTable]) -> String {
+    let stale = tables
+        .iter()
+        .filter(|table| table.state == TableState::Stale)
+        .count();
+    match (stale, tables.len() > stale) {
+        (0, false) => "live".to_owned(),
+        (0, true) => "reading".to_owned(),
+        (_, false) => format!("stale ({stale})"),
+        (_, true) => format!("stale ({stale}), reading"),
+    }
+}
+
+fn table_states(mut tables: Vec<SinkTable>) -> String {
+    if tables.is_empty() {
+        return String::new();
+    }
+    tables.sort_by_key(|table| {
+        (
+            table.state != TableState::Stale,
+            table.state == TableState::Live,
+        )
+    });
+    let mut text = "Tables:\n".to_owned();
+    for table in tables.iter().take(TABLES_SHOWN_MAX) {
+        text += &format!("  {}: {}", printable(&table.table), table.state);
+        if let (Some(reason), Some(scn)) = (&table.text, table.scn) {
+            text += &format!(" because {reason}, at SCN {scn}");
+        }
+        text += "\n";
+    }
+    if tables.len() > TABLES_SHOWN_MAX {
+        text += &format!(
+            "  and {} more, which --json shows\n",
+            tables.len() - TABLES_SHOWN_MAX
+        );
+    }
+    text
+}
+
+fn repair_advice(sink: &str, has_markers: bool) -> String {
+    let read = format!(
+        "To read a stale table again, run `kingbus consumers snapshot {sink} --tables TABLE`.\n"
+    );
+    let acknowledge = if has_markers {
+        "To accept it as it is"
+    } else {
+        "That deletes no rows without --markers. Once the destination is right"
+    };
+    format!("{read}{acknowledge}, run `kingbus sink ack {sink}`.\n")
+}
