@@ -2,15 +2,20 @@
 //!
 //! When in doubt, an exclusion applies and an inclusion does not.
 
+mod columns;
 mod pattern;
+mod sets;
 pub mod shadow;
 
 use std::borrow::Cow;
 
 use kingbus_base::sql::identifier;
 
+use self::columns::ColumnRule;
+pub use self::columns::{MaskKey, Treatment};
 pub use self::pattern::InvalidPattern;
 use self::pattern::{Glob, Pattern, parse_list};
+pub use self::sets::pattern_of;
 use crate::{History, Name, fold_case};
 
 /// The tables and columns that a request asks for, or that a token may read. The default is all.
@@ -19,8 +24,7 @@ pub struct Selection {
     /// Empty means all tables.
     included: Vec<TablePattern>,
     excluded: Vec<TablePattern>,
-    /// Column patterns are in lower case, because MySQL ignores the case of column names.
-    excluded_columns: Vec<(TablePattern, Glob)>,
+    columns: Vec<ColumnRule>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,28 +69,6 @@ impl std::str::FromStr for Selection {
 }
 
 impl Selection {
-    /// Excludes the columns that match these `DATABASE.TABLE.COLUMN` patterns.
-    pub fn without_columns(mut self, columns: &str) -> Result<Selection, InvalidPattern> {
-        for Pattern {
-            text,
-            is_negated,
-            names,
-        } in parse_list(columns)?
-        {
-            let (Ok([database, table, mut column]), false) =
-                (<[Glob; 3]>::try_from(names), is_negated)
-            else {
-                return Err(InvalidPattern(format!(
-                    "`{text}` is not DATABASE.TABLE.COLUMN, such as shop.users.email or *.*.password"
-                )));
-            };
-            column.make_lowercase();
-            self.excluded_columns
-                .push((TablePattern::new(database, table), column));
-        }
-        Ok(self)
-    }
-
     /// Compares names as the source does. `folds_case` is None if that is unknown.
     #[must_use]
     pub fn for_source(mut self, folds_case: Option<bool>) -> Selection {
@@ -94,7 +76,7 @@ impl Selection {
             self.included.iter_mut().for_each(TablePattern::ignore_case);
         }
         if folds_case != Some(false) {
-            let of_columns = self.excluded_columns.iter_mut().map(|(table, _)| table);
+            let of_columns = self.columns.iter_mut().map(|rule| &mut rule.table);
             self.excluded
                 .iter_mut()
                 .chain(of_columns)
@@ -125,21 +107,8 @@ impl Selection {
             && !self.excluded.iter().any(all)
     }
 
-    pub fn excludes_column(&self, database: &str, table: &str, column: &str) -> bool {
-        self.excluded_columns
-            .iter()
-            .any(|(of, pattern)| of.covers(database, table) && pattern.matches(&fold_case(column)))
-    }
-
-    /// Whether any column pattern applies to this table.
-    pub fn may_exclude_columns(&self, database: &str, table: &str) -> bool {
-        self.excluded_columns
-            .iter()
-            .any(|(of, _)| of.covers(database, table))
-    }
-
     pub fn has_exclusions(&self) -> bool {
-        !self.excluded.is_empty() || !self.excluded_columns.is_empty()
+        !self.excluded.is_empty() || !self.columns.is_empty()
     }
 
     /// Returns the exclusions without wildcards that name nothing in the schema, and so may be typos.
@@ -147,9 +116,9 @@ impl Selection {
     pub fn unmatched_exclusions(&self, history: &History, privileges: &Selection) -> Vec<String> {
         let tables = self.excluded.iter().map(|of| (of, None));
         let columns = self
-            .excluded_columns
+            .columns
             .iter()
-            .filter_map(|(of, column)| Some((of, Some(column.literal()?))));
+            .filter_map(|rule| Some((&rule.table, Some(rule.column.literal()?))));
         let unmatched = tables.chain(columns).filter_map(|(of, column)| {
             let (database, table) = (of.database.literal()?, of.table.literal()?);
             let is_visible = privileges.permits(database, table)
@@ -241,18 +210,19 @@ impl Selection {
 
 /// Returns the pattern for one table. It has a wildcard for each character that patterns cannot contain.
 pub fn exact_pattern((database, table): &Name) -> String {
-    let escaped = |name: &str| {
-        name.replace('\\', "\\\\")
-            .replace('*', "\\*")
-            .replace('%', "\\%")
-            .replace(
-                |c: char| c.is_control() || c == char::REPLACEMENT_CHARACTER,
-                "*",
-            )
-    };
-    [database, table]
-        .map(|name| identifier(&escaped(name)))
-        .join(".")
+    format!("{}.{}", exact_name(database), exact_name(table))
+}
+
+fn exact_name(name: &str) -> String {
+    let escaped = name
+        .replace('\\', "\\\\")
+        .replace('*', "\\*")
+        .replace('%', "\\%")
+        .replace(
+            |c: char| c.is_control() || c == char::REPLACEMENT_CHARACTER,
+            "*",
+        );
+    identifier(&escaped)
 }
 
 impl TablePattern {

@@ -28,6 +28,14 @@ impl fmt::Display for InvalidPattern {
 pub(super) struct Glob(Vec<String>);
 
 impl Glob {
+    pub(super) fn any() -> Glob {
+        Glob::parse("*")
+    }
+
+    pub(super) fn exactly(name: &str) -> Glob {
+        Glob(vec![name.to_owned()])
+    }
+
     pub(super) fn matches(&self, name: &str) -> bool {
         let Some(mut rest) = name.strip_prefix(self.prefix()) else {
             return false;
@@ -103,6 +111,10 @@ pub(super) struct Pattern<'a> {
 
 /// Parses patterns that are separated by commas or line breaks.
 pub(super) fn parse_list(text: &str) -> Result<Vec<Pattern<'_>>, InvalidPattern> {
+    split_list(text)?.into_iter().map(parse).collect()
+}
+
+pub(super) fn split_list(text: &str) -> Result<Vec<&str>, InvalidPattern> {
     let mut is_quoted = false;
     let items = text.trim_start_matches('\u{feff}').split(|c| {
         is_quoted ^= c == '`';
@@ -116,10 +128,10 @@ pub(super) fn parse_list(text: &str) -> Result<Vec<Pattern<'_>>, InvalidPattern>
         let text = format!("too many patterns; the maximum is {PATTERNS_MAX}");
         return Err(InvalidPattern(text));
     }
-    items.into_iter().map(parse).collect()
+    Ok(items)
 }
 
-fn parse(text: &str) -> Result<Pattern<'_>, InvalidPattern> {
+pub(super) fn parse(text: &str) -> Result<Pattern<'_>, InvalidPattern> {
     if text.contains(|c: char| c == char::REPLACEMENT_CHARACTER || c.is_control() && c != '\t') {
         return Err(InvalidPattern(format!(
             "invalid character in {text:?}. In a URL, write the wildcard as * or %25"
