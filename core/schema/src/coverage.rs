@@ -88,7 +88,7 @@ impl History {
         };
         let tokens = statement.tokens();
         match Ddl::parse(&tokens, &statement.database) {
-            Ddl::Other | Ddl::Rows(..) => {}
+            Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_) => {}
             Ddl::Unreadable => self.coverage.since = number,
             Ddl::Database { name, .. } | Ddl::DropDatabase(name) => {
                 self.coverage.note(self.key(&(name, String::new())), change);
@@ -160,6 +160,23 @@ impl History {
             .flatten()
             .map(|change| change.number)
             .fold(self.coverage.since, u64::max)
+    }
+
+    /// Returns a table's state at a transaction.
+    pub(crate) fn state_at(&self, name: &Name, number: u64) -> &State {
+        let mut states = self.tables.get(&self.key(name)).into_iter().flatten();
+        if let Some((_, state)) = states.rfind(|(from, _)| *from <= number) {
+            return state;
+        }
+        // A later read or DROP DATABASE may be what has made the list of tables complete.
+        let was_complete = self.knows_all_of(&name.0)
+            && self.coverage.read_at <= Some(number)
+            && self.changed_at(&(name.0.clone(), String::new())) <= number;
+        if was_complete {
+            &State::Absent
+        } else {
+            &State::Unknown
+        }
     }
 
     /// Whether the current source has been read since all tables last became unknown.

@@ -41,6 +41,8 @@ pub enum Ddl<'a> {
         table: Name,
         renamed: Option<Name>,
         clauses: Cursor<'a>,
+        /// ALTER IGNORE TABLE, which deletes the rows that violate a constraint.
+        ignores_errors: bool,
     },
     /// CREATE INDEX or DROP INDEX.
     Index {
@@ -51,6 +53,8 @@ pub enum Ddl<'a> {
     Rename(Vec<(Name, Name)>),
     /// Removes or replaces rows of these tables without changing their definitions.
     Rows(DdlKind, Vec<Name>),
+    /// REPAIR TABLE, which may lose rows. Consumers receive it like [`Ddl::Other`].
+    Repair(Vec<Name>),
 }
 
 /// The ALTER TABLE operations that remove or replace rows. The server does not allow them together
@@ -85,9 +89,10 @@ impl<'a> Ddl<'a> {
             Ddl::Database { name, .. } | Ddl::DropDatabase(name) => *name = fold_case(name),
             Ddl::Create { table, .. } | Ddl::Index { table, .. } => fold(table),
             Ddl::Alter { table, renamed, .. } => renamed.iter_mut().chain([table]).for_each(fold),
-            Ddl::Shadow(tables) | Ddl::Drop(tables) | Ddl::Rows(_, tables) => {
-                tables.iter_mut().for_each(fold)
-            }
+            Ddl::Shadow(tables)
+            | Ddl::Drop(tables)
+            | Ddl::Rows(_, tables)
+            | Ddl::Repair(tables) => tables.iter_mut().for_each(fold),
             Ddl::Rename(pairs) => pairs
                 .iter_mut()
                 .flat_map(|(from, to)| [from, to])
@@ -107,6 +112,7 @@ impl<'a> Ddl<'a> {
         let replaces = at.take("CREATE OR REPLACE");
         let creates = replaces || at.take("CREATE");
         let alters = at.take("ALTER");
+        let ignores_errors = at.sees(&["IGNORE", "ONLINE IGNORE"]);
         while alters && at.take_any(&["ONLINE", "IGNORE"]) {}
         Some(
             if creates && at.sees(&["TABLE", "EXTERNAL TABLE", "SEQUENCE"]) {
@@ -116,7 +122,7 @@ impl<'a> Ddl<'a> {
                 Ddl::Shadow(vec![at.table(database)?])
             } else if alters && at.take("TABLE") {
                 at.take("IF EXISTS");
-                Ddl::alter_table(at, database)?
+                Ddl::alter_table(at, database, ignores_errors)?
             } else if at.take_any(&["DROP TABLE", "DROP TABLES", "DROP SEQUENCE"]) {
                 Ddl::Drop(dropped(at, database)?)
             } else if at.take("DROP VIEW") {
@@ -138,6 +144,9 @@ impl<'a> Ddl<'a> {
                 Ddl::Index { table, statement }
             } else if at.take_any(&["TRUNCATE TABLE", "TRUNCATE"]) {
                 Ddl::Rows(DdlKind::Truncate, vec![at.table(database)?])
+            } else if at.take_any(&["REPAIR TABLE", "REPAIR TABLES"]) {
+                let tables = at.list().filter_map(|mut item| item.table(database));
+                Ddl::Repair(tables.collect())
             } else {
                 Ddl::of_database(statement, database)
             },
@@ -164,7 +173,7 @@ impl<'a> Ddl<'a> {
         })
     }
 
-    fn alter_table(mut at: Cursor<'a>, database: &str) -> Option<Ddl<'a>> {
+    fn alter_table(mut at: Cursor<'a>, database: &str, ignores_errors: bool) -> Option<Ddl<'a>> {
         let (table, mut renamed) = (at.table(database)?, None);
         at.lock_timeout();
         // These move rows between a partition and a table that appears or vanishes.
@@ -190,6 +199,7 @@ impl<'a> Ddl<'a> {
             table,
             renamed,
             clauses: at,
+            ignores_errors,
         })
     }
 

@@ -4,6 +4,7 @@
 use kingbus_base::fingerprint::Fingerprint;
 use serde::{Deserialize, Serialize};
 
+use super::Name;
 use super::charsets::is_same_name;
 use super::column::{Column, Family, StringType, position};
 use super::foreign_keys::ForeignKeys;
@@ -37,7 +38,7 @@ pub struct Definition {
 /// What the result of DDL depends on, apart from the table's definition.
 pub(crate) struct Scope<'a> {
     pub(crate) statement: &'a Statement<'a>,
-    pub(crate) table: &'a str,
+    pub(crate) table: &'a Name,
     /// The character set of the table's database.
     pub(crate) database_charset: Option<&'a str>,
     /// `@@character_set_database`.
@@ -168,7 +169,7 @@ impl Definition {
             .alter(alteration, &origins, &mut new.columns, rebuild)?;
         // Other engines parse foreign keys and ignore them.
         if !new.has_other_engine {
-            new.foreign_keys.alter(alteration, scope.table)?;
+            new.foreign_keys.alter(alteration, scope)?;
         }
         new.known_key()?;
         (1..=COLUMNS_MAX)

@@ -63,6 +63,7 @@ impl Ddl<'_> {
             | Ddl::Unreadable
             | Ddl::Database { .. }
             | Ddl::DropDatabase(_)
+            | Ddl::Repair(_)
             | Ddl::Shadow(_) => return Vec::new(),
             Ddl::Rename(pairs) => return net_renames(pairs),
             Ddl::Alter {
@@ -112,7 +113,7 @@ impl Ddl<'_> {
 
     /// Whether the schema history has to follow the statement.
     pub fn affects_schema(&self) -> bool {
-        !matches!(self, Ddl::Other | Ddl::Rows(..))
+        !matches!(self, Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_))
     }
 }
 

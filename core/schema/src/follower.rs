@@ -219,7 +219,8 @@ impl SchemaFollower {
     fn apply(&mut self, number: u64, statement: &Statement<'_>) {
         if let Some(history) = self.history.as_mut().map(Arc::make_mut) {
             history.track(number, statement);
-            history.forget_before(number);
+            // The effect of the DDL on a consumer depends on the definitions before it.
+            history.forget_before(number - 1);
             self.schema_changed();
         }
     }

@@ -1,8 +1,10 @@
-//! Tracks which of a table's foreign keys cascade. These types are [stored](super::stored).
+//! Tracks a table's foreign keys. These types are [stored](super::stored).
 
 use serde::{Deserialize, Serialize};
 
+use super::Name;
 use super::charsets::fold_case;
+use super::definition::Scope;
 use super::grammar::Alteration;
 
 const FOREIGN_KEYS_MAX: usize = 4_096;
@@ -14,6 +16,27 @@ pub(crate) struct ForeignKeys(Vec<ForeignKey>);
 struct ForeignKey {
     name: ConstraintName,
     cascades: bool,
+    /// `None` if it is unknown, or if the key does not cascade.
+    #[serde(skip)]
+    reference: Option<Reference>,
+}
+
+/// What a foreign key refers to. Column names are in lower case.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Reference {
+    pub(crate) columns: Vec<String>,
+    pub(crate) parent: Name,
+    /// Empty if they are unknown.
+    pub(crate) parent_columns: Vec<String>,
+    pub(crate) on_delete: Option<Action>,
+    pub(crate) on_update: Option<Action>,
+}
+
+/// A referential action that changes rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Action {
+    Cascade,
+    SetNull,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +51,27 @@ impl ForeignKeys {
         self.0.iter().any(|key| key.cascades)
     }
 
-    pub(crate) fn alter(&mut self, alteration: &Alteration<'_>, table: &str) -> Option<()> {
+    pub(crate) fn has_unknown_parent(&self) -> bool {
+        self.references().any(Option::is_none)
+    }
+
+    /// Returns the reference of each key that cascades.
+    pub(crate) fn references(&self) -> impl Iterator<Item = &Option<Reference>> {
+        self.0
+            .iter()
+            .filter(|key| key.cascades)
+            .map(|key| &key.reference)
+    }
+
+    pub(crate) fn references_mut(&mut self) -> impl Iterator<Item = &mut Option<Reference>> {
+        self.0
+            .iter_mut()
+            .filter(|key| key.cascades)
+            .map(|key| &mut key.reference)
+    }
+
+    pub(crate) fn alter(&mut self, alteration: &Alteration<'_>, scope: &Scope<'_>) -> Option<()> {
+        let (database, table) = scope.table;
         let prefix = format!("{}_ibfk_", fold_case(table));
         let parse = |name: &str| {
             let name = fold_case(name);
@@ -50,10 +93,27 @@ impl ForeignKeys {
             let names = [parse(name), ConstraintName::Fixed(fold_case(name))];
             self.0.retain(|key| !names.contains(&key.name));
         }
-        for &(name, cascades) in &alteration.foreign_keys {
+        for reference in self.references_mut().flatten() {
+            alteration.rename_all(&mut reference.columns);
+        }
+        for clause in &alteration.foreign_keys {
+            let mut reference = clause.reference.clone();
+            if reference.parent.0.is_empty() {
+                reference.parent.0.clone_from(database);
+            }
+            let cascades = reference.on_delete.is_some() || reference.on_update.is_some();
+            // MariaDB names a constraint after its index.
+            let index_name = clause
+                .index_name
+                .filter(|_| scope.statement.flavor.is_mariadb());
+            let name = clause.symbol.or(index_name);
             number += u64::from(name.is_none());
             let name = name.map_or_else(|| ConstraintName::Suffix(number.to_string()), parse);
-            self.0.push(ForeignKey { name, cascades });
+            self.0.push(ForeignKey {
+                name,
+                cascades,
+                reference: cascades.then_some(reference),
+            });
         }
         (self.0.len() <= FOREIGN_KEYS_MAX).then_some(())
     }

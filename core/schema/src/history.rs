@@ -7,12 +7,14 @@ use std::sync::Arc;
 use kingbus_binlog::Flavor;
 use serde::{Deserialize, Serialize};
 
+use super::cascades::ChildIndex;
 use super::charsets::fold_case;
 use super::column::position;
 use super::coverage::Coverage;
 use super::cursor::Cursor;
 use super::ddl::{Ddl, Name};
 use super::definition::{Definition, Scope};
+use super::foreign_keys::Reference;
 use super::grammar::{Alteration, CharsetOption, SEQUENCE, database_charset};
 use super::statement::{Author, Statement};
 
@@ -49,6 +51,11 @@ pub struct History {
     /// Each table's states in ascending order, with the transaction from which each applies.
     pub(crate) tables: Arc<BTreeMap<Name, Vec<(u64, State)>>>,
     pub(crate) coverage: Coverage,
+    /// The listed tables that have had a cascading foreign key, even if they are unknown now.
+    #[serde(skip)]
+    pub(crate) cascading: Arc<BTreeSet<Name>>,
+    #[serde(skip)]
+    pub(crate) child_index: ChildIndex,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,11 +116,16 @@ impl History {
                 flavor,
                 ..Statement::default()
             };
-            let definition = match Ddl::parse(&statement.tokens(), &name.0) {
+            let tokens = statement.tokens();
+            let ddl = Ddl::parse(&tokens, &name.0);
+            let definition = match ddl {
                 Ddl::Create { body, .. } => self.created(name, body, &statement),
                 _ => None,
             };
             self.set(number, name, State::of(definition));
+            if ddl.adds_cascade() {
+                self.note_cascade(name);
+            }
         }
     }
 
@@ -125,7 +137,7 @@ impl History {
             && statement.may_use_temporary_table
             && !matches!(ddl, Ddl::Drop(_) | Ddl::Create { like: None, .. });
         match &ddl {
-            Ddl::Other | Ddl::Rows(..) => {}
+            Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_) => {}
             Ddl::Unreadable => self.forget_all(number),
             Ddl::Shadow(tables) => {
                 self.logs_temporary_tables |= statement.may_use_temporary_table;
@@ -145,6 +157,7 @@ impl History {
             _ if statement.is_uncertain || may_be_temporary && ddl.database_kind().is_none() => {
                 for effect in ddl.effects() {
                     self.set(number, &effect.table, State::Unknown);
+                    self.update_references(number, &effect.table, |_| None);
                 }
             }
             Ddl::Database {
@@ -205,20 +218,12 @@ impl History {
                 table,
                 renamed,
                 clauses,
+                ..
             } => {
-                let before = self.now(table);
-                let has_column = |name: &str| {
-                    before
-                        .known()
-                        .is_some_and(|known| position(&known.columns, name).is_some())
-                };
-                let altered = self.altered(
-                    table,
-                    Alteration::alter_table(*clauses, statement, &has_column),
-                    statement,
-                );
-                self.set(number, table, State::Absent);
-                self.set(number, renamed.as_ref().unwrap_or(table), altered);
+                self.alter(number, table, *clauses, statement);
+                if let Some(to) = renamed {
+                    self.rename(number, table, to);
+                }
             }
             Ddl::Index {
                 table,
@@ -232,12 +237,51 @@ impl History {
                 .for_each(|table| self.set(number, table, State::Absent)),
             Ddl::Rename(pairs) => {
                 for (from, to) in pairs {
-                    let moved = self.now(from);
-                    self.set(number, from, State::Absent);
-                    self.set(number, to, moved);
+                    self.rename(number, from, to);
                 }
             }
         }
+        for effect in ddl.effects() {
+            let inherits = effect
+                .from
+                .is_some_and(|from| self.cascading.contains(&self.key(&from)));
+            if inherits || ddl.adds_cascade() {
+                self.list_if_unknown(number, &effect.table);
+                self.note_cascade(&effect.table);
+            }
+        }
+    }
+
+    fn alter(&mut self, number: u64, table: &Name, clauses: Cursor<'_>, statement: &Statement<'_>) {
+        let before = self.now(table);
+        let has_column = |name: &str| {
+            before
+                .known()
+                .is_some_and(|known| position(&known.columns, name).is_some())
+        };
+        let alteration = Alteration::alter_table(clauses, statement, &has_column);
+        if clauses.contains(&["CHANGE", "RENAME COLUMN"]) {
+            self.update_references(number, table, |mut reference| {
+                match &alteration {
+                    Some(alteration) => alteration.rename_all(&mut reference.parent_columns),
+                    None => reference.parent_columns.clear(),
+                }
+                Some(reference)
+            });
+        }
+        self.set(number, table, self.altered(table, alteration, statement));
+    }
+
+    fn rename(&mut self, number: u64, from: &Name, to: &Name) {
+        let moved = self.now(from);
+        self.set(number, from, State::Absent);
+        self.set(number, to, moved);
+        self.update_references(number, from, |reference| {
+            Some(Reference {
+                parent: to.clone(),
+                ..reference
+            })
+        });
     }
 
     /// Marks all tables unknown, because statements before this transaction may have been missed.
@@ -269,10 +313,18 @@ impl History {
         if !self.tables.values().any(is_stale) {
             return;
         }
-        Arc::make_mut(&mut self.tables).retain(|_, states| {
+        self.tables_mut().retain(|_, states| {
             let begun = states.partition_point(|(from, _)| *from <= number);
             states.drain(..begun.saturating_sub(1));
             !matches!(states[..], [(_, State::Absent)])
+        });
+        Arc::make_mut(&mut self.cascading).retain(|key| {
+            let mut states = self.tables.get(key).into_iter().flatten();
+            states.any(|(_, state)| {
+                state
+                    .known()
+                    .is_none_or(|known| known.is_partial || known.has_cascade())
+            })
         });
     }
 
@@ -284,14 +336,15 @@ impl History {
         if is_ahead {
             self.complete_databases = Arc::default();
         }
-        Arc::make_mut(&mut self.tables).retain(|_, states| {
+        let listed = self.tables.len();
+        self.tables_mut().retain(|_, states| {
             states.retain(|(from, _)| !is_ahead || *from <= last);
             for (from, _) in states.iter_mut() {
                 *from = from.saturating_add(renumbered).saturating_sub(last);
             }
-            self.is_complete &= !states.is_empty();
             !states.is_empty()
         });
+        self.is_complete &= self.tables.len() == listed;
         self.until = renumbered;
         self.coverage = Coverage::after(Some(0), renumbered);
     }
@@ -343,12 +396,12 @@ impl History {
         )
     }
 
-    fn scope<'a>(&'a self, (database, table): &'a Name, statement: &'a Statement<'_>) -> Scope<'a> {
+    fn scope<'a>(&'a self, table: &'a Name, statement: &'a Statement<'_>) -> Scope<'a> {
         let charset = |database| self.databases.get(&self.fold(database))?.as_deref();
         Scope {
             statement,
             table,
-            database_charset: charset(database),
+            database_charset: charset(&table.0),
             session_charset: statement.database_charset.or(match &*statement.database {
                 "" => statement.server_charset,
                 default => charset(default),
@@ -367,7 +420,7 @@ impl History {
         (self.fold(database), self.fold(table))
     }
 
-    fn knows_all_of(&self, database: &str) -> bool {
+    pub(crate) fn knows_all_of(&self, database: &str) -> bool {
         self.is_complete || self.complete_databases.contains(&self.fold(database))
     }
 
@@ -410,8 +463,16 @@ impl History {
         if self.tables.len() >= TABLES_MAX && !self.tables.contains_key(&key) {
             return self.set_incomplete();
         }
-        let tables = Arc::make_mut(&mut self.tables);
-        push(tables.entry(key).or_default(), number, state);
+        let has_cascade = state.known().is_some_and(Definition::has_cascade);
+        push(self.tables_mut().entry(key).or_default(), number, state);
+        if has_cascade {
+            self.note_cascade(name);
+        }
+    }
+
+    pub(crate) fn tables_mut(&mut self) -> &mut BTreeMap<Name, Vec<(u64, State)>> {
+        self.child_index = ChildIndex::default();
+        Arc::make_mut(&mut self.tables)
     }
 
     pub(crate) fn set_database(&mut self, key: String, charset: Option<String>) {
@@ -421,7 +482,7 @@ impl History {
     /// Sets the state of all tables, or of those in one database.
     fn set_all(&mut self, number: u64, database: Option<&str>, state: &State) {
         let database = database.map(|name| self.fold(name));
-        for ((of, _), states) in Arc::make_mut(&mut self.tables) {
+        for ((of, _), states) in self.tables_mut() {
             if database.as_ref().is_none_or(|name| name == of) {
                 push(states, number, state.clone());
             }

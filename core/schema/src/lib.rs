@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod cascades;
 pub mod charset;
 mod charsets;
 mod column;
@@ -33,6 +34,7 @@ mod merge;
 mod schedule;
 mod snapshot;
 mod source_traits;
+mod stale;
 mod statement;
 mod stored;
 #[cfg(test)]
@@ -41,6 +43,7 @@ mod tracker;
 
 pub use access::Access;
 pub use access::is_system_database;
+pub use cascades::Cascade;
 pub use charsets::{fold_case, is_utf8};
 pub use column::{Column, Family};
 pub use ddl::Ddl;

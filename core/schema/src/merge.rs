@@ -64,6 +64,9 @@ impl History {
                 let state = State::of(shown.now(name).known().cloned());
                 self.merge_table(name, state, &snapshot.scope, began);
             }
+            if shown.cascading.contains(&self.key(name)) {
+                self.note_cascade(name);
+            }
         }
         if let Scope::Urgent(_) = snapshot.scope {
             return again;
@@ -143,7 +146,7 @@ impl History {
 
     /// Replaces all states of a listed table from transaction `from` on.
     fn replace(&mut self, from: u64, key: &Name, state: State) {
-        if let Some(states) = Arc::make_mut(&mut self.tables).get_mut(key) {
+        if let Some(states) = self.tables_mut().get_mut(key) {
             states.retain(|(number, _)| *number < from);
             super::history::push(states, from, state);
         }

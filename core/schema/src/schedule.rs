@@ -9,7 +9,7 @@ use kingbus_api::status::Status;
 use kingbus_base::backoff::Backoff;
 use kingbus_base::version::Version;
 
-use super::{Access, History, Scope, SnapshotError, SourceTraits, is_system_database};
+use super::{Access, History, Name, Scope, SnapshotError, SourceTraits, is_system_database};
 
 /// After a burst of reads, there is one per interval.
 const READ_BURST_MAX: u64 = 10;
@@ -35,6 +35,8 @@ pub struct Conditions {
     generation: u64,
     /// The stored history cannot record what has been read, so each source is read only once.
     is_old_format: bool,
+    /// The stored history can record the parents of foreign keys.
+    stores_references: bool,
 }
 
 impl Conditions {
@@ -49,6 +51,7 @@ impl Conditions {
         may_read.then_some(Conditions {
             generation: status.scn.generation(),
             is_old_format,
+            stores_references: Version(status.cluster_version) >= Version::FIFTH,
         })
     }
 }
@@ -82,6 +85,9 @@ pub struct Schedule {
     /// The privileges at the last read, unless it may succeed with the same ones.
     access: Option<Access>,
     error: Option<SnapshotError>,
+    /// The tables with an unknown parent when the last read was due, and when one last succeeded.
+    unresolved: BTreeSet<Name>,
+    unresolved_at_read: BTreeSet<Name>,
 }
 
 impl Schedule {
@@ -99,11 +105,19 @@ impl Schedule {
             }
         }
         let is_done = conditions?.is_old_format && self.access.is_some();
+        if let Some(history) = history
+            && conditions?.stores_references
+        {
+            self.unresolved = history.unresolved_children();
+            self.unresolved_at_read
+                .retain(|name| self.unresolved.contains(name));
+        }
         let needed = match history {
             Some(_) if is_done => None,
-            Some(history) if history.is_read() => history
-                .awaits_any()
-                .then(|| Scope::Missing(history.clone(), BTreeSet::new())),
+            Some(history) if history.is_read() => {
+                let is_due = history.awaits_any() || self.unresolved != self.unresolved_at_read;
+                is_due.then(|| Scope::Missing(history.clone(), self.unresolved.clone()))
+            }
             Some(history) if !history.urgent().is_empty() => Some(Scope::Urgent(history.urgent())),
             Some(_) | None => Some(Scope::All),
         };
@@ -131,6 +145,7 @@ impl Schedule {
         match outcome {
             Outcome::Unchanged => {}
             Outcome::Stored(access) => {
+                self.unresolved_at_read.clone_from(&self.unresolved);
                 self.paced_ms = self.paced_ms.max(now_ms) + READ_INTERVAL_MS;
                 (self.delay_ms, self.access, self.error) = (0, Some(access), None);
             }
@@ -223,6 +238,7 @@ mod tests {
     const STREAMING: Option<Conditions> = Some(Conditions {
         generation: 0,
         is_old_format: false,
+        stores_references: true,
     });
 
     /// Runs a schedule for an hour, and returns the seconds at which it started a read.
@@ -345,6 +361,7 @@ mod tests {
         let mixed = Some(Conditions {
             generation: 0,
             is_old_format: true,
+            stores_references: false,
         });
         assert!(schedule.next(0, mixed, old.as_ref()).is_some());
         schedule.finished(0, Outcome::Stored(access(&[])));

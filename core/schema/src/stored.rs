@@ -5,8 +5,10 @@
 //! | 1 | 1 | [`HistoryV1`] |
 //! | 2 | 4 | [`History`] itself, which adds column types, indexes and foreign keys |
 //! | 3 | 4 | [`HistoryV1`] and its [`Coverage`], for a schema that is too large for form 2 |
+//! | 4 | 5 | form 2 and its [`Additions`] |
+//! | 5 | 5 | form 3 and its [`Additions`], without the references |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::sync::Arc;
 
@@ -18,6 +20,7 @@ use super::Name;
 use super::column::{Attributes, Column, Family};
 use super::coverage::Coverage;
 use super::definition::Definition;
+use super::foreign_keys::Reference;
 use super::grammar::IndexClause;
 use super::history::{History, State};
 use super::indexes::{IndexKind, Indexes, KeyPart};
@@ -29,10 +32,18 @@ impl History {
     /// Encodes the history in the newest form that this cluster version allows and that fits in one
     /// Raft log entry. Returns None if none fits.
     pub fn encode(&self, version: Version) -> Option<Vec<u8>> {
-        match version >= Version::FOURTH {
-            true => pack(2, self).or_else(|| pack(3, &(HistoryV1::from(self), &self.coverage))),
-            false => pack(1, &HistoryV1::from(self)),
+        if version < Version::FOURTH {
+            return pack(1, &HistoryV1::from(self));
         }
+        let compact = || (HistoryV1::from(self), &self.coverage);
+        if version < Version::FIFTH {
+            return pack(2, self).or_else(|| pack(3, &compact()));
+        }
+        let mut additions = Additions::of(self);
+        pack(4, &(self, &additions)).or_else(|| {
+            additions.references.clear();
+            pack(5, &(compact(), &additions))
+        })
     }
 
     /// Decodes any form.
@@ -44,20 +55,71 @@ impl History {
             .take(PLAIN_BYTES_MAX as u64)
             .read_to_end(&mut plain)
             .ok()?;
-        match form {
-            1 => postcard::from_bytes::<HistoryV1>(&plain)
-                .ok()
-                .map(History::from),
-            2 => postcard::from_bytes(&plain).ok(),
-            3 => {
-                let (stored, coverage): (HistoryV1, _) = postcard::from_bytes(&plain).ok()?;
-                Some(History {
-                    coverage,
-                    ..stored.into()
-                })
+        let (mut history, rest) = match form {
+            1 => {
+                return postcard::from_bytes::<HistoryV1>(&plain)
+                    .ok()
+                    .map(History::from);
             }
-            _ => None,
+            2 | 4 => postcard::take_from_bytes(&plain).ok()?,
+            3 | 5 => {
+                let ((stored, coverage), rest): ((HistoryV1, _), _) =
+                    postcard::take_from_bytes(&plain).ok()?;
+                (
+                    History {
+                        coverage,
+                        ..stored.into()
+                    },
+                    rest,
+                )
+            }
+            _ => return None,
+        };
+        let additions = match form {
+            2 | 3 => Additions::default(),
+            _ => postcard::from_bytes(rest).ok()?,
+        };
+        additions.restore(&mut history);
+        Some(history)
+    }
+}
+
+/// The fields that the earlier forms skip.
+#[derive(Default, Serialize, Deserialize)]
+struct Additions {
+    /// Those of all definitions, in their stored order.
+    references: Vec<Option<Reference>>,
+    cascading: Arc<BTreeSet<Name>>,
+}
+
+impl Additions {
+    fn of(history: &History) -> Additions {
+        let definitions = history
+            .tables
+            .values()
+            .flatten()
+            .filter_map(|(_, state)| state.known());
+        let references = definitions.flat_map(|definition| definition.foreign_keys.references());
+        Additions {
+            references: references.cloned().collect(),
+            cascading: history.cascading.clone(),
         }
+    }
+
+    fn restore(mut self, history: &mut History) {
+        let mut references = self.references.into_iter();
+        for (name, states) in history.tables_mut() {
+            for (_, state) in states {
+                let State::Known(definition) = state else {
+                    continue;
+                };
+                for slot in Arc::make_mut(definition).foreign_keys.references_mut() {
+                    *slot = references.next().flatten();
+                    Arc::make_mut(&mut self.cascading).insert(name.clone());
+                }
+            }
+        }
+        history.cascading = self.cascading;
     }
 }
 

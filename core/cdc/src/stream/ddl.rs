@@ -38,7 +38,9 @@ impl PendingDdl {
             Ddl::Other if statement.is_account_statement() => {
                 scope.privileges.is_all() && scope.filter.is_all()
             }
-            Ddl::Other | Ddl::Unreadable | Ddl::Shadow(_) => scope.privileges.is_all(),
+            Ddl::Other | Ddl::Repair(_) | Ddl::Unreadable | Ddl::Shadow(_) => {
+                scope.privileges.is_all()
+            }
             _ => effects.iter().all(|effect| may_read(&effect.table)),
         };
         let database = match folds_case {

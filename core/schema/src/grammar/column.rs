@@ -2,9 +2,9 @@
 
 use kingbus_base::sql::Token;
 
-use super::index::{IndexClause, references};
+use super::index::{ForeignKeyClause, IndexClause, references};
 use super::{Alteration, DataType};
-use crate::charsets::{charset_of, is_generic_collation};
+use crate::charsets::{charset_of, fold_case, is_generic_collation};
 use crate::column::Attributes;
 use crate::cursor::Cursor;
 use crate::indexes::{IndexKind, KeyPart};
@@ -32,7 +32,11 @@ pub(crate) struct ColumnClause<'a> {
     pub(crate) nullable: Option<bool>,
     pub(crate) attributes: Attributes,
     pub(crate) position: Option<Position<'a>>,
-    is_generated: bool,
+    pub(crate) is_generated: bool,
+    /// It has a default other than NULL.
+    pub(crate) has_default: bool,
+    /// Its type is REAL, whose precision depends on `sql_mode`.
+    pub(crate) is_real: bool,
     is_primary: bool,
     is_unique: bool,
 }
@@ -54,6 +58,7 @@ impl<'a> Alteration<'a> {
         statement: &Statement<'_>,
     ) -> Option<()> {
         let is_serial = at.sees(&["SERIAL"]);
+        let is_real = at.sees(&["REAL"]);
         let data_type = DataType::parse(at, statement)?;
         let mut column = ColumnClause {
             old,
@@ -66,6 +71,8 @@ impl<'a> Alteration<'a> {
             attributes: Attributes::default(),
             position: None,
             is_generated: false,
+            has_default: false,
+            is_real,
             is_primary: false,
             is_unique: false,
         };
@@ -79,9 +86,13 @@ impl<'a> Alteration<'a> {
         let is_merged = column.is_primary && statement.flavor.is_mariadb();
         kinds.extend((column.is_unique && !is_merged).then_some(IndexKind::Unique));
         if at.sees(&["REFERENCES"]) {
-            let cascades = references(at)?;
+            let reference = references(vec![fold_case(name)], at)?;
             if !statement.is_before(INLINE_REFERENCES_SINCE) || statement.flavor.is_mariadb() {
-                self.foreign_keys.push((None, cascades));
+                self.foreign_keys.push(ForeignKeyClause {
+                    symbol: None,
+                    index_name: None,
+                    reference,
+                });
                 kinds.push(IndexKind::Other);
             }
         }
@@ -111,6 +122,9 @@ impl ColumnClause<'_> {
             }
         } else if at.take("NOT NULL") {
             self.nullable = Some(false);
+        } else if at.take("DEFAULT") {
+            self.has_default = !at.sees(&["NULL"]);
+            default_value(at)?;
         } else if at.take("AUTO_INCREMENT") {
             (self.attributes.is_auto_increment, self.nullable) = (true, Some(false));
         } else if at.take("SERIAL DEFAULT VALUE") {
@@ -151,7 +165,7 @@ impl ColumnClause<'_> {
 
 /// Consumes any other attribute, and returns whether there was one.
 fn neutral_attribute(at: &mut Cursor<'_>) -> Option<bool> {
-    if at.take_any(&["DEFAULT", "ON UPDATE"]) {
+    if at.take("ON UPDATE") {
         default_value(at)?;
     } else if at.take_any(&NEUTRAL_ATTRIBUTES) {
         at.value()?;

@@ -3,7 +3,9 @@
 use super::Alteration;
 use super::mariadb::{is_period, refine_kind};
 use super::options::engine_option;
+use crate::charsets::fold_case;
 use crate::cursor::Cursor;
+use crate::foreign_keys::{Action, Reference};
 use crate::indexes::{IndexKind, KeyPart};
 
 /// Keywords that start a table element other than a column. All are reserved words.
@@ -33,6 +35,14 @@ pub(crate) struct IndexClause<'a> {
     pub(crate) kind: IndexKind,
     /// An expression is `None`.
     pub(crate) parts: Vec<Option<KeyPart>>,
+}
+
+/// A new foreign key.
+pub(crate) struct ForeignKeyClause<'a> {
+    pub(crate) symbol: Option<&'a str>,
+    pub(crate) index_name: Option<&'a str>,
+    /// The parent's database is empty if it is that of the child.
+    pub(crate) reference: Reference,
 }
 
 impl<'a> Alteration<'a> {
@@ -72,9 +82,15 @@ impl<'a> Alteration<'a> {
             at.group()?;
             at.take_any(&["ENFORCED", "NOT ENFORCED"]);
         } else if at.take("FOREIGN KEY") {
-            let name = at.unqualified();
-            self.index(symbol.or(name), IndexKind::Other, at)?;
-            self.foreign_keys.push((symbol, references(at)?));
+            let index_name = at.unqualified();
+            let mut parts = *at;
+            self.index(symbol.or(index_name), IndexKind::Other, at)?;
+            let reference = references(column_names(&mut parts)?, at)?;
+            self.foreign_keys.push(ForeignKeyClause {
+                symbol,
+                index_name,
+                reference,
+            });
         } else {
             let kind = refine_kind(index_kind(at)?, at)?;
             let name = if at.sees(&["USING"]) {
@@ -149,20 +165,38 @@ fn index_options(at: &mut Cursor<'_>) -> Option<()> {
     }
 }
 
-/// Parses a REFERENCES clause, and returns whether it has one of the [`CASCADES`].
-pub(super) fn references(at: &mut Cursor<'_>) -> Option<bool> {
+/// Parses the REFERENCES clause of a foreign key on these columns.
+pub(super) fn references(columns: Vec<String>, at: &mut Cursor<'_>) -> Option<Reference> {
     at.require(&["REFERENCES"])?;
-    at.unqualified()?;
-    at.group();
+    let mut reference = Reference {
+        columns,
+        parent: at.table("")?,
+        parent_columns: column_names(at).unwrap_or_default(),
+        on_delete: None,
+        on_update: None,
+    };
     at.take_any(&["MATCH FULL", "MATCH PARTIAL", "MATCH SIMPLE"]);
-    let mut cascades = false;
     loop {
-        if at.take_any(&CASCADES) {
-            cascades = true;
-        } else if at.take_any(&["ON DELETE", "ON UPDATE"]) {
-            at.require(&["RESTRICT", "NO ACTION", "SET DEFAULT"])?;
+        let action = if at.take("ON DELETE") {
+            &mut reference.on_delete
+        } else if at.take("ON UPDATE") {
+            &mut reference.on_update
         } else {
-            return Some(cascades);
+            return Some(reference);
+        };
+        if at.take("CASCADE") {
+            *action = Some(Action::Cascade);
+        } else if at.take("SET NULL") {
+            *action = Some(Action::SetNull);
+        } else {
+            at.require(&["RESTRICT", "NO ACTION", "SET DEFAULT"])?;
         }
     }
+}
+
+fn column_names(at: &mut Cursor<'_>) -> Option<Vec<String>> {
+    at.group()?
+        .list()
+        .map(|mut part| part.name().map(fold_case))
+        .collect()
 }

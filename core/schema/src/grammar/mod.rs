@@ -12,10 +12,11 @@ mod options;
 
 pub(crate) use column::{ColumnClause, Position};
 pub(crate) use data_type::{DataType, Shape};
-pub(crate) use index::{CASCADES, IndexClause};
+pub(crate) use index::{CASCADES, ForeignKeyClause, IndexClause};
 pub(crate) use mariadb::{ROW_END, SEQUENCE};
 pub(crate) use options::{CharsetOption, database_charset};
 
+use super::charsets::{fold_case, is_same_name};
 use super::cursor::Cursor;
 use super::statement::Statement;
 
@@ -31,8 +32,7 @@ pub(crate) struct Alteration<'a> {
     pub(crate) indexes: Vec<IndexClause<'a>>,
     pub(crate) dropped_indexes: Vec<&'a str>,
     pub(crate) renamed_indexes: Vec<(&'a str, &'a str)>,
-    /// The name of each new foreign key, and whether it cascades.
-    pub(crate) foreign_keys: Vec<(Option<&'a str>, bool)>,
+    pub(crate) foreign_keys: Vec<ForeignKeyClause<'a>>,
     pub(crate) dropped_foreign_keys: Vec<&'a str>,
     /// Each is a unique key, a foreign key or a check.
     pub(crate) dropped_constraints: Vec<&'a str>,
@@ -95,6 +95,26 @@ impl<'a> Alteration<'a> {
         alteration.complete_period_keys()?;
         alteration.partitioning(&mut at)?;
         at.end().map(|()| alteration)
+    }
+
+    /// Returns the old and the new name of each column whose name changes in more than case.
+    pub(crate) fn renames(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let changed = self
+            .columns
+            .iter()
+            .filter_map(|clause| Some((clause.old?, clause.name)));
+        changed
+            .chain(self.renamed_columns.iter().copied())
+            .filter(|(old, new)| !is_same_name(old, new))
+    }
+
+    /// Applies the renames to a list of column names in lower case.
+    pub(crate) fn rename_all(&self, columns: &mut [String]) {
+        for column in columns {
+            if let Some((_, new)) = self.renames().find(|(old, _)| is_same_name(old, column)) {
+                *column = fold_case(new);
+            }
+        }
     }
 
     fn clause(&mut self, at: &mut Cursor<'a>, statement: &Statement<'_>) -> Option<()> {

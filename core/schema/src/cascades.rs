@@ -1,0 +1,247 @@
+//! Finds the tables whose rows a foreign key action may change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+use super::charsets::fold_case;
+use super::column::position;
+use super::foreign_keys::{Action, Reference};
+use super::history::State;
+use super::{Definition, History, Name};
+
+/// How the row events of one table may change the rows of another, or its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cascade {
+    pub table: Name,
+    pub on_delete: bool,
+    /// The positions of the parent's columns whose change triggers it. Empty means any update.
+    pub on_update: Option<Vec<usize>>,
+    pub may_change_key: bool,
+}
+
+/// The tables that refer to each parent at any time. `None` stands for an unknown parent.
+type Children = BTreeMap<Option<Name>, BTreeSet<Name>>;
+
+/// A cache that is built on first use, and is no part of a history's value.
+#[derive(Clone, Debug, Default, Eq)]
+pub(crate) struct ChildIndex(OnceLock<Arc<Children>>);
+
+impl PartialEq for ChildIndex {
+    fn eq(&self, _: &ChildIndex) -> bool {
+        true
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum RowChange<'a> {
+    Delete,
+    /// Of these columns, or of any if there are none.
+    Update(&'a [String]),
+}
+
+impl History {
+    /// Returns all tables whose rows a row event of `parent` in transaction `number` may change
+    /// through foreign keys, ordered by name. A table whose parent is unknown is always listed.
+    pub fn cascades_from(&self, parent: &Name, number: u64) -> Vec<Cascade> {
+        let parent = self.key(parent);
+        let definition = self.at(&parent, number).0;
+        let mut triggers: BTreeMap<RowChange<'_>, Vec<_>> = BTreeMap::new();
+        for (child, reference) in self.references_to(&parent, number) {
+            for trigger in [
+                RowChange::Delete,
+                RowChange::Update(&reference.parent_columns),
+            ] {
+                if let Some(change) = trigger.through(reference) {
+                    triggers.entry(trigger).or_default().push((child, change));
+                }
+            }
+        }
+        let any_change = [RowChange::Delete, RowChange::Update(&[])];
+        for child in self.children(None) {
+            if self.has_unknown_parent(child, self.state_at(child, number)) {
+                for trigger in any_change {
+                    let changes = triggers.entry(trigger).or_default();
+                    changes.extend(any_change.map(|change| (child, change)));
+                }
+            }
+        }
+        let mut cascades = BTreeMap::new();
+        for (trigger, changes) in triggers {
+            for (table, change) in self.with_descendants(changes, number) {
+                let cascade = cascades.entry(table).or_insert_with(|| Cascade {
+                    table: table.clone(),
+                    on_delete: false,
+                    on_update: None,
+                    may_change_key: false,
+                });
+                cascade.add_trigger(trigger, definition);
+                cascade.may_change_key |= change.may_change_key(self.at(table, number).0);
+            }
+        }
+        cascades.into_values().collect()
+    }
+
+    /// Returns the known tables with a cascade whose parent only a read can tell.
+    pub(crate) fn unresolved_children(&self) -> BTreeSet<Name> {
+        let is_unresolved = |child: &&Name| {
+            let definition = self.at(child, u64::MAX).0;
+            definition.is_some_and(|known| known.foreign_keys.has_unknown_parent())
+        };
+        self.children(None).filter(is_unresolved).cloned().collect()
+    }
+
+    pub(crate) fn note_cascade(&mut self, table: &Name) {
+        let key = self.key(table);
+        if self.tables.contains_key(&key) && !self.cascading.contains(&key) {
+            Arc::make_mut(&mut self.cascading).insert(key);
+            self.child_index = ChildIndex::default();
+        }
+    }
+
+    /// Replaces each reference to `parent` from transaction `number` on. `None` makes it unknown.
+    pub(crate) fn update_references(
+        &mut self,
+        number: u64,
+        parent: &Name,
+        update: impl Fn(Reference) -> Option<Reference>,
+    ) {
+        let parent = self.key(parent);
+        for child in Arc::clone(&self.cascading).iter() {
+            let mut state = self.now(child);
+            let State::Known(definition) = &mut state else {
+                continue;
+            };
+            let is_affected = |reference: &Reference| self.key(&reference.parent) == parent;
+            if !definition
+                .foreign_keys
+                .references()
+                .flatten()
+                .any(is_affected)
+            {
+                continue;
+            }
+            for slot in Arc::make_mut(definition).foreign_keys.references_mut() {
+                if let Some(reference) = slot.take_if(|reference| is_affected(reference)) {
+                    *slot = update(reference);
+                }
+            }
+            self.set(number, child, state);
+        }
+    }
+
+    fn with_descendants<'a>(
+        &'a self,
+        mut pending: Vec<(&'a Name, RowChange<'a>)>,
+        number: u64,
+    ) -> BTreeSet<(&'a Name, RowChange<'a>)> {
+        let mut reached = BTreeSet::new();
+        while let Some((table, change)) = pending.pop() {
+            if reached.insert((table, change)) {
+                for (child, reference) in self.references_to(table, number) {
+                    pending.extend(change.through(reference).map(|next| (child, next)));
+                }
+            }
+        }
+        reached
+    }
+
+    fn references_to(&self, parent: &Name, number: u64) -> Vec<(&Name, &Reference)> {
+        let mut found = Vec::new();
+        for child in self.children(Some(parent.clone())) {
+            let Some(definition) = self.at(child, number).0 else {
+                continue;
+            };
+            for reference in definition.foreign_keys.references().flatten() {
+                if self.key(&reference.parent) == *parent {
+                    found.push((child, reference));
+                }
+            }
+        }
+        found
+    }
+
+    fn has_unknown_parent(&self, child: &Name, state: &State) -> bool {
+        match state.known() {
+            Some(known) if !known.is_partial => known.foreign_keys.has_unknown_parent(),
+            Some(_) | None => *state != State::Absent && self.cascading.contains(child),
+        }
+    }
+
+    fn children(&self, parent: Option<Name>) -> impl Iterator<Item = &Name> {
+        let index = self
+            .child_index
+            .0
+            .get_or_init(|| Arc::new(self.index_children()));
+        index.get(&parent).into_iter().flatten()
+    }
+
+    fn index_children(&self) -> Children {
+        let mut index = Children::new();
+        for child in self.cascading.iter() {
+            for (_, state) in self.tables.get(child).into_iter().flatten() {
+                if self.has_unknown_parent(child, state) {
+                    index.entry(None).or_default().insert(child.clone());
+                }
+                let Some(definition) = state.known() else {
+                    continue;
+                };
+                for reference in definition.foreign_keys.references().flatten() {
+                    let parent = Some(self.key(&reference.parent));
+                    index.entry(parent).or_default().insert(child.clone());
+                }
+            }
+        }
+        index
+    }
+}
+
+impl Cascade {
+    fn add_trigger(&mut self, trigger: RowChange<'_>, parent: Option<&Definition>) {
+        let RowChange::Update(columns) = trigger else {
+            self.on_delete = true;
+            return;
+        };
+        let positions = columns.iter().map(|name| position(&parent?.columns, name));
+        let mut positions = positions
+            .collect::<Option<BTreeSet<_>>>()
+            .unwrap_or_default();
+        match &self.on_update {
+            Some(earlier) if earlier.is_empty() || positions.is_empty() => positions.clear(),
+            Some(earlier) => positions.extend(earlier),
+            None => {}
+        }
+        self.on_update = Some(positions.into_iter().collect());
+    }
+}
+
+impl RowChange<'_> {
+    /// Returns what this change of a parent row does to its child rows.
+    fn through(self, reference: &Reference) -> Option<RowChange<'_>> {
+        let update = RowChange::Update(&reference.columns);
+        match self {
+            RowChange::Delete => match reference.on_delete? {
+                Action::Cascade => Some(RowChange::Delete),
+                Action::SetNull => Some(update),
+            },
+            RowChange::Update(columns) => {
+                reference.on_update?;
+                may_intersect(columns, &reference.parent_columns).then_some(update)
+            }
+        }
+    }
+
+    fn may_change_key(self, table: Option<&Definition>) -> bool {
+        let RowChange::Update(columns) = self else {
+            return false;
+        };
+        table.is_none_or(|table| {
+            let key = table.key().into_iter();
+            let key: Vec<_> = key.map(|at| fold_case(&table.columns[at].name)).collect();
+            may_intersect(columns, &key)
+        })
+    }
+}
+
+fn may_intersect(left: &[String], right: &[String]) -> bool {
+    left.is_empty() || right.is_empty() || left.iter().any(|name| right.contains(name))
+}

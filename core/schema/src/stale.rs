@@ -1,0 +1,285 @@
+//! Decides which tables DDL makes stale for a consumer that only upserts and deletes rows, and that
+//! reads a missing column as NULL. Whatever is not known to be harmless makes a table stale.
+
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_binlog::Flavor;
+
+use super::charsets::is_same_name;
+use super::column::{StringType, position};
+use super::definition::Scope;
+use super::grammar::{Alteration, ColumnClause};
+use super::history::State;
+use super::indexes::IndexKind;
+use super::{Column, Ddl, DdlKind, Definition, Family, History, Name, Statement, TableEffect};
+
+/// A conversion to one of these engines keeps all rows.
+const DURABLE_ENGINES: [&str; 3] = ["InnoDB", "MyISAM", "Aria"];
+
+impl Ddl<'_> {
+    /// Returns what this DDL of transaction `number` makes stale. `is_visible` tells whether the
+    /// consumer receives a column. The history need not include the transaction.
+    pub fn stale_tables(
+        &self,
+        history: Option<&History>,
+        number: u64,
+        is_visible: impl Fn(&Name, &str) -> bool,
+    ) -> Vec<(TableSet, StaleReason)> {
+        match self {
+            Ddl::Unreadable => return vec![(TableSet::All, StaleReason::UnknownDdl)],
+            Ddl::DropDatabase(name)
+            | Ddl::Database {
+                name,
+                replaces: true,
+                ..
+            } => {
+                return vec![(TableSet::Database(name.clone()), StaleReason::Dropped)];
+            }
+            Ddl::Repair(tables) => {
+                let tables = tables.iter().cloned().map(TableSet::Table);
+                return tables
+                    .map(|table| (table, StaleReason::KeyChanged))
+                    .collect();
+            }
+            _ => {}
+        }
+        let before = |table: &Name| match history {
+            Some(history) => history.state_at(table, number.saturating_sub(1)),
+            None => &State::Unknown,
+        };
+        let was_absent = |table: &Name| *before(table) == State::Absent;
+        let mut stale = Vec::new();
+        for effect in self.effects() {
+            let table = &effect.table;
+            let reason = match effect.kind {
+                DdlKind::Drop | DdlKind::Replace if !was_absent(table) => {
+                    Some(StaleReason::Dropped)
+                }
+                DdlKind::Drop => None,
+                DdlKind::Create | DdlKind::Replace => {
+                    self.has_query().then_some(StaleReason::Statement)
+                }
+                DdlKind::Alter => self.alter_reason(table, before(table).known(), &|column| {
+                    is_visible(table, column)
+                }),
+                DdlKind::Rename => rename_reason(&effect, was_absent),
+                DdlKind::Truncate => Some(StaleReason::Truncated),
+                DdlKind::ExchangePartition
+                | DdlKind::DropPartition
+                | DdlKind::TruncatePartition
+                | DdlKind::DiscardTablespace
+                | DdlKind::ImportTablespace => Some(StaleReason::Partition),
+            };
+            stale.extend(reason.map(|reason| (TableSet::Table(effect.table), reason)));
+        }
+        stale
+    }
+
+    fn has_query(&self) -> bool {
+        matches!(self, Ddl::Create { body, .. } if body.contains(&["SELECT", "TABLE", "VALUES ROW"]))
+    }
+
+    fn alter_reason(
+        &self,
+        table: &Name,
+        before: Option<&Definition>,
+        is_visible: &dyn Fn(&str) -> bool,
+    ) -> Option<StaleReason> {
+        // The flavor is not known here. MySQL and MariaDB promote different unique indexes.
+        let mut reasons = Vec::new();
+        for flavor in [Flavor::MySql, Flavor::MariaDb] {
+            let statement = Statement {
+                flavor,
+                ..Statement::default()
+            };
+            let Some(alteration) = self.row_preserving_alteration(before, &statement) else {
+                continue;
+            };
+            let Some(before) = before.filter(|known| !known.is_partial) else {
+                return reason_without_definition(&alteration, is_visible);
+            };
+            let scope = Scope {
+                statement: &statement,
+                table,
+                database_charset: None,
+                session_charset: None,
+            };
+            reasons.push(match before.alter(&alteration, &scope) {
+                Some(after) => compare(before, &after, &alteration, is_visible),
+                None => Some(StaleReason::KeyChanged),
+            });
+            if before.indexes.declared_key(&before.columns).is_some() {
+                break;
+            }
+        }
+        if reasons.is_empty() || reasons.contains(&Some(StaleReason::KeyChanged)) {
+            return Some(StaleReason::KeyChanged);
+        }
+        reasons[0]
+    }
+
+    /// Returns `None` if the statement is not understood or may remove rows.
+    fn row_preserving_alteration(
+        &self,
+        before: Option<&Definition>,
+        statement: &Statement<'_>,
+    ) -> Option<Alteration<'_>> {
+        let clauses = match self {
+            Ddl::Index { statement, .. } => return Alteration::index_statement(*statement),
+            Ddl::Alter {
+                clauses,
+                ignores_errors: false,
+                ..
+            } => *clauses,
+            _ => return None,
+        };
+        if clauses.contains(&["REPAIR PARTITION", "UNION"])
+            || before.is_none() && clauses.contains(&["IF EXISTS"])
+        {
+            return None;
+        }
+        let has_column =
+            |name: &str| before.is_some_and(|known| position(&known.columns, name).is_some());
+        let is_durable = |engine| {
+            DURABLE_ENGINES
+                .iter()
+                .any(|name| is_same_name(name, engine))
+        };
+        Alteration::alter_table(clauses, statement, &has_column)
+            .filter(|alteration| alteration.engine.is_none_or(is_durable))
+    }
+}
+
+fn rename_reason(effect: &TableEffect, was_absent: impl Fn(&Name) -> bool) -> Option<StaleReason> {
+    match (&effect.from, &effect.to) {
+        (None, None) => None,
+        (Some(from), _) if *from == effect.table => None,
+        _ if !was_absent(&effect.table) => Some(StaleReason::Renamed),
+        (Some(from), _) if !was_absent(from) => Some(StaleReason::NotRead),
+        // A view was renamed.
+        _ => None,
+    }
+}
+
+/// Any existing column or index may belong to the key.
+fn reason_without_definition(
+    alteration: &Alteration<'_>,
+    is_visible: &dyn Fn(&str) -> bool,
+) -> Option<StaleReason> {
+    let keeps_key = alteration.columns.iter().all(|clause| clause.old.is_none())
+        && alteration
+            .indexes
+            .iter()
+            .all(|index| index.kind == IndexKind::Other)
+        && alteration.dropped_columns.is_empty()
+        && alteration.renamed_columns.is_empty()
+        && alteration.dropped_indexes.is_empty()
+        && alteration.dropped_constraints.is_empty()
+        && alteration.converts.is_none()
+        && alteration.period.is_none();
+    if !keeps_key {
+        return Some(StaleReason::KeyChanged);
+    }
+    adds_values(alteration, is_visible).then_some(StaleReason::Altered)
+}
+
+fn compare(
+    before: &Definition,
+    after: &Definition,
+    alteration: &Alteration<'_>,
+    is_visible: &dyn Fn(&str) -> bool,
+) -> Option<StaleReason> {
+    if record_key(before, is_visible) != record_key(after, is_visible) {
+        return Some(StaleReason::KeyChanged);
+    }
+    let key = record_key(before, is_visible);
+    let mut is_altered = adds_values(alteration, is_visible);
+    for column in &before.columns {
+        if is_visible(&column.name) && !is_kept(column, after, alteration) {
+            if key.iter().any(|(name, ..)| *name == column.name) {
+                return Some(StaleReason::KeyChanged);
+            }
+            is_altered = true;
+        }
+    }
+    // A hidden column that takes the name of another one hides that name.
+    is_altered |= alteration
+        .renames()
+        .any(|(_, new)| is_visible(new) || position(&before.columns, new).is_some());
+    is_altered.then_some(StaleReason::Altered)
+}
+
+/// Returns the names and types of the key's columns. Records have no key if a part of it is hidden.
+fn record_key<'a>(
+    table: &'a Definition,
+    is_visible: &dyn Fn(&str) -> bool,
+) -> Vec<(&'a str, Family, bool)> {
+    let columns = table.key().into_iter().map(|at| &table.columns[at]);
+    if !columns.clone().all(|column| is_visible(&column.name)) {
+        return Vec::new();
+    }
+    columns
+        .map(|column| (&*column.name, column.family, column.unsigned))
+        .collect()
+}
+
+fn adds_values(alteration: &Alteration<'_>, is_visible: &dyn Fn(&str) -> bool) -> bool {
+    let is_null = |clause: &ColumnClause<'_>| {
+        clause.nullable == Some(true)
+            && !clause.has_default
+            && !clause.is_generated
+            && !clause.attributes.is_auto_increment
+    };
+    let mut added = alteration
+        .columns
+        .iter()
+        .filter(|clause| clause.old.is_none());
+    added.any(|clause| is_visible(clause.name) && !is_null(clause))
+}
+
+/// Whether a column keeps its name and all of its values.
+fn is_kept(old: &Column, after: &Definition, alteration: &Alteration<'_>) -> bool {
+    let is_it = |name: &str| is_same_name(name, &old.name);
+    let Some(new) = after.columns.iter().find(|new| new.name == old.name) else {
+        return false;
+    };
+    if alteration.dropped_columns.iter().copied().any(is_it)
+        || alteration.renames().any(|(from, _)| is_it(from))
+    {
+        return false;
+    }
+    let is_converted = alteration.converts.is_some() && has_charset(old);
+    match alteration
+        .columns
+        .iter()
+        .find(|clause| clause.old.is_some_and(is_it))
+    {
+        Some(clause) => !clause.is_generated && !clause.is_real && holds_all_values(old, new),
+        None if is_converted => holds_all_values(old, new),
+        None => old.nullable == new.nullable,
+    }
+}
+
+fn holds_all_values(old: &Column, new: &Column) -> bool {
+    let may_replace_nulls = old.nullable != Some(false) && new.nullable != Some(true);
+    let may_replace_zeros = new.attributes.is_auto_increment && !old.attributes.is_auto_increment;
+    if may_replace_nulls
+        || may_replace_zeros
+        || old.charset != new.charset
+        || old.column_type.is_none()
+    {
+        return false;
+    }
+    match (old.family, new.family, old.string_type.zip(new.string_type)) {
+        (Family::Int(from), Family::Int(to), _) => from <= to && old.unsigned == new.unsigned,
+        (Family::Enum, Family::Enum, _) | (Family::Set, Family::Set, _) => {
+            new.values.starts_with(&old.values)
+        }
+        (_, _, Some((StringType::Varchar(from), StringType::Varchar(to)))) => from <= to,
+        (_, _, Some((StringType::Text(from), StringType::Text(to)))) => from <= to,
+        _ => old.column_type == new.column_type,
+    }
+}
+
+fn has_charset(column: &Column) -> bool {
+    matches!(column.family, Family::Text | Family::Enum | Family::Set)
+}
