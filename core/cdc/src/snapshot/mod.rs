@@ -11,7 +11,9 @@
 mod checks;
 mod chunk;
 pub mod error;
+mod failures;
 mod layout;
+mod milestone;
 mod window;
 
 use std::collections::VecDeque;
@@ -19,6 +21,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use kingbus_api::refusal::Refusal;
+use kingbus_api::sink_tables::TableSet;
 use kingbus_api::stream_position::{Cursor, Job, Progress};
 use kingbus_base::reader::Reader;
 use kingbus_binlog::gtid::{Gtid, GtidSet};
@@ -30,7 +33,9 @@ use kingbus_schema::{DdlKind, Name, TableEffect, exact_pattern};
 pub use self::checks::{LISTINGS, SESSION, Target};
 pub use self::chunk::Chunk;
 use self::chunk::{ROWS_FIRST, read_row};
+use self::failures::Failures;
 pub use self::layout::Layout;
+pub use self::milestone::Milestone;
 use self::window::Window;
 use crate::line::Lines;
 use crate::snapshot::error::ReadError;
@@ -63,6 +68,8 @@ pub struct SnapshotOptions {
     pub rows_per_s_max: Option<u64>,
     /// Continue past `until` while there are rows to read.
     pub extends_until: bool,
+    /// A failure suspends the snapshot instead of ending the stream.
+    pub outlasts_failures: bool,
 }
 
 #[derive(Debug)]
@@ -71,6 +78,8 @@ pub struct Request {
     pub floor: GtidSet,
     pub target: Arc<Target>,
     pub read: Read,
+    /// How long to wait first, after a failure.
+    pub pause_ms: u64,
 }
 
 #[derive(Debug)]
@@ -122,7 +131,12 @@ pub(crate) struct Snapshot {
     written_bytes: usize,
     discards: u32,
     limit_max: u64,
-    failure: Option<Refusal>,
+    failures: Failures,
+    rereads: Vec<Job>,
+    /// Whether the first job is for a table that the stream excludes.
+    skips_job: bool,
+    /// Those of the last step.
+    milestones: Vec<Milestone>,
 }
 
 /// The table that is being read.
@@ -154,12 +168,35 @@ impl Snapshot {
             limit_max: options
                 .rows_per_s_max
                 .map_or(u64::MAX, |rate| rate.div_ceil(4)),
-            failure: None,
+            failures: Failures::new(options.outlasts_failures),
+            rereads: Vec::new(),
+            skips_job: false,
+            milestones: Vec::new(),
         }
     }
 
     pub(crate) fn is_active(&self) -> bool {
-        !self.progress.jobs.is_empty() || !self.requests.is_empty()
+        !self.progress.jobs.is_empty() || !self.requests.is_empty() || !self.rereads.is_empty()
+    }
+
+    pub(crate) fn reread(&mut self, job: Job) {
+        if self.rereads.len() >= JOBS_MAX {
+            self.rereads = vec![Job::default()];
+        } else {
+            self.rereads.push(job);
+        }
+    }
+
+    /// Returns the milestones of the last step.
+    pub(crate) fn take_milestones(&mut self) -> Vec<Milestone> {
+        std::mem::take(&mut self.milestones)
+    }
+
+    fn announce(&mut self, milestone: Milestone) {
+        let job = self.progress.jobs.front().expect("one is being read");
+        if job.from.is_none() && job.to.is_none() {
+            self.milestones.push(milestone);
+        }
     }
 
     /// Adds a consumer's request, unless it is already known.
@@ -175,7 +212,7 @@ impl Snapshot {
     }
 
     pub(crate) fn next_request(&mut self, tables: &Tables) -> Result<Option<Request>, Refusal> {
-        self.failure.clone().map_or(Ok(()), Err)?;
+        self.failures.check()?;
         let is_free = self.outstanding.is_none()
             && self.requests.is_empty()
             && self.replies.len() < REPLIES_MAX;
@@ -212,24 +249,28 @@ impl Snapshot {
         };
         let target = match self.target.take() {
             Some(target) => target,
-            None => Arc::new(
-                Target::new(job, &tables.scope)
-                    .and_then(Target::unless_excluded)
-                    .map_err(|text| failure(&text))?,
-            ),
+            None => match Target::new(job, &tables.scope).and_then(Target::unless_excluded) {
+                Ok(target) => Arc::new(target),
+                Err(_) if self.failures.are_outlasted() => {
+                    self.skips_job = true;
+                    return Ok(None);
+                }
+                Err(error) => return Err(failure(error)),
+            },
         };
         (self.target, self.outstanding) = (Some(target.clone()), Some(true));
         Ok(Some(Request {
             floor: self.window.floor().clone(),
             target,
             read,
+            pause_ms: self.failures.take_pause_ms(),
         }))
     }
 
     pub(crate) fn receive(&mut self, reply: Result<Reply, Refusal>) {
         match reply {
             _ if self.outstanding.take() != Some(true) => {}
-            Err(refusal) => self.failure = Some(refusal),
+            Err(refusal) => self.failures.add(refusal),
             Ok(reply) => {
                 if let Some(reading) = &mut self.reading {
                     (reading.after, reading.limit) = match &reply.found {
@@ -256,7 +297,7 @@ impl Snapshot {
     /// Takes note of an XA transaction whose rows are delivered before the query server shows them.
     pub(crate) fn saw_prepared_rows(&mut self) {
         if self.is_active() {
-            self.failure = Some(failure(
+            self.failures.add(failure(
                 "the source uses XA transactions. Resume with --xa committed, and request it again",
             ));
             self.abandon_reads();
@@ -298,6 +339,28 @@ impl Snapshot {
         }
     }
 
+    /// Takes note that the current transaction may have changed rows of these tables without row events.
+    pub(crate) fn changed_without_rows(
+        &mut self,
+        tables: &TableSet,
+        may_change_key: bool,
+        lines: &mut Lines,
+    ) {
+        let Some(cursor) = &mut self.progress.cursor else {
+            return;
+        };
+        if !tables.contains(&TableSet::Table(cursor.table.clone())) {
+            return;
+        }
+        self.window.raise_floor();
+        if may_change_key {
+            cursor.after.clear();
+            cursor.rows = 0;
+            self.abandon_reads();
+            lines.set_progress(&self.progress);
+        }
+    }
+
     /// Takes note of DDL. It may put rows that have not been read under any name.
     pub(crate) fn table_changed(
         &mut self,
@@ -323,6 +386,8 @@ impl Snapshot {
                     (cursor.after, cursor.rows) = (Vec::new(), 0);
                 }
             }
+            // The listing may lack it, and its first rows precede the start of the job.
+            None if wants(job, name) => {}
             _ if !has_new_rows || !tables.scope.wants(name) => return,
             _ if wants(job, name) && cursor.as_ref().is_none_or(|cursor| cursor.table < *name) => {
                 self.tables = None
@@ -355,19 +420,24 @@ impl Snapshot {
     /// Whether [`step`](Self::step) has work after this transaction.
     pub(crate) fn is_due(&self, delivered: Scn) -> bool {
         let has_passed = |reply: &Reply| reply.high.number() <= delivered.number();
-        !self.requests.is_empty() || self.replies.front().is_some_and(has_passed)
+        !self.requests.is_empty()
+            || !self.rereads.is_empty()
+            || self.skips_job
+            || self.failures.is_suspension_due()
+            || self.replies.front().is_some_and(has_passed)
     }
 
     pub(crate) fn step(&mut self, tables: &mut Tables, lines: &mut Lines, out: &mut Vec<u8>) {
-        if self.written_bytes == 0
-            && let Some((id, job)) = self.requests.pop_front()
-        {
-            self.take_request(id, job, tables);
+        self.milestones.clear();
+        if self.written_bytes == 0 && self.update_jobs(tables) {
             return lines.set_progress(&self.progress);
         }
         let reply = self.replies.pop_front().expect("one is due");
         match reply.found {
             Found::Tables(names) => {
+                if self.progress.cursor.is_none() {
+                    self.announce(Milestone::JobStarted(self.progress.jobs[0].clone()));
+                }
                 self.tables = Some(names.into());
                 self.next_table(lines, out);
             }
@@ -381,12 +451,34 @@ impl Snapshot {
                 Ok(()) if self.written_bytes > 0 => self.replies.push_front(reply),
                 Ok(()) => {}
                 Err(text) => {
-                    (self.failure, self.written_bytes) = (Some(failure(&text)), 0);
+                    self.failures.add(failure(&text));
+                    self.written_bytes = 0;
                     self.abandon_reads();
                     lines.end(out);
                 }
             },
         }
+    }
+
+    /// Returns false if only a reply is due.
+    fn update_jobs(&mut self, tables: &mut Tables) -> bool {
+        if self.failures.is_suspension_due() {
+            self.milestones.push(self.failures.suspend());
+            self.abandon_reads();
+        } else if std::mem::take(&mut self.skips_job) {
+            self.progress.jobs.pop_front();
+            self.progress.cursor = None;
+            self.milestones.extend(self.failures.resume());
+        } else if let Some((id, job)) = self.requests.pop_front() {
+            self.take_request(id, job, tables);
+        } else if !self.rereads.is_empty() {
+            for job in std::mem::take(&mut self.rereads) {
+                self.push_job(job);
+            }
+        } else {
+            return false;
+        }
+        true
     }
 
     fn take_request(&mut self, id: u64, job: Option<Job>, tables: &mut Tables) {
@@ -395,7 +487,9 @@ impl Snapshot {
             tables.widen(&job.tables);
             return self.push_job(job);
         }
-        self.progress.jobs.clear();
+        let jobs = self.progress.jobs.drain(..).collect();
+        self.milestones.push(Milestone::Cancelled(jobs));
+        self.milestones.extend(self.failures.resume());
         (self.progress.cursor, self.tables, self.target) = (None, None, None);
         self.abandon_reads();
     }
@@ -414,7 +508,7 @@ impl Snapshot {
         self.abandon_reads();
         self.discards += 1;
         if self.discards >= DISCARDS_MAX {
-            self.failure = Some(Refusal::unavailable(format!(
+            self.failures.add(Refusal::unavailable(format!(
                 "The snapshot makes no progress at {}, because bulk changes, XA transactions or partial row \
                  images keep overtaking it. Use a query server with less lag, or resume later.",
                 self.progress
@@ -442,6 +536,13 @@ impl Snapshot {
             tables.prepare(layout.table.clone(), None),
             Some(cursor.after.clone()),
         );
+        if cursor.after.is_empty() {
+            let table = cursor.table.clone();
+            self.announce(Milestone::TableStarted {
+                table,
+                has_key: true,
+            });
+        }
         self.reading = Some(Reading {
             layout,
             selected,
@@ -467,6 +568,8 @@ impl Snapshot {
             ..Cursor::default()
         }));
         if self.progress.cursor.is_none() {
+            self.milestones.extend(self.failures.resume());
+            self.announce(Milestone::JobEnded(self.progress.jobs[0].clone()));
             self.progress.jobs.pop_front();
             (self.tables, self.target) = (None, None);
         }
@@ -512,6 +615,9 @@ impl Snapshot {
         }
         (self.written_bytes, self.discards) = (0, 0);
         if chunk.ends_table() {
+            let table = cursor.table.clone();
+            self.milestones.extend(self.failures.resume());
+            self.announce(Milestone::TableEnded(table));
             self.next_table(lines, out);
             return Ok(());
         }
@@ -523,6 +629,7 @@ impl Snapshot {
                 table: table.to_string(),
             })?;
         cursor.rows = cursor.rows.saturating_add(chunk.rows());
+        self.milestones.extend(self.failures.resume());
         lines.set_progress(&self.progress);
         lines.end(out);
         Ok(())

@@ -13,7 +13,7 @@ mod decoder;
 mod input;
 mod memory;
 mod rows;
-
+mod snapshot;
 mod unlogged;
 mod warnings;
 mod xa;
@@ -22,7 +22,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_api::stream_position::Job;
 use kingbus_base::budget::{Exhausted, Share};
 use kingbus_binlog::event::Checksum;
 use kingbus_binlog::scn::Scn;
@@ -35,7 +34,7 @@ pub(crate) use self::memory::OUT_BYTES;
 use crate::event::{Encoding, Event};
 use crate::resume::LinePosition;
 use crate::scanner::NewScanner;
-use crate::snapshot::{Reply, Request, SnapshotOptions};
+use crate::snapshot::SnapshotOptions;
 
 /// One call decodes at most this many events or blocks, even if they produce no lines.
 const STEPS_MAX: usize = 4_096;
@@ -219,51 +218,6 @@ impl Changes {
                 && !self.decoder.has_backlog()
                 && !(self.awaits_snapshot && self.has_snapshot())
         })
-    }
-
-    /// Whether there are rows left to read.
-    pub fn has_snapshot(&self) -> bool {
-        self.decoder
-            .snapshot
-            .as_ref()
-            .is_some_and(|one| one.is_active())
-    }
-
-    /// Also delivers the tables that match these patterns. Call it before the first input.
-    pub fn widen(&mut self, patterns: &str) {
-        self.decoder.tables.widen(patterns);
-    }
-
-    /// Passes on a consumer's request for a snapshot. A request that is already known is ignored.
-    pub fn request_snapshot(&mut self, id: u64, job: Option<Job>) {
-        if let Some(snapshot) = &mut self.decoder.snapshot {
-            snapshot.add(id, job);
-        }
-    }
-
-    /// Returns what to read from the query server, unless a read is outstanding. An error ends the stream.
-    pub fn next_read(&mut self) -> Result<Option<Request>, Refusal> {
-        let Decoder {
-            snapshot, tables, ..
-        } = &mut self.decoder;
-        snapshot
-            .as_mut()
-            .map_or(Ok(None), |snapshot| snapshot.next_request(tables))
-    }
-
-    pub fn complete_read(&mut self, reply: Result<Reply, Refusal>) {
-        if let Some(snapshot) = &mut self.decoder.snapshot {
-            snapshot.receive(reply);
-        }
-    }
-
-    /// Says why the snapshot is waiting. Does nothing inside a transaction.
-    pub fn put_snapshot_warning(&mut self, out: &mut Vec<u8>, text: &str) {
-        if self.decoder.is_between_transactions() {
-            self.decoder
-                .lines
-                .warning(out, "snapshot_waiting", None, text);
-        }
     }
 
     /// Writes the last lines of a stream that has reached its end.

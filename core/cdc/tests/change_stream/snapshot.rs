@@ -128,6 +128,7 @@ impl Consumer {
             xa_at_commit: None,
             rows_per_s_max: Some(16),
             extends_until: false,
+            outlasts_failures: false,
         };
         let changes = Changes::new(StreamOptions {
             snapshot: Some(snapshot),

@@ -96,6 +96,9 @@ impl SnapshotReader {
     }
 
     pub(super) async fn read(&mut self, request: &Request) -> Result<snapshot::Reply, Refusal> {
+        if request.pause_ms > 0 {
+            sleep(Duration::from_millis(request.pause_ms)).await;
+        }
         if self.rows_per_s_max.is_some() {
             sleep_until(self.next_read).await;
         }
@@ -122,6 +125,7 @@ impl SnapshotReader {
             floor,
             target,
             read,
+            ..
         }: &Request,
     ) -> Result<snapshot::Reply, Refusal> {
         let mut session = self.take_session(target).await?;

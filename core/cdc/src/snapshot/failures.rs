@@ -1,0 +1,76 @@
+//! Decides whether a snapshot's failure ends its stream, or only suspends the snapshot.
+
+use kingbus_api::refusal::Refusal;
+
+use super::Milestone;
+
+const PAUSE_MS_MIN: u64 = 1_000;
+const PAUSE_MS_MAX: u64 = 30_000;
+
+#[derive(Debug)]
+pub(super) struct Failures {
+    are_outlasted: bool,
+    /// It has yet to end the stream or to become a milestone.
+    unreported: Option<Refusal>,
+    /// True in a new stream, because its predecessor may have been suspended.
+    may_be_suspended: bool,
+    reported_text: String,
+    backoff_ms: u64,
+    next_pause_ms: u64,
+}
+
+impl Failures {
+    pub(super) fn new(are_outlasted: bool) -> Failures {
+        Failures {
+            are_outlasted,
+            unreported: None,
+            may_be_suspended: are_outlasted,
+            reported_text: String::new(),
+            backoff_ms: 0,
+            next_pause_ms: 0,
+        }
+    }
+
+    pub(super) fn are_outlasted(&self) -> bool {
+        self.are_outlasted
+    }
+
+    pub(super) fn add(&mut self, refusal: Refusal) {
+        self.backoff_ms = (2 * self.backoff_ms).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
+        self.next_pause_ms = self.backoff_ms;
+        if refusal.text != self.reported_text {
+            self.unreported = Some(refusal);
+        }
+    }
+
+    /// Fails if the stream must end.
+    pub(super) fn check(&self) -> Result<(), Refusal> {
+        match &self.unreported {
+            Some(refusal) if !self.are_outlasted => Err(refusal.clone()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns how long the next read must wait.
+    pub(super) fn take_pause_ms(&mut self) -> u64 {
+        std::mem::take(&mut self.next_pause_ms)
+    }
+
+    pub(super) fn is_suspension_due(&self) -> bool {
+        self.are_outlasted && self.unreported.is_some()
+    }
+
+    pub(super) fn suspend(&mut self) -> Milestone {
+        self.reported_text = self.unreported.take().expect("it is due").text;
+        self.may_be_suspended = true;
+        Milestone::Suspended(self.reported_text.clone())
+    }
+
+    /// Takes note of progress, or of a cancellation.
+    pub(super) fn resume(&mut self) -> Option<Milestone> {
+        self.backoff_ms = 0;
+        self.next_pause_ms = 0;
+        self.reported_text.clear();
+        std::mem::take(&mut self.may_be_suspended).then_some(Milestone::Resumed)
+    }
+}
