@@ -1,9 +1,10 @@
 //! Lists the tables of a snapshot, and rules out the ways in which it could be silently incomplete.
 
+use std::collections::VecDeque;
+
 use kingbus_api::stream_position::Job;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_rows::key::RowKey;
-use kingbus_rows::sql;
 use kingbus_schema::{Name, Selection, is_system_database};
 
 use super::Rows;
@@ -11,33 +12,24 @@ use crate::snapshot::error::ReadError;
 use crate::stream::StreamOptions;
 use crate::table_cache::Scope;
 
-/// Prepares a session to return values as they are stored, and to take no locks.
-pub const SESSION: [&str; 2] = [
-    "SET character_set_results = binary, time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES', \
-      max_sort_length = 8192, lock_wait_timeout = 30",
-    "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY",
-];
-
-/// Lists the base tables, and those with a key. A join would take minutes on MySQL 5.7.
-pub const LISTINGS: [&str; 2] = [
-    "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES \
-     WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')",
-    "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.COLUMNS WHERE COLUMN_KEY = 'PRI'",
-];
-
 /// The rows of one job, within the tables and columns of its stream.
 #[derive(Debug)]
 pub struct Target {
     pub(super) scope: Scope,
     tables: Selection,
-    pub(super) from: Option<RowKey>,
-    pub(super) to: Option<RowKey>,
+    pub from: Option<RowKey>,
+    pub to: Option<RowKey>,
+    pub(super) needs_keys: bool,
 }
 
 impl Target {
     /// Returns the target of a job that has no stream yet.
     pub fn of(job: &Job, options: &StreamOptions) -> Result<Target, ReadError> {
-        Target::new(job, &Scope::new(options))
+        Ok(Target::new(job, &Scope::new(options))?.needing_keys(options.rows_only))
+    }
+
+    pub(super) fn needing_keys(self, needs_keys: bool) -> Target {
+        Target { needs_keys, ..self }
     }
 
     pub(super) fn new(job: &Job, scope: &Scope) -> Result<Target, ReadError> {
@@ -48,6 +40,7 @@ impl Target {
             tables: tables.for_source(scope.folds_case),
             from: key(&job.from)?,
             to: key(&job.to)?,
+            needs_keys: false,
         })
     }
 
@@ -72,20 +65,14 @@ impl Target {
             && self.tables.wants(&name.0, &name.1)
     }
 
-    /// Returns sets of statements, each with the tables that it stands for. A server hides the tables that an
-    /// account cannot read, so its listing is complete only if it denies no statement of some set. A
-    /// statement for a wildcard names a table that does not exist.
-    pub fn probes(&self) -> Vec<Vec<(String, String)>> {
-        let probe = |(shown, example): (String, Name)| {
-            (
-                format!("SELECT 1 FROM {} LIMIT 0", sql::table(&example)),
-                shown,
-            )
-        };
+    /// Returns sets of patterns, each with a table to probe. A server hides the tables that an account
+    /// cannot read, so its listing is complete only if it denies no table of some set. The table for a
+    /// wildcard does not exist.
+    pub fn probes(&self) -> VecDeque<VecDeque<(String, Name)>> {
         let mut all = [&self.tables, &self.scope.filter, &self.scope.privileges];
         all.sort_by_key(|selection| selection.is_all());
         all.iter()
-            .map(|selection| selection.examples().into_iter().map(probe).collect())
+            .map(|selection| selection.examples().into_iter().collect())
             .collect()
     }
 
@@ -128,25 +115,14 @@ impl Target {
         }
     }
 
-    /// Returns the wanted tables in the results of [`LISTINGS`], in order and starting at `first`, and
-    /// those among them without a key.
-    pub fn tables(&self, listings: &[Rows; 2], first: Option<&Name>) -> (Vec<Name>, Vec<Name>) {
-        let [all, keyed] = listings.each_ref().map(|rows| {
-            let names = rows
-                .iter()
-                .filter_map(|row| Some((row.first()?.clone(), row.get(1)?.clone())));
-            let mut names: Vec<Name> = names
-                .filter(|name| self.wants(name) && Some(name) >= first)
-                .collect();
-            names.sort();
-            names
-        });
-        let keyless = all
+    /// Returns the wanted tables of a listing, in order.
+    pub fn tables(&self, listing: &Rows) -> Vec<Name> {
+        let names = listing
             .iter()
-            .filter(|name| keyed.binary_search(name).is_err())
-            .cloned()
-            .collect();
-        (all, keyless)
+            .filter_map(|row| Some((row.first()?.clone(), row.get(1)?.clone())));
+        let mut names: Vec<Name> = names.filter(|name| self.wants(name)).collect();
+        names.sort();
+        names
     }
 
     /// Fails if a pattern that a user has just given matches none of these tables.

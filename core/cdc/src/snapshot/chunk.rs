@@ -22,6 +22,8 @@ pub struct Chunk {
     pub(super) bytes: Vec<u8>,
     /// Where the last row starts.
     pub(super) last: usize,
+    /// When it was read.
+    pub(super) unix_us: u64,
     longest_bytes: usize,
     rows: u64,
     limit: u64,
@@ -29,11 +31,12 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// Creates a chunk for the result of a statement with this `LIMIT`.
-    pub fn new(limit: u64, share: &Share) -> Chunk {
+    /// Creates a chunk for at most `limit` rows.
+    pub fn new(limit: u64, unix_us: u64, share: &Share) -> Chunk {
         Chunk {
             bytes: Vec::new(),
             last: 0,
+            unix_us,
             longest_bytes: 0,
             rows: 0,
             limit,
@@ -41,9 +44,9 @@ impl Chunk {
         }
     }
 
-    /// Adds a row, unless the chunk [is full](Self::is_full).
+    /// Adds a row, if the chunk [has room](Self::has_room).
     pub fn push(&mut self, row: &[u8]) {
-        if !self.is_full() {
+        if self.has_room() {
             (self.last, self.rows) = (self.bytes.len(), self.rows + 1);
             self.longest_bytes = self.longest_bytes.max(row.len());
             self.bytes.extend_from_slice(row);
@@ -57,7 +60,7 @@ impl Chunk {
         )
     }
 
-    /// Whether the rest of the result is not needed.
+    /// Whether it has ended early, because of its size.
     pub fn is_full(&self) -> bool {
         self.bytes.len() >= BYTES_MAX
     }
@@ -66,7 +69,16 @@ impl Chunk {
         self.rows
     }
 
-    pub(super) fn ends_table(&self) -> bool {
+    /// Whether the finished chunk has all remaining rows of its range.
+    pub(super) fn is_last(&self) -> bool {
+        self.has_room()
+    }
+
+    pub(super) fn is_sparse(&self) -> bool {
+        self.is_last() && self.rows <= self.limit / 4
+    }
+
+    pub fn has_room(&self) -> bool {
         self.rows < self.limit && !self.is_full()
     }
 

@@ -3,8 +3,10 @@
 use kingbus_base::invalid::InvalidValue;
 use kingbus_rows::error::KeyError;
 
-use super::KEY_BYTES_MAX;
+use super::layout::KEY_BYTES_MAX;
 use crate::Unreadable;
+
+const KEYLESS: &str = "Without a key, only a whole InnoDB table can be read, with --lines all";
 
 /// Why a snapshot cannot read the requested rows.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,11 +41,36 @@ pub enum ReadError {
     #[error("{table} has a column of an unsupported type")]
     UnsupportedType { table: String },
     #[error(
-        "{table} has no primary key or NOT NULL unique key. Add one, or exclude it with !{table}"
+        "{table} has no primary key or NOT NULL unique key. Add one, or exclude it with !{table}. \
+         {KEYLESS}"
     )]
     NoKey { table: String },
-    #[error("a column of the primary key of {table} is excluded. Include it, or exclude the table")]
+    #[error(
+        "a column of the primary key of {table} is excluded. Include it, or exclude the table. \
+         {KEYLESS}"
+    )]
     KeyExcluded { table: String },
+    #[error(
+        "a MariaDB replica can read a table without a key only with log_bin and log_slave_updates. \
+         Enable them on the query server, or exclude the table"
+    )]
+    UnloggedUpdates,
+    #[error("the source has binlog_row_image = {image}. Set it to FULL")]
+    RowImage { image: String },
+    #[error(
+        "the query server's account may not see its replication filters. Grant it REPLICATION CLIENT, \
+         or on MariaDB SLAVE MONITOR"
+    )]
+    FiltersHidden,
+    #[error(
+        "the account '{user}' on the query server lacks the SELECT privilege on {tables}. Name the \
+         databases or tables with --tables, and grant it on those"
+    )]
+    Denied { user: String, tables: String },
+    #[error("the query server reports error {code}: {message}")]
+    Server { code: u16, message: String },
+    #[error("the position has a malformed key")]
+    MalformedKey,
     #[error("{text:?} is not a value of the column {column}")]
     Bound { text: String, column: String },
     #[error("the query server sent a malformed row")]

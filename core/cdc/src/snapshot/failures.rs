@@ -7,7 +7,7 @@ use super::Milestone;
 const PAUSE_MS_MIN: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 30_000;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Failures {
     are_outlasted: bool,
     /// It has yet to end the stream or to become a milestone.
@@ -23,11 +23,8 @@ impl Failures {
     pub(super) fn new(are_outlasted: bool) -> Failures {
         Failures {
             are_outlasted,
-            unreported: None,
             may_be_suspended: are_outlasted,
-            reported_text: String::new(),
-            backoff_ms: 0,
-            next_pause_ms: 0,
+            ..Failures::default()
         }
     }
 
@@ -38,9 +35,7 @@ impl Failures {
     pub(super) fn add(&mut self, refusal: Refusal) {
         self.backoff_ms = (2 * self.backoff_ms).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
         self.next_pause_ms = self.backoff_ms;
-        if refusal.text != self.reported_text {
-            self.unreported = Some(refusal);
-        }
+        self.unreported.get_or_insert(refusal);
     }
 
     /// Fails if the stream must end.
@@ -60,10 +55,15 @@ impl Failures {
         self.are_outlasted && self.unreported.is_some()
     }
 
-    pub(super) fn suspend(&mut self) -> Milestone {
-        self.reported_text = self.unreported.take().expect("it is due").text;
+    /// Returns `None` if the reason has not changed.
+    pub(super) fn suspend(&mut self) -> Option<Milestone> {
+        let text = self.unreported.take().expect("it is due").text;
+        if text == self.reported_text {
+            return None;
+        }
+        self.reported_text.clone_from(&text);
         self.may_be_suspended = true;
-        Milestone::Suspended(self.reported_text.clone())
+        Some(Milestone::Suspended(text))
     }
 
     /// Takes note of progress, or of a cancellation.

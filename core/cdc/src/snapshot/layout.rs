@@ -2,9 +2,8 @@
 //!
 //! Only the server compares keys for order, because only it knows their collations.
 
-use std::fmt::Write as _;
-
 use kingbus_base::checksum::crc32c;
+use kingbus_base::reader::Reader;
 use kingbus_rows::image::Cell;
 use kingbus_rows::key::{Part, RowKey};
 use kingbus_rows::sql;
@@ -15,17 +14,24 @@ use kingbus_rows::value::selected;
 use kingbus_schema::charset::Charset;
 use kingbus_schema::{Encoding, Name, string_literals};
 
-use super::{Rows, Target};
+use super::chunk::read_row;
+use super::{Chunk, Rows, Select, Target};
 use crate::snapshot::error::ReadError;
+
+/// The last key is part of the position.
+pub(super) const KEY_BYTES_MAX: usize = 8 << 10;
 
 /// The selected columns of a table.
 #[derive(Debug)]
 pub struct Layout {
     pub(super) table: Table,
+    /// Whether an index serves ranges of the key in order. Otherwise each chunk would cost a full scan.
+    pub(super) is_ordered: bool,
     pub(super) key_order: u32,
     pub(super) rows_estimated: u64,
     /// The number of all columns, including excluded ones.
     width: usize,
+    /// Empty if there is none, or if a column of it is excluded.
     key: Vec<KeyPart>,
     /// The statement up to and including the conditions of the job's range.
     select: String,
@@ -37,55 +43,51 @@ struct KeyPart {
     ordinal: usize,
     name: String,
     is_descending: bool,
+    is_ordered: bool,
     /// The column as the binlog stores it.
     stored: Column,
 }
 
 impl Layout {
-    /// Returns the statements whose results [`parse`](Self::parse) takes. The first one fails if the table
-    /// is gone, or if the account cannot see all columns.
-    pub fn statements(name: &Name) -> [String; 4] {
-        let (table, [database, own]) = (
-            sql::table(name),
-            [&name.0, &name.1].map(|part| sql::text(part)),
-        );
-        let of_table = format!("WHERE TABLE_SCHEMA = {database} AND TABLE_NAME = {own}");
-        [
-            format!("SELECT 1 FROM (SELECT * FROM {table}) AS t WHERE FALSE"),
-            format!(
-                "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, CHARACTER_SET_NAME, COLLATION_NAME FROM \
-                 information_schema.COLUMNS {of_table} ORDER BY ORDINAL_POSITION"
-            ),
-            format!("SHOW INDEX FROM {table}"),
-            format!("SELECT TABLE_ROWS, TABLE_TYPE FROM information_schema.TABLES {of_table}"),
-        ]
-    }
-
     /// Fails with the reason why the table cannot be read.
-    pub fn parse(
+    pub(super) fn parse(
         name: &Name,
         target: &Target,
-        [_, described, indexes, estimate]: &[Rows; 4],
+        described: &Rows,
+        indexes: &Rows,
+        status: &[String],
     ) -> Result<Layout, ReadError> {
         let shown = format!("{}.{}", name.0, name.1);
-        let estimate = estimate.concat();
-        if estimate.iter().any(|value| value == "SYSTEM VERSIONED") {
+        if status.iter().any(|value| value == "SYSTEM VERSIONED") {
             return Err(ReadError::Versioned { table: shown });
         }
         let all: Option<Vec<Column>> = described.iter().map(|row| column(row)).collect();
         let all = all.ok_or_else(|| ReadError::UnsupportedType {
             table: shown.clone(),
         })?;
-        let (index, key) = first_index(indexes, &all).ok_or_else(|| ReadError::NoKey {
-            table: shown.clone(),
-        })?;
+        let (index, mut key) = first_index(indexes, &all).unwrap_or_default();
         let kept: Vec<usize> = (0..all.len())
             .filter(|at| target.scope.wants_column(name, &all[*at].name))
             .collect();
-        let in_kept: Option<_> = key
+        let in_kept: Option<Vec<_>> = key
             .iter()
             .map(|part| kept.binary_search(&part.ordinal).ok())
             .collect();
+        // Without a key, only a consistent view can be related to the changes.
+        let needs_key = target.needs_keys
+            || target.from.is_some()
+            || target.to.is_some()
+            || kept.is_empty()
+            || !status.iter().any(|value| value == "InnoDB");
+        if needs_key && key.is_empty() {
+            return Err(ReadError::NoKey { table: shown });
+        }
+        if needs_key && in_kept.is_none() {
+            return Err(ReadError::KeyExcluded { table: shown });
+        }
+        if in_kept.is_none() {
+            key.clear();
+        }
         let as_selected = |at: &usize| Column {
             is_textual: selected::is_textual(all[*at].kind),
             ..all[*at].clone()
@@ -94,9 +96,7 @@ impl Layout {
             database: name.0.clone(),
             name: name.1.clone(),
             columns: kept.iter().map(as_selected).collect(),
-            key: in_kept.ok_or_else(|| ReadError::KeyExcluded {
-                table: shown.clone(),
-            })?,
+            key: in_kept.unwrap_or_default(),
             known: MetadataLevel::Names,
             flavor: Default::default(),
         };
@@ -105,12 +105,12 @@ impl Layout {
             .iter()
             .map(|one| selected::expression(one, &sql::identifier(&one.name)))
             .collect();
-        let mut select = format!(
-            "SELECT {} FROM {} FORCE INDEX ({}) WHERE TRUE",
-            list.join(", "),
-            sql::table(name),
-            sql::identifier(index)
-        );
+        let mut select = format!("SELECT {} FROM {}", list.join(", "), sql::table(name));
+        let is_ordered = !key.is_empty() && key.iter().all(|part| part.is_ordered);
+        if is_ordered {
+            select += &format!(" FORCE INDEX ({})", sql::identifier(index));
+        }
+        select += " WHERE TRUE";
         for (bound, operator) in [(&target.from, '>'), (&target.to, '<')] {
             if let Some(bound) = bound {
                 select += &format!(" AND ({})", range(&table, bound, operator)?);
@@ -125,10 +125,11 @@ impl Layout {
         });
         Ok(Layout {
             key_order: crc32c(order.collect::<String>().as_bytes()),
-            rows_estimated: estimate
+            rows_estimated: status
                 .first()
                 .and_then(|rows| rows.parse().ok())
                 .unwrap_or(0),
+            is_ordered,
             width: all.len(),
             table,
             key,
@@ -136,29 +137,102 @@ impl Layout {
         })
     }
 
-    /// Returns the statement for the rows after a key, or `None` if that key is malformed.
-    pub(super) fn statement(&self, after: &[Vec<u8>], limit: u64) -> Option<String> {
-        let mut statement = self.select.clone();
-        if !after.is_empty() {
-            (after.len() == self.key.len()).then_some(())?;
-            // The optimizer makes no range out of `(a, b) > (1, 2)`.
-            let (mut equal, mut alternatives) = (String::new(), Vec::new());
-            for ((part, at), value) in self.key.iter().zip(&self.table.key).zip(after) {
-                let value = literal(&self.table.columns[*at], value)?;
-                alternatives.push(format!("{equal}{}", part.after(&value)));
-                write!(equal, "{} = {value} AND ", part.name).ok()?;
-            }
-            write!(statement, " AND ({})", alternatives.join(" OR ")).ok()?;
+    pub(super) fn has_key(&self) -> bool {
+        !self.key.is_empty()
+    }
+
+    /// Returns the statement for all rows, whose first chunk has at most `limit`.
+    pub(super) fn scan(&self, limit: u64) -> Select {
+        let Table {
+            database,
+            name,
+            columns,
+            ..
+        } = &self.table;
+        Select {
+            table: (database.clone(), name.clone()),
+            columns: columns.iter().map(|column| column.name.clone()).collect(),
+            has_key: self.has_key(),
+            after: Vec::new(),
+            until: None,
+            limit,
+            is_scan: true,
+            // This overrides `sql_select_limit`.
+            sql: format!("{} LIMIT {}", self.select, u64::MAX),
         }
-        let order: Vec<_> = self
-            .key
+    }
+
+    /// Returns the statement for the rows after a key, or after the start of one.
+    pub(super) fn chunk(
+        &self,
+        after: &[Vec<u8>],
+        until: Option<i128>,
+        limit: u64,
+    ) -> Result<Select, ReadError> {
+        assert!(self.is_ordered && after.len() <= self.key.len());
+        // The optimizer makes no range out of `(a, b) > (1, 2)`.
+        let mut equal = String::new();
+        let mut alternatives = Vec::new();
+        // It would sort to order by an ENUM that has only one value left.
+        let mut constant_parts = 0;
+        for ((part, at), value) in self.key.iter().zip(&self.table.key).zip(after) {
+            let value = literal(&self.table.columns[*at], value).ok_or(ReadError::MalformedKey)?;
+            alternatives.extend(part.after(&value).map(|later| format!("{equal}{later}")));
+            constant_parts += usize::from(alternatives.is_empty());
+            equal += &format!("{} = {value} AND ", part.name);
+        }
+        let mut sql = self.select.clone();
+        if !alternatives.is_empty() {
+            sql += &format!(" AND ({})", alternatives.join(" OR "));
+        } else if !after.is_empty() {
+            sql += " AND FALSE";
+            constant_parts = 0;
+        }
+        if let Some(until) = until {
+            sql += &format!(" AND {} <= {until}", self.key[0].name);
+        }
+        let order: Vec<_> = self.key[constant_parts..]
             .iter()
             .map(|part| part.name.clone() + if part.is_descending { " DESC" } else { "" })
             .collect();
-        Some(format!(
-            "{statement} ORDER BY {} LIMIT {limit}",
-            order.join(", ")
-        ))
+        sql += &format!(" ORDER BY {} LIMIT {limit}", order.join(", "));
+        Ok(Select {
+            after: after.to_vec(),
+            until,
+            is_scan: false,
+            sql,
+            ..self.scan(limit)
+        })
+    }
+
+    /// Returns the key of a chunk's last row, or an empty one if it has no rows.
+    pub(super) fn last_key(&self, chunk: &Chunk) -> Result<Vec<Vec<u8>>, ReadError> {
+        if chunk.rows() == 0 {
+            return Ok(Vec::new());
+        }
+        let mut cells = Vec::new();
+        let mut row = Reader::new(&chunk.bytes[chunk.last..]);
+        read_row(&mut row, self.table.columns.len(), &mut cells).ok_or(ReadError::MalformedRow)?;
+        let mut key = Vec::new();
+        for at in &self.table.key {
+            key.push(cells[*at].value().ok_or(ReadError::MalformedRow)?.to_vec());
+        }
+        if key.iter().map(Vec::len).sum::<usize>() > KEY_BYTES_MAX {
+            return Err(ReadError::KeyTooLong {
+                database: self.table.database.clone(),
+                table: self.table.name.clone(),
+            });
+        }
+        Ok(key)
+    }
+
+    /// Returns the first value of a key, if that column is an ascending integer.
+    pub(super) fn leading_integer(&self, key: &[Vec<u8>]) -> Option<i128> {
+        let part = self.key.first()?;
+        if part.is_descending || !matches!(part.stored.kind, Kind::Int(_)) {
+            return None;
+        }
+        str::from_utf8(key.first()?).ok()?.parse().ok()
     }
 
     /// Returns what identifies a selected row.
@@ -188,24 +262,26 @@ impl Layout {
 }
 
 impl KeyPart {
-    /// Returns the condition for the values that come after this one in the index.
-    fn after(&self, literal: &str) -> String {
+    /// Returns the condition for the values that come after this one in the index, if there can be any.
+    fn after(&self, literal: &str) -> Option<String> {
         let name = &self.name;
-        match (
-            self.stored.kind,
-            literal.parse::<usize>(),
-            self.is_descending,
-        ) {
-            // The index of an ENUM serves only equality.
-            (Kind::Enum(_), Ok(number), false) => {
-                let later = (number..self.stored.values.len())
-                    .map(|before| format!(" OR {name} = {}", before + 1));
-                format!("(FALSE{})", later.collect::<String>())
+        let (Kind::Enum(_), Ok(number)) = (self.stored.kind, literal.parse::<usize>()) else {
+            let operator = if self.is_descending { '<' } else { '>' };
+            return Some(format!("{name} {operator} {literal}"));
+        };
+        // The index of an ENUM serves only equality. An invalid value has the number 0.
+        let is_later = |other: &usize| {
+            if self.is_descending {
+                *other < number
+            } else {
+                *other > number
             }
-            (Kind::Set(_), _, false) => format!("CAST({name} AS UNSIGNED) > {literal}"),
-            (.., false) => format!("{name} > {literal}"),
-            (.., true) => format!("{name} < {literal}"),
-        }
+        };
+        let later: Vec<_> = (0..=self.stored.values.len())
+            .filter(is_later)
+            .map(|other| format!("{name} = {other}"))
+            .collect();
+        (!later.is_empty()).then(|| format!("({})", later.join(" OR ")))
     }
 }
 
@@ -260,7 +336,20 @@ fn first_index<'a>(indexes: &'a Rows, columns: &[Column]) -> Option<(&'a str, Ve
         .iter()
         .take_while(|row| row.get(2) == Some(index))
         .map(|row| {
-            let [_, non_unique, _, _, name, order, _, _, _, nullable, ..] = &row[..] else {
+            let [
+                _,
+                non_unique,
+                _,
+                _,
+                name,
+                order,
+                _,
+                prefix,
+                _,
+                nullable,
+                rest @ ..,
+            ] = &row[..]
+            else {
                 return None;
             };
             let ordinal = columns.iter().position(|column| column.name == *name)?;
@@ -268,6 +357,9 @@ fn first_index<'a>(indexes: &'a Rows, columns: &[Column]) -> Option<(&'a str, Ve
                 ordinal,
                 name: sql::identifier(name),
                 is_descending: order == "D",
+                is_ordered: prefix.is_empty()
+                    && rest.first().is_none_or(|kind| kind != "HASH")
+                    && !matches!(columns[ordinal].kind, Kind::Set(_)),
                 stored: columns[ordinal].clone(),
             })
         });

@@ -12,12 +12,14 @@ use kingbus_binlog::gtid::{Gtid, GtidSet};
 const KEYS_BYTES_MAX: usize = 8 << 20;
 const KEY_OVERHEAD_BYTES: usize = 128;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Window {
     /// Includes the current transaction.
     delivered: GtidSet,
     current: Option<Gtid>,
     /// The delivered transactions whose keys are not tracked. A chunk must reflect all of them.
+    untracked: GtidSet,
+    /// What new requests wait for: those, and what earlier chunks have reflected.
     floor: GtidSet,
     /// The last transaction that changed each key.
     changed: BTreeMap<Vec<u8>, Gtid>,
@@ -27,12 +29,21 @@ pub(super) struct Window {
 impl Window {
     pub(super) fn new(delivered: GtidSet) -> Window {
         Window {
-            floor: delivered.clone(),
             delivered,
-            current: None,
-            changed: BTreeMap::new(),
-            changed_bytes: 0,
+            ..Window::default()
         }
+    }
+
+    /// Starts on a table whose delivered changes are all in this set.
+    pub(super) fn reset(&mut self, floor: &GtidSet) {
+        self.untracked.clone_from(floor);
+        self.floor.clone_from(floor);
+        self.changed.clear();
+        self.changed_bytes = 0;
+    }
+
+    pub(super) fn delivered(&self) -> &GtidSet {
+        &self.delivered
     }
 
     pub(super) fn floor(&self) -> &GtidSet {
@@ -60,27 +71,49 @@ impl Window {
 
     /// Requires chunks to reflect everything that has been delivered.
     pub(super) fn raise_floor(&mut self) {
+        self.untracked.union(&self.delivered);
         self.floor.union(&self.delivered);
-        (self.current, self.changed, self.changed_bytes) = (None, BTreeMap::new(), 0);
+        self.current = None;
+        self.changed.clear();
+        self.changed_bytes = 0;
     }
 
-    /// Starts on a chunk with this low watermark. Returns false if it is too old to be used.
-    pub(super) fn open(&mut self, low: &GtidSet) -> bool {
-        if !low.contains_set(&self.floor) {
-            return false;
-        }
-        self.floor.clone_from(low);
-        self.changed.retain(|_, gtid| !low.contains(gtid));
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.changed_bytes > KEYS_BYTES_MAX * 3 / 4
+    }
+
+    /// Whether a chunk with this low watermark is new enough to be used.
+    pub(super) fn accepts(&self, low: &GtidSet) -> bool {
+        low.contains_set(&self.untracked)
+    }
+
+    /// Makes new requests wait for transactions that the server is known to have.
+    pub(super) fn expect(&mut self, low: &GtidSet) {
+        self.floor.union(low);
+    }
+
+    /// Forgets the changes that all further chunks reflect, given the oldest floor in flight.
+    pub(super) fn forget_reflected(&mut self, oldest: Option<&GtidSet>) {
+        let reflected = oldest.unwrap_or(&self.floor);
+        self.untracked.union(reflected);
+        self.changed.retain(|_, gtid| !reflected.contains(gtid));
         self.changed_bytes = self
             .changed
             .keys()
             .map(|key| key.len() + KEY_OVERHEAD_BYTES)
             .sum();
-        true
     }
 
-    /// Whether a row of that chunk is left out.
-    pub(super) fn has_overtaken(&self, key: impl FnOnce() -> Option<Vec<u8>>) -> bool {
-        !self.changed.is_empty() && key().is_some_and(|key| self.changed.contains_key(&key))
+    /// Whether a row of a chunk with this low watermark is left out.
+    pub(super) fn has_overtaken(
+        &self,
+        low: &GtidSet,
+        key: impl FnOnce() -> Option<Vec<u8>>,
+    ) -> bool {
+        if self.changed.is_empty() {
+            return false;
+        }
+        let last_change = key().and_then(|key| self.changed.get(&key));
+        last_change.is_some_and(|gtid| !low.contains(gtid))
     }
 }

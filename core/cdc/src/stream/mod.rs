@@ -175,7 +175,7 @@ impl Changes {
             } else if self.decoder.has_backlog() {
                 self.decoder.continue_backlog(out)?;
                 continue;
-            } else if self.is_done() || self.wants_rewind() {
+            } else if self.is_done() || self.wants_rewind() || self.awaits_read() {
                 break;
             }
             let input = self.rewound.as_mut().unwrap_or(&mut self.input);

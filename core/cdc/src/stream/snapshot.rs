@@ -5,7 +5,7 @@ use kingbus_api::stream_position::Job;
 
 use super::Changes;
 use super::decoder::Decoder;
-use crate::snapshot::{Reply, Request};
+use crate::snapshot::{Delay, Reply, Request};
 
 impl Changes {
     /// Whether there are rows left to read.
@@ -28,7 +28,8 @@ impl Changes {
         }
     }
 
-    /// Returns what to read from the query server, unless a read is outstanding. An error ends the stream.
+    /// Returns what to read from the query server. Call it until it returns `None`. An error ends the
+    /// stream.
     pub fn next_read(&mut self) -> Result<Option<Request>, Refusal> {
         let Decoder {
             snapshot, tables, ..
@@ -38,10 +39,30 @@ impl Changes {
             .map_or(Ok(None), |snapshot| snapshot.next_request(tables))
     }
 
-    pub fn complete_read(&mut self, reply: Result<Reply, Refusal>) {
+    pub fn complete_read(&mut self, reader: usize, reply: Result<Reply, Refusal>) {
         if let Some(snapshot) = &mut self.decoder.snapshot {
-            snapshot.receive(reply);
+            snapshot.receive(reader, reply);
         }
+    }
+
+    /// Takes note that a read is being retried. Returns whether the consumer should be
+    /// [warned](Self::put_snapshot_warning).
+    pub fn delay_read(&mut self, reader: usize, delay: &Delay) -> bool {
+        self.decoder
+            .snapshot
+            .as_mut()
+            .is_some_and(|snapshot| snapshot.delay(reader, delay))
+    }
+
+    /// Whether [`take`](Self::take) consumes no input until a read completes or is delayed.
+    #[inline]
+    pub fn awaits_read(&self) -> bool {
+        self.decoder
+            .snapshot
+            .as_ref()
+            .is_some_and(|snapshot| snapshot.holds_stream())
+            && self.decoder.is_between_transactions()
+            && !self.has_more()
     }
 
     /// Says why the snapshot is waiting. Does nothing inside a transaction.
