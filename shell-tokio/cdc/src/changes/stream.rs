@@ -19,14 +19,13 @@ use kingbus_cdc::Changes;
 use kingbus_cdc::event::Event;
 use kingbus_cdc::resume::{self, HEARTBEAT_MS};
 use kingbus_mysql_port::local_dump::{Body, Ended, LocalDump, Piece};
-use kingbus_platform::tasks::Panicked;
 use kingbus_store::node::handle::NODE_UNRESPONSIVE;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::outlet::Outlet;
-use super::snapshots::{Snapshots, Update};
+use super::snapshots::Snapshots;
 use super::{Reader, Streams};
 use crate::schema::subscriber::SchemaSubscriber;
 
@@ -189,14 +188,9 @@ impl Stream {
                 }
                 piece = &mut next => return Ok(piece?),
             };
-            match update {
-                Update::Read(reply) => self.changes.complete_read(reply),
-                Update::Waiting(text) => self.changes.put_snapshot_warning(&mut self.out, &text),
-                Update::Panicked => {
-                    return Err(Refusal::unavailable(Panicked("snapshot").to_string()));
-                }
-                Update::Requests => drop(self.snapshots.load_requests(&mut self.changes).await?),
-            }
+            self.snapshots
+                .apply(update, &mut self.changes, &mut self.out)
+                .await?;
         }
     }
 
@@ -257,6 +251,14 @@ impl Stream {
             && !self.changes.wants_rewind()
             && self.changes.is_rewound() == is_rewound
         {
+            if self.changes.awaits_read() {
+                events.release();
+                self.flush_if_due(true).await?;
+                self.snapshots
+                    .await_read(&mut self.changes, &mut self.out)
+                    .await?;
+                continue;
+            }
             if self.schema.is_due(&self.changes) {
                 events
                     .hold_briefly(self.schema.update(&mut self.changes))
