@@ -1,12 +1,15 @@
-//! Finds the GTID set from which a consumer resumes, given the SCN of its last transaction.
+//! Decides where and how a consumer's stream starts, and finds the GTID set for an SCN.
 
 use kingbus_api::dump::DumpRequest;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::FoundTransaction;
 use kingbus_api::status::Status;
-use kingbus_api::stream_position::StreamPosition;
+use kingbus_api::stream_position::{Progress, StreamPosition};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
+
+use crate::StreamOptions;
+use crate::snapshot::SnapshotOptions;
 
 /// Interval at which an idle consumer receives a heartbeat.
 pub const HEARTBEAT_MS: u64 = 1_000;
@@ -27,6 +30,119 @@ impl LinePosition {
             line: position.lines,
         })
     }
+}
+
+/// What a request for a stream says about its start, and what the cluster has stored for it.
+#[derive(Clone, Debug, Default)]
+pub struct Resumption<'a> {
+    pub after: Option<&'a str>,
+    pub consumer: Option<&'a str>,
+    /// The named consumer's position, if it exists.
+    pub stored: Option<StreamPosition>,
+    pub wants_snapshot: bool,
+    pub snapshot_rate: Option<u64>,
+    /// Whether the request gives the XA mode.
+    pub has_xa_mode: bool,
+}
+
+/// Where a stream ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    Never,
+    Scn(Scn),
+    /// At the end of the binlog, which is now this transaction.
+    Latest(Scn),
+}
+
+/// How a stream starts.
+#[derive(Debug)]
+pub struct Start {
+    position: StreamPosition,
+    /// Whether a new snapshot starts, which must be checked first.
+    pub starts_snapshot: bool,
+    /// Whether the dump stops at the end of the binlog.
+    pub ends: bool,
+}
+
+impl Resumption<'_> {
+    /// Returns `None` if the start is another kind of position, which has to be looked up.
+    pub fn position(&self) -> Result<Option<StreamPosition>, Refusal> {
+        match (self.after, self.consumer) {
+            (Some(after), _) => StreamPosition::parse(after).map_err(invalid),
+            (None, Some(name)) if self.stored.is_none() && !self.wants_snapshot => {
+                let text = format!(
+                    "consumer {name} has no stored position. Say where it starts with `kingbus changes \
+                     --after` or --snapshot, or with PUT /v1/consumers/{name}"
+                );
+                Err(Refusal::new(ErrorCode::NotFound, text))
+            }
+            (None, _) => Ok(self.stored.clone()),
+        }
+    }
+
+    /// Completes the stream's options with its start, end, XA mode and snapshot.
+    pub fn start(&self, until: Until, options: &mut StreamOptions) -> Result<Start, Refusal> {
+        let mut position = self.position()?.unwrap_or_default();
+        let starts_snapshot = self.wants_snapshot && position.progress.is_none();
+        if starts_snapshot {
+            if let Until::Scn(_) = until {
+                return Err(invalid(
+                    "until: a snapshot reads current rows, so it can only end at latest",
+                ));
+            }
+            position.progress = Some(Progress::initial());
+        }
+        // A named consumer may give only an SCN, although it has had a snapshot.
+        let stored = self
+            .stored
+            .as_ref()
+            .and_then(|stored| stored.progress.as_ref());
+        if let Some(progress) = position.progress.as_ref().or(stored) {
+            let is_requested = self.has_xa_mode || options.xa_at_commit;
+            let requested = is_requested.then_some(options.xa_at_commit);
+            options.xa_at_commit = progress.resumed_xa_at_commit(requested).map_err(invalid)?;
+        }
+        if let Some(progress) = &mut position.progress {
+            progress.xa_at_commit = Some(options.xa_at_commit);
+        }
+        let is_until_latest = matches!(until, Until::Latest(_));
+        let may_read = position.progress.is_some() || self.consumer.is_some();
+        options.snapshot = may_read.then(|| SnapshotOptions {
+            progress: position.progress.clone(),
+            xa_at_commit: Some(options.xa_at_commit),
+            rows_per_s_max: self.snapshot_rate.filter(|rate| *rate > 0),
+            extends_until: is_until_latest,
+            needs_keys: options.rows_only,
+            ..SnapshotOptions::default()
+        });
+        options.until = match until {
+            Until::Never => None,
+            Until::Scn(scn) => Some(scn),
+            // A snapshot needs the binlog up to its last watermark, so its dump must not end.
+            Until::Latest(scn) => may_read.then_some(scn),
+        };
+        options.after_line = LinePosition::of(&position);
+        Ok(Start {
+            position,
+            starts_snapshot,
+            ends: is_until_latest && !may_read,
+        })
+    }
+}
+
+impl Start {
+    /// Returns the position to tell the client, given the transaction after which the stream starts.
+    pub fn position(self, scn: Scn) -> Option<StreamPosition> {
+        let is_reported = self.position.lines == 0 || self.position.progress.is_some();
+        is_reported.then_some(StreamPosition {
+            scn,
+            ..self.position
+        })
+    }
+}
+
+fn invalid(text: &str) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, text)
 }
 
 /// Why a consumer cannot resume at the given SCN.
@@ -112,5 +228,98 @@ pub fn request(client: &str, executed: GtidSet, non_block: bool) -> DumpRequest 
         is_background: false,
         only: None,
         name: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn start(
+        resumption: &Resumption<'_>,
+        until: Until,
+    ) -> Result<(Start, StreamOptions), ErrorCode> {
+        let mut options = StreamOptions::default();
+        let start = resumption
+            .start(until, &mut options)
+            .map_err(|refusal| refusal.code)?;
+        Ok((start, options))
+    }
+
+    fn after_snapshot() -> Resumption<'static> {
+        let progress = Some(Progress {
+            xa_at_commit: Some(true),
+            ..Progress::default()
+        });
+        Resumption {
+            consumer: Some("c"),
+            stored: Some(StreamPosition {
+                progress,
+                ..StreamPosition::after(Scn(5))
+            }),
+            ..Resumption::default()
+        }
+    }
+
+    #[test]
+    fn new_consumer_needs_a_snapshot_which_outlasts_latest() {
+        let mut new = Resumption {
+            consumer: Some("c"),
+            ..Resumption::default()
+        };
+        assert_eq!(start(&new, Until::Never).err(), Some(ErrorCode::NotFound));
+        new.wants_snapshot = true;
+        assert_eq!(
+            start(&new, Until::Scn(Scn(9))).err(),
+            Some(ErrorCode::InvalidRequest)
+        );
+        let (start, options) = start(&new, Until::Latest(Scn(9))).expect("valid");
+        assert!(start.starts_snapshot && !start.ends);
+        assert_eq!(options.until, Some(Scn(9)));
+        assert!(options.snapshot.expect("requested").extends_until);
+    }
+
+    #[test]
+    fn completed_snapshot_is_not_repeated() {
+        let again = Resumption {
+            wants_snapshot: true,
+            ..after_snapshot()
+        };
+        let (start, _) = start(&again, Until::Never).expect("valid");
+        assert!(!start.starts_snapshot);
+        assert_eq!(start.position(Scn(5)), again.stored);
+    }
+
+    #[test]
+    fn consumer_keeps_its_xa_mode_with_a_bare_scn() {
+        let mut bare = Resumption {
+            after: Some("7"),
+            ..after_snapshot()
+        };
+        let (_, options) = start(&bare, Until::Never).expect("valid");
+        assert!(options.xa_at_commit);
+        bare.has_xa_mode = true;
+        assert_eq!(
+            start(&bare, Until::Never).err(),
+            Some(ErrorCode::InvalidRequest)
+        );
+    }
+
+    #[test]
+    fn plain_stream_resumes_at_a_line_and_ends_with_its_dump() {
+        let plain = Resumption {
+            after: Some("8/3"),
+            ..Resumption::default()
+        };
+        let (start, options) = start(&plain, Until::Latest(Scn(9))).expect("valid");
+        assert!(start.ends && options.until.is_none() && options.snapshot.is_none());
+        assert_eq!(
+            options.after_line,
+            Some(LinePosition {
+                scn: Scn(8),
+                line: 3
+            })
+        );
+        assert_eq!(start.position(Scn(7)), None);
     }
 }

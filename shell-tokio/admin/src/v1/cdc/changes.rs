@@ -10,13 +10,11 @@ use kingbus_admin_api::cdc::WantedChanges;
 use kingbus_admin_api::headers::{EVENT_STREAM, LAST_EVENT_ID, START_HEADER};
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_api::stream_position::{Job, Progress, StreamPosition};
+use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_cdc::StreamOptions;
-use kingbus_cdc::resume::LinePosition;
-use kingbus_cdc::snapshot::SnapshotOptions;
+use kingbus_cdc::resume::{Resumption, Until};
 use kingbus_cdc_runtime::changes::{Output, Reader};
-use kingbus_log::state::catalog::Catalog;
 use kingbus_rows::Format;
 use kingbus_schema::{Selection, SourceTraits};
 use tokio::time::{Instant, sleep};
@@ -90,7 +88,20 @@ async fn begin(
         .and_then(|source| SourceTraits::of(&source.variables).folds_case);
     check_privileges(&wanted.filter, &wanted.privileges, folds_case)?;
     let (streams, began) = (port.streams_for(&caller).await?, Instant::now());
-    let (after, mut position) = position(asked, &catalog)?;
+    let consumer = asked.consumer.as_deref();
+    let resumption = Resumption {
+        after: asked.after.as_deref(),
+        consumer,
+        stored: consumer.and_then(|name| catalog.position(name)),
+        wants_snapshot: asked.snapshot,
+        snapshot_rate: asked.snapshot_rate,
+        has_xa_mode: asked.xa.is_some(),
+    };
+    let after = match resumption.position() {
+        Ok(Some(position)) => Position::Scn(position.scn),
+        Ok(None) => change_range::parse("after", resumption.after.unwrap_or("latest").trim())?,
+        Err(refusal) => return Err((StatusCode::BAD_REQUEST, refusal).into()),
+    };
     let (executed, scn) = loop {
         match change_range::start(&port.dumps, &node, &after).await {
             Err((StatusCode::CONFLICT, _)) if began.elapsed() < CATCH_UP_TIMEOUT => {
@@ -99,60 +110,28 @@ async fn begin(
             found => break found?,
         }
     };
-    if let Some(until) = &asked.until {
-        wanted.until =
-            change_range::last_scn(&port.dumps, &node, &change_range::parse("until", until)?)
-                .await?;
+    let mut until = Until::Never;
+    if let Some(text) = &asked.until {
+        let end = change_range::parse("until", text)?;
+        until = match change_range::last_scn(&port.dumps, &node, &end).await? {
+            Some(scn) => Until::Scn(scn),
+            None => Until::Latest(node.current_status().await?.scn),
+        };
     }
-    if asked.snapshot && position.progress.is_none() {
-        if wanted.until.is_some() {
-            return Err(
-                "until: a snapshot reads current rows, so it can only end at latest".into(),
-            );
-        }
+    let start = resumption.start(until, &mut wanted)?;
+    if start.starts_snapshot {
         streams
             .check_snapshot(&Job::default(), wanted.clone())
             .await?;
-        position.progress = Some(Progress::initial());
     }
-    // A named consumer may give only an SCN, although it has had a snapshot.
-    let stored = asked
-        .consumer
-        .as_ref()
-        .and_then(|name| catalog.position(name)?.progress);
-    if let Some(progress) = position.progress.as_ref().or(stored.as_ref()) {
-        let is_requested = asked.xa.is_some() || wanted.xa_at_commit;
-        let requested = is_requested.then_some(wanted.xa_at_commit);
-        wanted.xa_at_commit = progress.resumed_xa_at_commit(requested)?;
-    }
-    if let Some(progress) = &mut position.progress {
-        progress.xa_at_commit = Some(wanted.xa_at_commit);
-    }
-    let mut ends = asked.until.is_some() && wanted.until.is_none();
-    if position.progress.is_some() || asked.consumer.is_some() {
-        let rows_per_s_max = asked.snapshot_rate.filter(|rate| *rate > 0);
-        wanted.snapshot = Some(SnapshotOptions {
-            progress: position.progress.clone(),
-            xa_at_commit: Some(wanted.xa_at_commit),
-            rows_per_s_max,
-            extends_until: ends,
-            ..SnapshotOptions::default()
-        });
-        if std::mem::take(&mut ends) {
-            wanted.until = Some(node.current_status().await?.scn);
-        }
-    }
-    wanted.after_line = LinePosition::of(&position);
     let reader = Reader {
         client: "GET /v1/changes".to_owned(),
         consumer: asked.consumer.clone(),
-        ends,
+        ends: start.ends,
         is_background: false,
         disconnect: Some(Box::new(move || caller.connection.close())),
     };
-    let start = scn
-        .filter(|_| position.lines == 0 || position.progress.is_some())
-        .map(|scn| StreamPosition { scn, ..position });
+    let start = scn.and_then(|scn| start.position(scn));
     Ok((streams.open(reader, executed, wanted).await?, start))
 }
 
@@ -170,35 +149,6 @@ pub(crate) fn check_privileges(
                 format!("this token may not read {name}; see admin.readers in the configuration"),
             ))
         })
-}
-
-/// Returns the last transaction that the consumer has completely, and what it has beyond that.
-fn position(
-    asked: &WantedChanges,
-    catalog: &Catalog,
-) -> Result<(Position, StreamPosition), Failure> {
-    let exact = match (&asked.after, &asked.consumer) {
-        (Some(after), _) => StreamPosition::parse(after)?,
-        (None, Some(name)) if catalog.consumers.get(name).is_none() && !asked.snapshot => {
-            let text = format!(
-                "consumer {name} has no stored position. Say where it starts with `kingbus changes \
-                     --after` or --snapshot, or with PUT /v1/consumers/{name}"
-            );
-            return Err((
-                StatusCode::BAD_REQUEST,
-                Refusal::new(ErrorCode::NotFound, text),
-            )
-                .into());
-        }
-        (None, name) => name.as_ref().and_then(|name| catalog.position(name)),
-    };
-    Ok(match exact {
-        Some(position) => (Position::Scn(position.scn), position),
-        None => (
-            change_range::parse("after", asked.after.as_deref().unwrap_or("latest").trim())?,
-            StreamPosition::default(),
-        ),
-    })
 }
 
 fn options(asked: &WantedChanges) -> Result<StreamOptions, InvalidValue> {
