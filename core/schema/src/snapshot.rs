@@ -16,6 +16,12 @@ const TEXT_BYTES_MAX: usize = 128 << 20;
 /// killed query.
 const TRANSIENT_ERRORS: [u16; 4] = [1053, 1205, 1213, 1317];
 
+/// How many definitions are requested in one round trip.
+const BATCH_TABLES_MAX: usize = 256;
+
+/// What a proxy causes if it does not allow several statements in a packet.
+const SYNTAX_ERROR: u16 = 1064;
+
 const PREPARE: &str = "SET SESSION sql_mode = '', sql_quote_show_create = ON, lock_wait_timeout = 5 \
                        /*!80030 , show_gipk_in_create_table_and_information_schema = ON */";
 const DATABASES: &str =
@@ -37,8 +43,8 @@ pub enum Scope {
     Missing(Arc<History>, BTreeSet<Name>),
 }
 
-/// A read of the source's schema. Run each [`statement`](Self::statement) on one connection, and
-/// pass its reply to [`take`](Self::take).
+/// A read of the source's schema. Run its [`statements`](Self::statements) on one connection, and
+/// pass each reply to [`take`](Self::take).
 #[derive(Debug)]
 pub struct Snapshot {
     pub(crate) access: Access,
@@ -51,6 +57,7 @@ pub struct Snapshot {
     /// The tables read so far, each with its DDL.
     pub(crate) tables: Vec<(Name, String)>,
     text_bytes: usize,
+    batch_tables: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -130,27 +137,35 @@ impl Snapshot {
             unread: Vec::new(),
             tables: Vec::new(),
             text_bytes: 0,
+            batch_tables: BATCH_TABLES_MAX,
         }
     }
 
-    /// Returns the next statement, or `None` once all tables are read.
-    pub fn statement(&self) -> Option<String> {
-        Some(match self.step {
-            Step::Prepare => PREPARE.to_owned(),
-            Step::Databases => DATABASES.to_owned(),
-            Step::Tables => TABLES.to_owned(),
-            Step::Definitions => {
-                let (database, table) = self.unread.last()?;
-                format!(
-                    "SHOW CREATE TABLE {}.{}",
-                    identifier(database),
-                    identifier(table)
-                )
-            }
-        })
+    /// Returns the statements to send in one packet, or none once all tables are read. The server stops
+    /// at an error, and the next call repeats those without a reply.
+    pub fn statements(&self) -> Vec<String> {
+        let show = |(database, table): &Name| {
+            format!(
+                "SHOW CREATE TABLE {}.{}",
+                identifier(database),
+                identifier(table)
+            )
+        };
+        match self.step {
+            Step::Prepare => vec![PREPARE.to_owned()],
+            Step::Databases => vec![DATABASES.to_owned()],
+            Step::Tables => vec![TABLES.to_owned()],
+            Step::Definitions => self
+                .unread
+                .iter()
+                .rev()
+                .take(self.batch_tables)
+                .map(show)
+                .collect(),
+        }
     }
 
-    /// Takes the reply to the last statement.
+    /// Takes the reply to the first statement that has none.
     pub fn take(&mut self, reply: Reply) -> Result<(), SnapshotError> {
         match self.step {
             Step::Prepare => self.step = reply.map(|_| Step::Databases)?,
@@ -168,6 +183,10 @@ impl Snapshot {
     /// Skips a table that has been dropped or replaced by a view, or that cannot be opened.
     fn take_definition(&mut self, reply: Reply) -> Result<(), SnapshotError> {
         let rows = match reply {
+            Err(SnapshotError::Server(SYNTAX_ERROR, _)) if self.batch_tables > 1 => {
+                self.batch_tables = 1;
+                return Ok(());
+            }
             Err(SnapshotError::Server(code, _)) if !TRANSIENT_ERRORS.contains(&code) => Vec::new(),
             other => other?,
         };
@@ -239,11 +258,11 @@ pub(crate) mod tests {
     fn dropped_table_is_skipped_but_a_locked_one_fails_the_read() {
         let mut snapshot = listed("*.*", Scope::All, &[("a`b", ""), ("gone", "")]);
         let error = |code| SnapshotError::Server(code, String::new());
+        assert_eq!(snapshot.statements().len(), 2);
+        assert_eq!(snapshot.take(Err(error(SYNTAX_ERROR))), Ok(()));
+        assert_eq!(snapshot.statements(), ["SHOW CREATE TABLE `d`.`gone`"]);
         assert_eq!(snapshot.take(Err(error(1146))), Ok(()));
-        assert_eq!(
-            snapshot.statement().as_deref(),
-            Some("SHOW CREATE TABLE `d`.`a``b`")
-        );
+        assert_eq!(snapshot.statements(), ["SHOW CREATE TABLE `d`.`a``b`"]);
         assert_eq!(snapshot.take(Err(error(1205))), Err(error(1205)));
     }
 }

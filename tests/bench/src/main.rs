@@ -20,6 +20,7 @@ mod limits;
 mod memory;
 mod monitoring;
 mod results;
+mod schema;
 mod scrub;
 mod simulator;
 mod soak;
@@ -61,7 +62,7 @@ struct Arguments {
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
     /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession,
-    /// cdc (or cdc-snapshot, cdc-sink, cdc-undo, cdc-apply, cdc-history),
+    /// cdc (or cdc-snapshot, cdc-sink, cdc-undo, cdc-apply, cdc-history, cdc-schema),
     /// switchover, streams, simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
@@ -92,7 +93,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 42] = [
+const PARTS: [&str; 43] = [
     "limits",
     "small",
     "large",
@@ -116,6 +117,7 @@ const PARTS: [&str; 42] = [
     "cdc-undo",
     "cdc-apply",
     "cdc-history",
+    "cdc-schema",
     "archive-transfer",
     "archive-cost",
     "archive-restore",
@@ -270,6 +272,7 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "cdc-sink" => cdc::sink(arguments, figures),
         "cdc-undo" => cdc::undo(arguments, figures),
         "cdc-apply" => cdc::apply(arguments, figures),
+        "cdc-schema" => schema::read(arguments, figures),
         "cdc-history" => cdc::history(arguments, figures),
         "archive-transfer" => archive::transfer(arguments, figures),
         "archive-cost" => archive::cost(arguments, figures),

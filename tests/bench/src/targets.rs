@@ -132,6 +132,7 @@ impl Measured<'_> {
             ("sink_latency_ms", 20.0),
             ("history_ms", 50.0),
             ("row_index_percent", 25.0),
+            ("schema_read_s", 10.0),
         ] {
             self.at_most(
                 name,

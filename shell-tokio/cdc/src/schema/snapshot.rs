@@ -15,7 +15,7 @@ use kingbus_schema::{
 use kingbus_sql_client::{Options, SqlClient};
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::mariadb;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::tracker::{SchemaTracker, status, write};
 
@@ -68,10 +68,14 @@ impl SchemaTracker {
             let source = node.schemas().await?.source;
             let source =
                 source.ok_or("no source is configured. Run `kingbus source set`".to_owned())?;
-            let client =
-                SqlClient::connect(&source, &self.keys, &node.host.logins, Options::default())
-                    .await
-                    .map_err(|failure| failure.text)?;
+            let options = Options {
+                timeout: STATEMENT_TIMEOUT,
+                multi_statements: true,
+                like: None,
+            };
+            let client = SqlClient::connect(&source, &self.keys, &node.host.logins, options)
+                .await
+                .map_err(|failure| failure.text)?;
             let mut session = Session {
                 tracker: self,
                 node,
@@ -133,8 +137,18 @@ impl Session<'_> {
     ) -> Result<(Arc<History>, BTreeSet<Name>), SnapshotError> {
         let began = self.begin(access).await?;
         let mut snapshot = Snapshot::new(access.clone(), scope);
-        while let Some(statement) = snapshot.statement() {
-            snapshot.take(self.query(&statement).await?)?;
+        loop {
+            let statements = snapshot.statements();
+            if statements.is_empty() {
+                break;
+            }
+            let replies = self
+                .client
+                .query_all(&statements.join(";"), statements.len())
+                .await;
+            for reply in replies.map_err(|error| error.to_string())? {
+                snapshot.take(rows_of(reply))?;
+            }
         }
         // The binlog must include all DDL that ran during the snapshot.
         self.await_store().await?;
@@ -231,21 +245,15 @@ impl Session<'_> {
 
     /// The outer error means that the connection is lost.
     async fn query(&mut self, statement: &str) -> Result<Reply, SnapshotError> {
-        let reply = timeout(STATEMENT_TIMEOUT, self.client.query(statement)).await;
-        let late = |_| {
-            format!(
-                "the source did not respond within {} s",
-                STATEMENT_TIMEOUT.as_secs()
-            )
-        };
-        Ok(
-            match reply.map_err(late)?.map_err(|error| error.to_string())? {
-                kingbus_source::Reply::Done => Ok(Vec::new()),
-                kingbus_source::Reply::Rows { rows, .. } => Ok(rows),
-                kingbus_source::Reply::Error { code, message } => {
-                    Err(SnapshotError::Server(code, message))
-                }
-            },
-        )
+        let reply = self.client.query(statement).await;
+        Ok(rows_of(reply.map_err(|error| error.to_string())?))
+    }
+}
+
+fn rows_of(reply: kingbus_source::Reply) -> Reply {
+    match reply {
+        kingbus_source::Reply::Done => Ok(Vec::new()),
+        kingbus_source::Reply::Rows { rows, .. } => Ok(rows),
+        kingbus_source::Reply::Error { code, message } => Err(SnapshotError::Server(code, message)),
     }
 }
