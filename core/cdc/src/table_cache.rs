@@ -123,6 +123,8 @@ pub(crate) struct Tables {
     schema_name: Option<String>,
     decimals: Decimals,
     is_scan: bool,
+    /// Whether the stream has to know the cascades from every table, selected or not.
+    needs_cascades: bool,
     parsed: u64,
     described: BTreeMap<u64, Described>,
     /// Estimated memory of the table maps that were added since the cache was last emptied.
@@ -150,6 +152,7 @@ impl Tables {
                 .then(|| options.server_name().to_owned()),
             decimals: options.decimals,
             is_scan: options.scan.is_some(),
+            needs_cascades: options.snapshot.is_some() && !options.source.logs_cascades,
             parsed: 0,
             described: BTreeMap::new(),
             described_bytes: 0,
@@ -192,7 +195,8 @@ impl Tables {
             return Ok(None);
         }
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let name = Some((text(database), text(name))).filter(|name| self.scope.wants(name));
+        let mapped = (text(database), text(name));
+        let name = self.scope.wants(&mapped).then(|| mapped.clone());
         let mut described = Described {
             body: body.to_vec(),
             mapping: Mapping::Skipped,
@@ -232,6 +236,9 @@ impl Tables {
                 Ok(table) => Mapping::Selected(Box::new(table)),
                 Err(error) => Mapping::Unreadable(name.clone(), error.to_string()),
             };
+        }
+        if self.needs_cascades {
+            schema.request_cascades(number, &mapped);
         }
         self.described_bytes += size_of::<Described>() + body.len();
         self.described.insert(id, described);

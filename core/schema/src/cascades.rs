@@ -81,6 +81,20 @@ impl History {
         cascades.into_values().collect()
     }
 
+    /// Returns a table that has to be read before the cascades from `parent` are known.
+    pub(crate) fn awaited_for_cascades<'a>(
+        &'a self,
+        parent: &'a Name,
+        number: u64,
+    ) -> Option<&'a Name> {
+        let has_children = self.children(Some(self.key(parent))).next().is_some();
+        // A source that has not been read may have any foreign keys.
+        let own = (has_children || !self.is_read()).then_some(parent);
+        own.into_iter()
+            .chain(self.children(None))
+            .find(|name| self.awaits(name, number))
+    }
+
     /// Returns the known tables with a cascade whose parent only a read can tell.
     pub(crate) fn unresolved_children(&self) -> BTreeSet<Name> {
         let is_unresolved = |child: &&Name| {
@@ -107,8 +121,8 @@ impl History {
     ) {
         let parent = self.key(parent);
         for child in Arc::clone(&self.cascading).iter() {
-            let mut state = self.now(child);
-            let State::Known(definition) = &mut state else {
+            let mut state = self.tracked(child);
+            let Some(definition) = state.definition_mut() else {
                 continue;
             };
             let is_affected = |reference: &Reference| self.key(&reference.parent) == parent;
@@ -125,7 +139,10 @@ impl History {
                     *slot = update(reference);
                 }
             }
-            self.set(number, child, state);
+            if state != self.tracked(child) {
+                self.set(number, child, state);
+                self.note_ddl(number, child);
+            }
         }
     }
 
@@ -182,7 +199,7 @@ impl History {
                 if self.has_unknown_parent(child, state) {
                     index.entry(None).or_default().insert(child.clone());
                 }
-                let Some(definition) = state.known() else {
+                let Some(definition) = state.definition() else {
                     continue;
                 };
                 for reference in definition.foreign_keys.references().flatten() {

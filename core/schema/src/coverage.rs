@@ -82,31 +82,36 @@ impl History {
     /// Applies a statement of transaction `number`, and records which tables it changed.
     pub(crate) fn track(&mut self, number: u64, statement: &Statement<'_>) {
         self.follow(number, statement);
-        let change = Change {
-            number,
-            is_mismatch: false,
-        };
+
         let tokens = statement.tokens();
         match Ddl::parse(&tokens, &statement.database) {
             Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_) => {}
             Ddl::Unreadable => self.coverage.since = number,
             Ddl::Database { name, .. } | Ddl::DropDatabase(name) => {
-                self.coverage.note(self.key(&(name, String::new())), change);
+                self.note_ddl(number, &(name, String::new()));
             }
             Ddl::Shadow(names) => {
                 for name in &names {
                     if self.is_listed_unknown(name) {
-                        self.coverage.note(self.key(name), change);
+                        self.note_ddl(number, name);
                     }
                 }
             }
             ddl => {
                 for TableEffect { table: name, .. } in &ddl.effects() {
-                    self.coverage.note(self.key(name), change);
+                    self.note_ddl(number, name);
                     self.list_if_unknown(number, name);
                 }
             }
         }
+    }
+
+    pub(crate) fn note_ddl(&mut self, number: u64, name: &Name) {
+        let change = Change {
+            number,
+            is_mismatch: false,
+        };
+        self.coverage.note(self.key(name), change);
     }
 
     /// Makes a table unknown, because its table map in transaction `number` contradicts the history
@@ -136,7 +141,11 @@ impl History {
     pub(crate) fn continue_after(&mut self, followed: u64, scn: Scn) {
         let generation = self.coverage.generation.max(Some(scn.generation()));
         if self.predates(scn) || scn.number() > followed {
-            self.forget_all(followed + 1);
+            if scn.number() > followed {
+                self.forget_all(followed + 1);
+            } else {
+                self.presume_all(followed + 1);
+            }
             self.coverage = Coverage {
                 written: self.coverage.written.clone(),
                 ..Coverage::after(generation, scn.number())
@@ -186,8 +195,10 @@ impl History {
 
     /// Whether a table has become unknown, or has changed while unknown, since the last read.
     pub(crate) fn awaits_any(&self) -> bool {
-        self.definitions()
-            .any(|(name, known)| known.is_none() && self.awaits(name, u64::MAX))
+        self.has_presumptions()
+            || self
+                .definitions()
+                .any(|(name, known)| known.is_none() && self.awaits(name, u64::MAX))
     }
 
     /// Returns the unknown tables that streams are likely to wait for, if reading all would be slow.
@@ -204,7 +215,13 @@ impl History {
 
     /// Whether a read that is due may supply a table's definition for transaction `number`.
     pub(crate) fn awaits(&self, name: &Name, number: u64) -> bool {
-        self.now(name) == State::Unknown
+        if matches!(self.state_at(name, number), State::Presumed(..)) {
+            return true;
+        }
+        // After the first read, only a listed table causes another one.
+        let causes_read = !self.is_read() || self.tables.contains_key(&self.key(name));
+        causes_read
+            && self.now(name) == State::Unknown
             && self.coverage.read_at < Some(self.changed_at(name))
             && self.unchanged_from(name) <= number
     }

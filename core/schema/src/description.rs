@@ -11,7 +11,7 @@ impl History {
     pub(crate) fn lacks(&self, name: &Name, column: Option<&str>) -> bool {
         match self.now(name) {
             State::Absent => true,
-            State::Unknown => false,
+            State::Unknown | State::Presumed(..) => false,
             State::Known(known) => column.is_some_and(|column| {
                 known
                     .columns

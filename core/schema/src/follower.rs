@@ -96,6 +96,7 @@ impl SchemaFollower {
     /// changed, a scan (`keeps_past`) makes all tables unknown, and a consumer asks for the node's
     /// history.
     pub fn skipped_to(&mut self, scn: Scn, keeps_past: bool) {
+        self.ask_again();
         let (followed, number) = (self.followed, scn.number());
         if let Some(history) = self.history.as_mut().filter(|_| number >= followed) {
             let is_void = number > followed || history.predates(scn);
@@ -169,6 +170,19 @@ impl SchemaFollower {
         }
     }
 
+    /// Like [`request`](Self::request), for the definitions that the cascades from a table depend on.
+    pub fn request_cascades(&mut self, number: u64, parent: &Name) {
+        let awaited = match self.history() {
+            Some(history) => history.awaited_for_cascades(parent, number),
+            None => Some(parent),
+        };
+        if let Some(name) = awaited.cloned()
+            && self.missing.is_none()
+        {
+            self.request(number, &name);
+        }
+    }
+
     /// Whether the requested table still has to be read from the source, given the node's history.
     pub fn awaits_definition(&self, shared: Option<&History>) -> bool {
         self.missing.as_ref().is_some_and(|(number, name)| {
@@ -181,6 +195,7 @@ impl SchemaFollower {
     /// Takes note of DDL that a consumer has read. [`resolve`](Self::resolve) must be called before
     /// the next event if the DDL [is deferred](Self::has_deferred).
     pub fn define(&mut self, number: u64, statement: &Statement<'_>) {
+        self.ask_again();
         let Some(history) = self.history.as_ref().filter(|_| number > self.followed) else {
             return;
         };
@@ -206,8 +221,11 @@ impl SchemaFollower {
             (Some(shared), _) => {
                 (self.followed, self.replaced_after) = (shared.until, shared.replaced_after);
                 // Only a table that was asked for in vain is not asked for again.
-                self.asked
-                    .retain(|name| missing_at.is_some() && shared.at(name, u64::MAX).0.is_none());
+                self.asked.retain(|name| {
+                    missing_at.is_some_and(|number| {
+                        shared.awaits(name, number) || shared.at(name, u64::MAX).0.is_none()
+                    })
+                });
                 self.history = Some(shared);
                 self.revision += 1;
             }
@@ -221,6 +239,13 @@ impl SchemaFollower {
             history.track(number, statement);
             // The effect of the DDL on a consumer depends on the definitions before it.
             history.forget_before(number - 1);
+            self.schema_changed();
+        }
+    }
+
+    /// A read that cannot name a table's earlier rows may still name those after DDL or a failover.
+    fn ask_again(&mut self) {
+        if self.history.is_some() && !self.asked.is_empty() {
             self.schema_changed();
         }
     }
@@ -241,7 +266,7 @@ impl SchemaFollower {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::merge::tests::{name, read, tracked};
+    use crate::merge::tests::{ddl, name, read, tracked};
 
     #[test]
     fn consumer_drops_its_definitions_after_a_gap_or_a_new_source_and_asks_the_node() {
@@ -251,6 +276,34 @@ mod tests {
             assert_eq!(follower.has_deferred(), asks);
             follower.resolve(None);
             assert_eq!(follower.at(&name("t"), 12).0.is_none(), asks);
+        }
+    }
+
+    #[test]
+    fn consumer_that_asked_in_vain_asks_again_after_ddl() {
+        let mut history = tracked(&[("t", "a INT")]);
+        let mut follower = SchemaFollower::new(Some(Arc::new(history.clone())));
+        history.reject(11, &name("t"));
+        ddl(&mut history, 12, "ALTER TABLE t ADD c INT");
+        follower.request(11, &name("t"));
+        assert!(!follower.awaits_definition(Some(&history)));
+        follower.resolve(Some(Arc::new(history.clone())));
+        follower.define(12, &Statement::default());
+        follower.request(13, &name("t"));
+        assert!(follower.awaits_definition(Some(&history)));
+    }
+
+    #[test]
+    fn consumer_does_not_ask_twice_for_a_presumed_table_that_was_replaced() {
+        let mut history = tracked(&[("t", "a INT")]);
+        history.continue_after(10, Scn::new(1, 10));
+        ddl(&mut history, 12, "CREATE OR REPLACE TABLE t (b INT)");
+        let history = Some(Arc::new(history));
+        let mut follower = SchemaFollower::new(history.clone());
+        for asks in [true, false] {
+            follower.request(11, &name("t"));
+            assert_eq!(follower.has_deferred(), asks);
+            follower.resolve(history.clone());
         }
     }
 

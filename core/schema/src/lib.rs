@@ -31,15 +31,19 @@ mod history;
 mod indexes;
 mod members;
 mod merge;
+mod presumption;
 mod schedule;
 mod snapshot;
 mod source_traits;
 mod stale;
+#[cfg(test)]
+mod stale_tests;
 mod statement;
 mod stored;
 #[cfg(test)]
 mod tests;
 mod tracker;
+mod wait;
 
 pub use access::Access;
 pub use access::is_system_database;
@@ -55,9 +59,10 @@ pub use filter::{InvalidPattern, Selection, exact_pattern};
 pub use follower::{SchemaFollower, TableMap};
 pub use history::History;
 pub use members::string_literals;
-pub use schedule::{Conditions, Outcome, Read, Schedule, definition_wait_ms};
+pub use schedule::{Conditions, Outcome, Read, Schedule};
 pub use snapshot::{Reply, Scope, Snapshot, SnapshotError};
 pub use source_traits::SourceTraits;
 pub use statement::sql_mode;
 pub use statement::{Author, Statement};
 pub use tracker::{Draft, Lookup, Tracker, Update};
+pub use wait::{DefinitionWait, ReadOutlook};

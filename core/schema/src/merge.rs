@@ -54,6 +54,7 @@ impl History {
             &snapshot.tables,
         );
         self.merge_databases(&shown, began);
+        self.check_presumptions(&shown, began);
         let mut again = BTreeSet::new();
         for name in &snapshot.listed {
             self.list_if_unknown(began + 1, name);
@@ -71,6 +72,7 @@ impl History {
         if let Scope::Urgent(_) = snapshot.scope {
             return again;
         }
+        self.reject_unread_presumptions(began);
         let listed: BTreeSet<Name> = snapshot.listed.iter().map(|name| self.key(name)).collect();
         if snapshot.access.sees_all() {
             let unlisted = self
@@ -111,7 +113,7 @@ impl History {
         match (self.now(name), &shown) {
             (State::Absent, _) => self.set(began + 1, name, shown),
             (State::Unknown, _) if self.is_disproved(name, &shown, scope) => {}
-            (State::Unknown, _) => self.replace(from, &key, shown),
+            (State::Unknown | State::Presumed(..), _) => self.replace(from, &key, shown),
             (State::Known(tracked), State::Known(known)) if agrees(&tracked, known) => {
                 // An earlier snapshot may have found a change that is not in the binlog.
                 let (began_at, _) = self.tables[&key].last().expect("it is known");
@@ -154,7 +156,7 @@ impl History {
 }
 
 /// Whether two definitions decode rows in the same way, as far as both are known.
-fn agrees(tracked: &Definition, shown: &Definition) -> bool {
+pub(crate) fn agrees(tracked: &Definition, shown: &Definition) -> bool {
     // utf8 is an alias of utf8mb3.
     let charset = |name: &Option<String>| name.as_ref().map(|name| name.replace("utf8mb3", "utf8"));
     tracked.columns.len() == shown.columns.len()
@@ -227,7 +229,11 @@ pub(crate) mod tests {
     }
 
     /// Returns a table's concatenated column names at each of these transactions.
-    fn columns<const N: usize>(history: &History, table: &str, numbers: [u64; N]) -> [String; N] {
+    pub(crate) fn columns<const N: usize>(
+        history: &History,
+        table: &str,
+        numbers: [u64; N],
+    ) -> [String; N] {
         numbers.map(|number| {
             let known = history.at(&name(table), number).0;
             known
@@ -239,7 +245,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn snapshot_of_a_new_source_applies_back_to_the_switch_or_the_last_ddl() {
+    fn snapshot_of_a_new_source_applies_back_to_the_switch() {
         let mut history = tracked(&[("t", "a INT, b INT"), ("u", "a INT"), ("gone", "a INT")]);
         history.continue_after(20, Scn::new(1, 20));
         assert_eq!(columns(&history, "t", [20, 21]), ["ab", ""]);
@@ -247,11 +253,14 @@ pub(crate) mod tests {
         ddl(&mut history, 25, "ALTER TABLE u RENAME COLUMN b TO c");
         assert_eq!(
             [24, 26].map(|number| history.awaits(&name("u"), number)),
-            [false, true]
+            [true, true]
         );
         read(&mut history, 30, &[("t", "b INT, a INT"), ("u", "c INT")]);
         assert_eq!(columns(&history, "t", [20, 21]), ["ab", "ba"]);
-        assert_eq!(columns(&history, "u", [20, 22, 24, 26]), ["a", "", "", "c"]);
+        assert_eq!(
+            columns(&history, "u", [20, 22, 24, 26]),
+            ["a", "a", "b", "c"]
+        );
         assert!(history.is_read() && history.definitions().count() == 2);
     }
 

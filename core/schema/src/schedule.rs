@@ -19,12 +19,6 @@ const READ_INTERVAL_MS: u64 = 10_000;
 const FAILURE_BACKOFF: Backoff = Backoff::new(500, 300_000);
 const CHECK_BACKOFF: Backoff = Backoff::new(500, 10_000);
 
-/// How long a stream waits for a definition.
-const WAIT_MS_MAX: u64 = 5_000;
-
-/// A follower can receive binlog this long before it learns that the source is streaming.
-const REPORT_AGE_MS_MAX: u64 = 2_000;
-
 /// Bounds of the report, which all nodes receive every second.
 const NAMED_TABLES_MAX: usize = 5;
 const TEXT_CHARS_MAX: usize = 512;
@@ -204,28 +198,6 @@ impl Schedule {
     }
 }
 
-/// Returns how long a stream waits for the leader to read a definition, given its node's status.
-pub fn definition_wait_ms(status: &Status) -> u64 {
-    let schema = status.schema.as_ref();
-    let is_expected = !matches!(
-        status.source.state,
-        SourceState::Unconfigured | SourceState::Paused
-    ) && Version(status.cluster_version) >= Version::FOURTH
-        && schema.is_some_and(|schema| !schema.stopped && schema.report.error.is_none());
-    let mut sources = status
-        .nodes
-        .iter()
-        .filter_map(|node| node.report.as_ref()?.source.as_ref());
-    match (
-        is_expected,
-        sources.any(|source| source.state == SourceState::Streaming),
-    ) {
-        (false, _) => 0,
-        (true, false) => REPORT_AGE_MS_MAX,
-        (true, true) => WAIT_MS_MAX,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use kingbus_binlog::scn::Scn;
@@ -233,7 +205,7 @@ mod tests {
     use super::*;
     use crate::access::tests::access;
     use crate::merge::tests::{ddl, name, read, tracked};
-    use crate::snapshot;
+    use crate::{ReadOutlook, snapshot};
 
     const STREAMING: Option<Conditions> = Some(Conditions {
         generation: 0,
@@ -276,13 +248,24 @@ mod tests {
                     "report": SchemaReport::default(),
                 },
             });
-            let status = serde_json::from_str(&status.to_string()).expect("a status");
+            let mut status: Status = serde_json::from_str(&status.to_string()).expect("a status");
             let reads = Conditions::of(&status, false).is_some();
             assert_eq!(
-                (reads, definition_wait_ms(&status) > 0),
+                (
+                    reads,
+                    ReadOutlook::of(&status, true) == ReadOutlook::Pending
+                ),
                 expected,
                 "{status:?}"
             );
+            for (error, is_retried) in [
+                (SnapshotError::Lagging, true),
+                (SnapshotError::Denied, false),
+            ] {
+                status.schema.as_mut().expect("set").report.error = Some(error.to_string());
+                let is_pending = ReadOutlook::of(&status, true) == ReadOutlook::Pending;
+                assert_eq!(is_pending, is_retried && expected.1);
+            }
         }
     }
 

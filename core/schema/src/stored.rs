@@ -5,7 +5,7 @@
 //! | 1 | 1 | [`HistoryV1`] |
 //! | 2 | 4 | [`History`] itself, which adds column types, indexes and foreign keys |
 //! | 3 | 4 | [`HistoryV1`] and its [`Coverage`], for a schema that is too large for form 2 |
-//! | 4 | 5 | form 2 and its [`Additions`] |
+//! | 4 | 5 | form 2 with presumed definitions, and its [`Additions`] |
 //! | 5 | 5 | form 3 and its [`Additions`], without the references |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +37,9 @@ impl History {
         }
         let compact = || (HistoryV1::from(self), &self.coverage);
         if version < Version::FIFTH {
-            return pack(2, self).or_else(|| pack(3, &compact()));
+            let mut certain = self.clone();
+            certain.reject_presumptions();
+            return pack(2, &certain).or_else(|| pack(3, &compact()));
         }
         let mut additions = Additions::of(self);
         pack(4, &(self, &additions)).or_else(|| {
@@ -98,7 +100,7 @@ impl Additions {
             .tables
             .values()
             .flatten()
-            .filter_map(|(_, state)| state.known());
+            .filter_map(|(_, state)| state.definition());
         let references = definitions.flat_map(|definition| definition.foreign_keys.references());
         Additions {
             references: references.cloned().collect(),
@@ -110,7 +112,7 @@ impl Additions {
         let mut references = self.references.into_iter();
         for (name, states) in history.tables_mut() {
             for (_, state) in states {
-                let State::Known(definition) = state else {
+                let Some(definition) = state.definition_mut() else {
                     continue;
                 };
                 for slot in Arc::make_mut(definition).foreign_keys.references_mut() {
@@ -198,7 +200,7 @@ impl From<&State> for StateV1 {
     fn from(state: &State) -> StateV1 {
         let table = match state {
             State::Absent => return StateV1::Absent,
-            State::Unknown => return StateV1::Unknown,
+            State::Unknown | State::Presumed(..) => return StateV1::Unknown,
             State::Known(table) => table,
         };
         let key = table

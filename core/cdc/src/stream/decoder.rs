@@ -358,10 +358,9 @@ impl Decoder {
             .tables
             .describe(body, self.flavor, number, &mut self.schema)?
         {
-            if self.schema.has_deferred() {
-                self.pending = Some(Pending::TableMap(body.to_vec()));
-            } else if let Some(Mapping::Selected(table)) =
-                table_id(body).and_then(|id| self.tables.get(id))
+            if !self.schema.has_deferred()
+                && let Some(Mapping::Selected(table)) =
+                    table_id(body).and_then(|id| self.tables.get(id))
                 && table.lacks_precision
             {
                 self.warnings.note(&name, TableWarning::UnknownPrecision);
@@ -376,6 +375,9 @@ impl Decoder {
             unlogged
                 .cascades
                 .describe(body, self.flavor, number, &self.schema, &self.tables.scope);
+        }
+        if self.schema.has_deferred() {
+            self.pending = Some(Pending::TableMap(body.to_vec()));
         }
         Ok(())
     }

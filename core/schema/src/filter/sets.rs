@@ -150,3 +150,53 @@ impl TablePattern {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn select(text: &str) -> Selection {
+        text.parse().expect(text)
+    }
+
+    fn text(sets: Vec<TableSet>) -> String {
+        sets.iter()
+            .map(TableSet::to_string)
+            .collect::<Vec<_>>()
+            .join(",")
+    }
+
+    #[test]
+    fn pattern_of_a_set_selects_exactly_that_set() {
+        let table = TableSet::Table(("a%".into(), "b.`".into()));
+        for set in [TableSet::All, TableSet::Database("a*".into()), table] {
+            assert_eq!(select(&pattern_of(&set)).as_set(), Some(set));
+        }
+        for patterns in ["a.b*", "a.*,!a.b", "a.b,a.c", "!a.*"] {
+            assert_eq!(select(patterns).as_set(), None);
+        }
+    }
+
+    #[test]
+    fn only_new_inclusions_and_lifted_exclusions_gain_tables() {
+        for (old, new, gained) in [
+            ("a.*,!m.*", "a.b*,!a.bc,!m.*", ""),
+            ("a.b", "a.b,a.c", "a.c"),
+            ("a.bc*", "a.b*", "a.*"),
+            ("a.*,!a.b,!x.y", "a.*", "a.b"),
+            ("a.b", "", "*.*"),
+        ] {
+            assert_eq!(text(select(new).gained_over(&select(old))), gained);
+        }
+    }
+
+    #[test]
+    fn new_mask_key_changes_only_the_selected_tables_with_a_hash() {
+        let masked = |key| {
+            select("a.*")
+                .with_masks("a.b.c,a.d.e=x,z.z.z", key)
+                .expect("valid")
+        };
+        assert_eq!(text(masked("new").changed_columns(&masked("old"))), "a.b");
+    }
+}

@@ -63,6 +63,9 @@ pub(crate) enum State {
     Absent,
     Unknown,
     Known(Arc<Definition>),
+    /// Unknown until a read [confirms](super::presumption) it. It derives from the former source's
+    /// definition of the named table. Only cluster version 5 stores it.
+    Presumed(Arc<Definition>, Name),
 }
 
 impl State {
@@ -73,7 +76,30 @@ impl State {
     pub(crate) fn known(&self) -> Option<&Definition> {
         match self {
             State::Known(definition) => Some(definition),
+            State::Absent | State::Unknown | State::Presumed(..) => None,
+        }
+    }
+
+    /// Returns the known or presumed definition.
+    pub(crate) fn definition(&self) -> Option<&Definition> {
+        match self {
+            State::Known(definition) | State::Presumed(definition, _) => Some(definition),
             State::Absent | State::Unknown => None,
+        }
+    }
+
+    pub(crate) fn definition_mut(&mut self) -> Option<&mut Arc<Definition>> {
+        match self {
+            State::Known(definition) | State::Presumed(definition, _) => Some(definition),
+            State::Absent | State::Unknown => None,
+        }
+    }
+
+    /// Returns the result of DDL, which is as certain as this state.
+    fn derive(self, apply: impl FnOnce(&Definition) -> Option<Definition>) -> State {
+        match (self.definition().and_then(apply), self) {
+            (Some(result), State::Presumed(_, origin)) => State::Presumed(Arc::new(result), origin),
+            (result, _) => State::of(result),
         }
     }
 }
@@ -142,7 +168,7 @@ impl History {
             Ddl::Shadow(tables) => {
                 self.logs_temporary_tables |= statement.may_use_temporary_table;
                 for table in tables {
-                    if self.now(table).known().is_some() {
+                    if self.tracked(table).definition().is_some() {
                         self.set(number, table, State::Unknown);
                     }
                 }
@@ -209,10 +235,10 @@ impl History {
                 table, like, body, ..
             } => {
                 let created = match like {
-                    Some(like) => self.now(like).known().and_then(|old| old.like(statement)),
-                    None => self.created(table, *body, statement),
+                    Some(like) => self.tracked(like).derive(|old| old.like(statement)),
+                    None => State::of(self.created(table, *body, statement)),
                 };
-                self.set(number, table, State::of(created));
+                self.set(number, table, created);
             }
             Ddl::Alter {
                 table,
@@ -253,10 +279,10 @@ impl History {
     }
 
     fn alter(&mut self, number: u64, table: &Name, clauses: Cursor<'_>, statement: &Statement<'_>) {
-        let before = self.now(table);
+        let before = self.tracked(table);
         let has_column = |name: &str| {
             before
-                .known()
+                .definition()
                 .is_some_and(|known| position(&known.columns, name).is_some())
         };
         let alteration = Alteration::alter_table(clauses, statement, &has_column);
@@ -273,7 +299,7 @@ impl History {
     }
 
     fn rename(&mut self, number: u64, from: &Name, to: &Name) {
-        let moved = self.now(from);
+        let moved = self.tracked(from);
         self.set(number, from, State::Absent);
         self.set(number, to, moved);
         self.update_references(number, from, |reference| {
@@ -286,6 +312,7 @@ impl History {
 
     /// Marks all tables unknown, because statements before this transaction may have been missed.
     pub(crate) fn forget_all(&mut self, number: u64) {
+        self.reject_presumptions();
         self.set_incomplete();
         self.databases = Arc::default();
         self.set_all(number, None, &State::Unknown);
@@ -333,6 +360,7 @@ impl History {
     pub fn rebase(&mut self, last: u64, renumbered: u64) {
         // The log will continue with transactions other than those that the history has seen.
         let is_ahead = self.until > last;
+        self.reject_presumptions();
         if is_ahead {
             self.complete_databases = Arc::default();
         }
@@ -391,9 +419,8 @@ impl History {
         statement: &Statement<'_>,
     ) -> State {
         let scope = self.scope(table, statement);
-        State::of(
-            alteration.and_then(|alteration| self.now(table).known()?.alter(&alteration, &scope)),
-        )
+        self.tracked(table)
+            .derive(|old| old.alter(&alteration?, &scope))
     }
 
     fn scope<'a>(&'a self, table: &'a Name, statement: &'a Statement<'_>) -> Scope<'a> {
@@ -446,7 +473,15 @@ impl History {
         (self.is_complete, self.complete_databases) = (false, Arc::default());
     }
 
+    /// Returns a table's latest state. A presumed table is unknown.
     pub(crate) fn now(&self, name: &Name) -> State {
+        match self.tracked(name) {
+            State::Presumed(..) => State::Unknown,
+            state => state,
+        }
+    }
+
+    pub(crate) fn tracked(&self, name: &Name) -> State {
         match self
             .tables
             .get(&self.key(name))

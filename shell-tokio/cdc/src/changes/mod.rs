@@ -112,7 +112,8 @@ impl Streams {
             .source_traits(node)
             .await
             .map_err(Refusal::unavailable)?;
-        let schema = SchemaSubscriber::new(self.tracker.clone(), node.clone());
+        let schema =
+            SchemaSubscriber::new(self.tracker.clone(), node.clone(), options.scan.is_some());
         let history = self
             .tracker
             .for_consumer(node, |file| !executed.contains_set(&file.gtids));

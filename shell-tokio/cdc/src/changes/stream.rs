@@ -260,9 +260,13 @@ impl Stream {
                 continue;
             }
             if self.schema.is_due(&self.changes) {
-                events
+                while !events
                     .hold_briefly(self.schema.update(&mut self.changes))
-                    .await;
+                    .await?
+                {
+                    events.release();
+                    self.flush_if_due(true).await?;
+                }
             }
             if let (None, Some(slice), Some(dump)) = (&events.bytes, events.slice, &mut dump) {
                 events.bytes = Some(dump.read(slice).await?.into_events());

@@ -1,0 +1,164 @@
+//! Tests which tables DDL and cascades make stale.
+
+use std::sync::Arc;
+
+use kingbus_base::version::Version;
+use kingbus_binlog::scn::Scn;
+
+use crate::merge::tests::{ddl, name, read, tracked};
+use crate::{Ddl, History, SchemaFollower, Statement};
+
+const FAMILY: [(&str, &str); 3] = [
+    ("p", "id INT KEY, code INT UNIQUE"),
+    (
+        "c",
+        "code INT KEY, FOREIGN KEY (code) REFERENCES p (code) ON DELETE CASCADE ON UPDATE CASCADE",
+    ),
+    (
+        "g",
+        "id INT KEY, c INT, FOREIGN KEY (c) REFERENCES d.c (code) ON DELETE SET NULL",
+    ),
+];
+const FROM_PARENT: &str = "c true Some([1]) true, g true None false";
+const FROM_UNKNOWN: &str = "c true Some([]) true, g true Some([]) true";
+
+fn cascades(history: &History, parent: &str, number: u64) -> String {
+    let texts = history
+        .cascades_from(&name(parent), number)
+        .into_iter()
+        .map(|found| {
+            format!(
+                "{} {} {:?} {}",
+                found.table.1, found.on_delete, found.on_update, found.may_change_key
+            )
+        });
+    texts.collect::<Vec<_>>().join(", ")
+}
+
+fn reloaded(history: &History, version: Version) -> History {
+    History::decode(&history.encode(version).expect("small")).expect("valid")
+}
+
+#[test]
+fn cascades_are_transitive_and_follow_renames() {
+    let mut history = tracked(&FAMILY);
+    assert_eq!(cascades(&history, "g", 11), "");
+    ddl(
+        &mut history,
+        12,
+        "ALTER TABLE p CHANGE code k INT, RENAME q",
+    );
+    ddl(&mut history, 13, "ALTER TABLE c RENAME COLUMN code TO k");
+    ddl(
+        &mut history,
+        15,
+        "ALTER TABLE g ADD FOREIGN KEY (c) REFERENCES g (id) ON DELETE CASCADE",
+    );
+    ddl(&mut history, 16, "RENAME TABLE g TO h");
+    let history = reloaded(&history, Version::FIFTH);
+    assert_eq!(cascades(&history, "p", 11), FROM_PARENT);
+    assert_eq!(cascades(&history, "p", 14), "");
+    assert_eq!(cascades(&history, "q", 14), FROM_PARENT);
+    assert_eq!(cascades(&history, "h", 17), "h true None false");
+}
+
+#[test]
+fn older_history_lists_its_children_for_any_parent_until_they_are_read() {
+    let mut history = reloaded(&tracked(&FAMILY), Version::FOURTH);
+    assert_eq!(cascades(&history, "other", 11), FROM_UNKNOWN);
+    assert_eq!(history.unresolved_children(), [name("c"), name("g")].into());
+    read(&mut history, 12, &FAMILY);
+    assert_eq!(cascades(&history, "p", 11), FROM_PARENT);
+}
+
+#[test]
+fn unknown_children_are_listed_and_awaited() {
+    let mut history = tracked(&FAMILY);
+    history.continue_after(10, Scn(20));
+    history.forget_before(21);
+    ddl(&mut history, 21, "CREATE TABLE other (id INT)");
+    assert_eq!(cascades(&history, "other", 22), FROM_UNKNOWN);
+    let mut follower = SchemaFollower::new(Some(Arc::new(history.clone())));
+    follower.request_cascades(22, &name("other"));
+    assert!(follower.awaits_definition(Some(&history)));
+    read(&mut history, 22, &FAMILY);
+    assert!(!follower.awaits_definition(Some(&history)));
+}
+
+#[test]
+fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
+    let before = tracked(&[
+        (
+            "t",
+            "id INT KEY, n INT, v VARCHAR(9), hidden INT, KEY i (n)",
+        ),
+        ("u", "a INT NOT NULL, UNIQUE k (a)"),
+        ("unknown", "a NOVELTY"),
+    ]);
+    for (text, expected) in [
+        ("CREATE TABLE n (a INT)", ""),
+        ("DROP TABLE IF EXISTS n", ""),
+        ("DROP TEMPORARY TABLE t", ""),
+        (
+            "ALTER TABLE t DROP KEY i, ADD UNIQUE (v), COMMENT 'c', ENGINE InnoDB",
+            "",
+        ),
+        (
+            "ALTER TABLE t ADD x INT DEFAULT NULL FIRST, DROP hidden",
+            "",
+        ),
+        (
+            "ALTER TABLE t MODIFY n BIGINT DEFAULT 1, MODIFY v VARCHAR(99)",
+            "",
+        ),
+        ("ALTER TABLE t ADD PARTITION PARTITIONS 2", ""),
+        ("ALTER TABLE u ADD KEY (a)", ""),
+        ("ALTER TABLE unknown ADD x INT, ADD KEY (x)", ""),
+        ("ALTER TABLE t ADD x INT DEFAULT 1", "d.t altered"),
+        ("ALTER TABLE t ADD x INT AS (n)", "d.t altered"),
+        ("ALTER TABLE t MODIFY n INT NOT NULL", "d.t altered"),
+        ("ALTER TABLE t MODIFY v VARCHAR(8)", "d.t altered"),
+        ("ALTER TABLE t DROP n, ADD n INT", "d.t altered"),
+        ("ALTER TABLE t RENAME COLUMN n TO N", "d.t altered"),
+        ("ALTER TABLE t CONVERT TO CHARSET ascii", "d.t altered"),
+        ("ALTER TABLE t MODIFY id BIGINT", "d.t key-changed"),
+        (
+            "ALTER TABLE t MODIFY id INT AUTO_INCREMENT",
+            "d.t key-changed",
+        ),
+        ("ALTER IGNORE TABLE t ADD UNIQUE (n)", "d.t key-changed"),
+        ("ALTER TABLE t ENGINE BLACKHOLE", "d.t key-changed"),
+        ("ALTER TABLE t DROP SYSTEM VERSIONING", "d.t key-changed"),
+        ("REPAIR TABLE t QUICK", "d.t key-changed"),
+        ("DROP INDEX k ON u", "d.u key-changed"),
+        ("DROP INDEX k ON unknown", "d.unknown key-changed"),
+        ("ALTER TABLE t DROP PARTITION p", "d.t partition"),
+        ("TRUNCATE t", "d.t truncated"),
+        ("CREATE OR REPLACE TABLE t (a INT)", "d.t dropped"),
+        ("DROP DATABASE d", "d.* dropped"),
+        (
+            "RENAME TABLE t TO n, u TO t, n TO u",
+            "d.t renamed, d.u renamed",
+        ),
+        ("RENAME TABLE t TO n", "d.n not-read, d.t renamed"),
+        ("RENAME TABLE t", "*.* unknown-ddl"),
+    ] {
+        let mut after = before.clone();
+        ddl(&mut after, 12, text);
+        let statement = Statement {
+            text: text.into(),
+            ..Statement::default()
+        };
+        for history in [&before, &after] {
+            let stale = Ddl::parse(&statement.tokens(), "d").stale_tables(
+                Some(history),
+                12,
+                |_, column| column != "hidden",
+            );
+            let stale = stale
+                .iter()
+                .map(|(tables, reason)| format!("{tables} {}", reason.as_str()));
+            assert_eq!(stale.collect::<Vec<_>>().join(", "), expected, "{text}");
+        }
+    }
+}
