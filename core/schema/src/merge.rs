@@ -54,6 +54,7 @@ impl History {
             &snapshot.tables,
         );
         self.merge_databases(&shown, began);
+        self.infer_renames(&shown, began);
         self.check_presumptions(&shown, began);
         let mut again = BTreeSet::new();
         for name in &snapshot.listed {
@@ -113,7 +114,7 @@ impl History {
         match (self.now(name), &shown) {
             (State::Absent, _) => self.set(began + 1, name, shown),
             (State::Unknown, _) if self.is_disproved(name, &shown, scope) => {}
-            (State::Unknown | State::Presumed(..), _) => self.replace(from, &key, shown),
+            (State::Unknown | State::Presumed(..), _) => self.define_from(from, &key, shown, began),
             (State::Known(tracked), State::Known(known)) if agrees(&tracked, known) => {
                 // An earlier snapshot may have found a change that is not in the binlog.
                 let (began_at, _) = self.tables[&key].last().expect("it is known");
@@ -133,6 +134,32 @@ impl History {
                 self.replace(began + 1, &key, shown);
             }
         }
+    }
+
+    /// Applies a definition back to transaction `from`. Its parents may have had other names until
+    /// their last DDL, so they are unknown before that.
+    fn define_from(&mut self, from: u64, key: &Name, shown: State, began: u64) {
+        let references = shown
+            .known()
+            .into_iter()
+            .flat_map(|known| known.foreign_keys.references())
+            .flatten();
+        let renamed = references.filter(|reference| self.renames.affect(&reference.parent));
+        let parents_from = renamed
+            .map(|reference| self.unchanged_from(&reference.parent))
+            .fold(from, u64::max);
+        if parents_from > from {
+            let mut detached = shown.clone();
+            let definition = detached.definition_mut().expect("it has foreign keys");
+            for reference in Arc::make_mut(definition).foreign_keys.references_mut() {
+                *reference = None;
+            }
+            self.replace(from, key, detached);
+            if parents_from > began {
+                return;
+            }
+        }
+        self.replace(parents_from, key, shown);
     }
 
     /// Whether the source still shows what a table map has contradicted. Accepting that would only

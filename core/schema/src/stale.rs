@@ -204,7 +204,7 @@ fn compare(
     // A hidden column that takes the name of another one hides that name.
     is_altered |= alteration
         .renames()
-        .any(|(_, new)| is_visible(new) || position(&before.columns, new).is_some());
+        .any(|(_, new)| position(&before.columns, new).is_some());
     is_altered.then_some(StaleReason::Altered)
 }
 

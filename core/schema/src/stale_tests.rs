@@ -162,3 +162,13 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
         }
     }
 }
+
+#[test]
+fn read_does_not_tell_the_parent_from_before_its_rename() {
+    let mut history = tracked(&[]);
+    history.continue_after(10, Scn(20));
+    ddl(&mut history, 22, "RENAME TABLE old TO p");
+    read(&mut history, 23, &FAMILY);
+    assert!(cascades(&history, "old", 21).starts_with("c true"));
+    assert_eq!(cascades(&history, "p", 23), FROM_PARENT);
+}

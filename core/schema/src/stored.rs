@@ -16,7 +16,6 @@ use kingbus_base::buffers::CHUNK_BYTES_MAX;
 use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
-use super::Name;
 use super::column::{Attributes, Column, Family};
 use super::coverage::Coverage;
 use super::definition::Definition;
@@ -24,6 +23,7 @@ use super::foreign_keys::Reference;
 use super::grammar::IndexClause;
 use super::history::{History, State};
 use super::indexes::{IndexKind, Indexes, KeyPart};
+use super::{Name, Renames};
 
 /// Size limit of a stored form before compression.
 const PLAIN_BYTES_MAX: usize = 32 << 20;
@@ -92,6 +92,7 @@ struct Additions {
     /// Those of all definitions, in their stored order.
     references: Vec<Option<Reference>>,
     cascading: Arc<BTreeSet<Name>>,
+    renames: Renames,
 }
 
 impl Additions {
@@ -105,6 +106,7 @@ impl Additions {
         Additions {
             references: references.cloned().collect(),
             cascading: history.cascading.clone(),
+            renames: history.renames.clone(),
         }
     }
 
@@ -122,6 +124,7 @@ impl Additions {
             }
         }
         history.cascading = self.cascading;
+        history.renames = self.renames;
     }
 }
 

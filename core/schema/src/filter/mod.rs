@@ -16,7 +16,7 @@ pub use self::columns::{MaskKey, Treatment};
 pub use self::pattern::InvalidPattern;
 use self::pattern::{Glob, Pattern, parse_list};
 pub use self::sets::pattern_of;
-use crate::{History, Name, fold_case};
+use crate::{History, Name, Renames, fold_case};
 
 /// The tables and columns that a request asks for, or that a token may read. The default is all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +25,9 @@ pub struct Selection {
     included: Vec<TablePattern>,
     excluded: Vec<TablePattern>,
     columns: Vec<ColumnRule>,
+    /// The column rules also apply under the names that these have given, up to this transaction.
+    renames: Renames,
+    renamed_until: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

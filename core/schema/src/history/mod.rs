@@ -16,6 +16,7 @@ use super::ddl::{Ddl, Name};
 use super::definition::{Definition, Scope};
 use super::foreign_keys::Reference;
 use super::grammar::{Alteration, CharsetOption, SEQUENCE, database_charset};
+use super::renames::Renames;
 use super::statement::{Author, Statement};
 
 /// Maximum number of tracked tables; any others are unknown.
@@ -56,6 +57,8 @@ pub struct History {
     pub(crate) cascading: Arc<BTreeSet<Name>>,
     #[serde(skip)]
     pub(crate) child_index: ChildIndex,
+    #[serde(skip)]
+    pub(crate) renames: Renames,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,6 +162,7 @@ impl History {
     pub fn follow(&mut self, number: u64, statement: &Statement<'_>) {
         let tokens = statement.tokens();
         let ddl = Ddl::parse(&tokens, &statement.database);
+        self.renames.follow(number, &ddl);
         let may_be_temporary = self.logs_temporary_tables
             && statement.may_use_temporary_table
             && !matches!(ddl, Ddl::Drop(_) | Ddl::Create { like: None, .. });
@@ -322,6 +326,7 @@ impl History {
     pub(crate) fn emptied(&self) -> History {
         History {
             folds_case: self.folds_case,
+            renames: self.renames.clone(),
             ..History::default()
         }
     }
@@ -345,6 +350,7 @@ impl History {
             states.drain(..begun.saturating_sub(1));
             !matches!(states[..], [(_, State::Absent)])
         });
+        self.prune_renames();
         Arc::make_mut(&mut self.cascading).retain(|key| {
             let mut states = self.tables.get(key).into_iter().flatten();
             states.any(|(_, state)| {
@@ -373,6 +379,11 @@ impl History {
             !states.is_empty()
         });
         self.is_complete &= self.tables.len() == listed;
+        self.renames.renumber(|from| {
+            from.min(last)
+                .saturating_add(renumbered)
+                .saturating_sub(last)
+        });
         self.until = renumbered;
         self.coverage = Coverage::after(Some(0), renumbered);
     }

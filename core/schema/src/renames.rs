@@ -1,0 +1,280 @@
+//! Remembers the former names of tables and columns, so that a rename cannot reveal a hidden column.
+//!
+//! Renames belong to names, not to definitions. They therefore outlast a table that is unknown,
+//! swapped or created again. These types are [stored](super::stored).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::cursor::Cursor;
+use super::filter::shadow;
+use super::history::State;
+use super::{Ddl, Definition, History, Name, fold_case};
+
+/// Beyond this, the oldest renames are forgotten, those of tables first.
+const RENAMES_MAX: usize = 10_000;
+
+/// Limit on the renames that one comparison of columns adds.
+const INFERRED_MAX: usize = 1_024;
+
+/// Each rename with its first transaction, by the name of the table in lower case.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Renames(Arc<BTreeMap<(Name, Rename), u64>>);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Rename {
+    Table {
+        old: Name,
+    },
+    /// In lower case.
+    Column {
+        old: String,
+        new: String,
+    },
+}
+
+/// The names that a table and its columns have had.
+#[derive(Default)]
+pub(crate) struct FormerNames<'a> {
+    /// Includes the present name.
+    pub(crate) tables: BTreeSet<Name>,
+    columns: BTreeMap<&'a str, Vec<&'a str>>,
+}
+
+impl Renames {
+    /// Records the renames in DDL, even if the rest of it is not understood.
+    pub fn follow(&mut self, number: u64, ddl: &Ddl<'_>) {
+        if let Ddl::Alter { table, clauses, .. } = ddl {
+            for (old, new) in clauses.list().filter_map(renamed_column) {
+                self.add_column(number, table, old, new);
+            }
+        }
+        for effect in ddl.effects() {
+            if let Some(old) = effect.from {
+                self.add(number, &effect.table, Rename::Table { old });
+            }
+        }
+    }
+
+    /// Records the renames that the binlog may lack, given a table's earlier definition and its present
+    /// columns. A column that has vanished may have become any that has appeared.
+    pub fn infer(&mut self, number: u64, table: &Name, earlier: &Definition, present: &[&str]) {
+        let old: BTreeSet<_> = earlier
+            .columns
+            .iter()
+            .map(|column| fold_case(&column.name))
+            .collect();
+        let new: BTreeSet<_> = present.iter().map(|name| fold_case(name)).collect();
+        let former = self.former_names(table, u64::MAX);
+        let explained: BTreeSet<_> = new.iter().flat_map(|name| former.of_column(name)).collect();
+        let pairs = old.difference(&explained).flat_map(|vanished| {
+            new.difference(&old)
+                .map(move |appeared| (vanished, appeared))
+        });
+        for (vanished, appeared) in pairs.take(INFERRED_MAX) {
+            self.add_column(number, table, vanished, appeared);
+        }
+    }
+
+    pub fn extend(&mut self, other: &Renames) {
+        if self.0.is_empty() || self == other {
+            return self.clone_from(other);
+        }
+        for ((table, rename), number) in other.0.iter() {
+            self.add(*number, table, rename.clone());
+        }
+    }
+
+    /// Returns the names up to transaction `number`. A shadow table shares those of its original.
+    pub(crate) fn former_names(&self, table: &Name, number: u64) -> FormerNames<'_> {
+        let mut names = FormerNames::default();
+        let mut pending = vec![table.clone()];
+        while let Some(table) = pending.pop() {
+            if !names.tables.insert(table.clone()) {
+                continue;
+            }
+            pending.extend(
+                shadow::originals(&table.1).map(|original| (table.0.clone(), original.to_owned())),
+            );
+            for (rename, _) in self.of(&table).filter(|(_, from)| *from <= number) {
+                match rename {
+                    Rename::Table { old } => pending.push(old.clone()),
+                    Rename::Column { old, new } => names.columns.entry(new).or_default().push(old),
+                }
+            }
+        }
+        names
+    }
+
+    pub(crate) fn renumber(&mut self, renumbered: impl Fn(u64) -> u64) {
+        for number in Arc::make_mut(&mut self.0).values_mut() {
+            *number = renumbered(*number);
+        }
+    }
+
+    /// Whether a table or one of its columns has ever been renamed.
+    pub(crate) fn affect(&self, table: &Name) -> bool {
+        self.of(table).next().is_some()
+    }
+
+    fn of<'a>(&'a self, table: &Name) -> impl Iterator<Item = (&'a Rename, u64)> + use<'a> {
+        let table = folded(table);
+        let first = (
+            table.clone(),
+            Rename::Table {
+                old: Name::default(),
+            },
+        );
+        self.0
+            .range(first..)
+            .take_while(move |((name, _), _)| *name == table)
+            .map(|((_, rename), number)| (rename, *number))
+    }
+
+    fn add_column(&mut self, number: u64, table: &Name, old: &str, new: &str) {
+        let old = fold_case(old);
+        let new = fold_case(new);
+        if old != new {
+            self.add(number, table, Rename::Column { old, new });
+        }
+    }
+
+    fn add(&mut self, number: u64, table: &Name, rename: Rename) {
+        let key = (folded(table), rename);
+        if self.0.get(&key).is_some_and(|first| *first <= number) {
+            return;
+        }
+        let all = Arc::make_mut(&mut self.0);
+        all.insert(key, number);
+        if all.len() > RENAMES_MAX {
+            let oldest = all.iter().min_by_key(|((_, rename), number)| {
+                (matches!(rename, Rename::Column { .. }), **number)
+            });
+            let oldest = oldest.expect("there are many").0.clone();
+            all.remove(&oldest);
+        }
+    }
+}
+
+impl FormerNames<'_> {
+    /// Returns a column's present and former names in lower case.
+    pub(crate) fn of_column(&self, column: &str) -> BTreeSet<String> {
+        let column = fold_case(column);
+        let mut names = BTreeSet::new();
+        let mut pending = vec![&*column];
+        while let Some(name) = pending.pop() {
+            if names.insert(name.to_owned()) {
+                pending.extend(self.columns.get(name).into_iter().flatten());
+            }
+        }
+        names
+    }
+}
+
+impl History {
+    pub fn renames(&self) -> &Renames {
+        &self.renames
+    }
+
+    /// Returns the definition that a table last had up to a transaction, even if it has become unknown
+    /// since, and the transaction from which that applied.
+    pub fn last_definition(&self, name: &Name, number: u64) -> Option<(u64, &Definition)> {
+        let mut states = self.tables.get(&self.key(name))?.iter();
+        let (from, state) =
+            states.rfind(|(from, state)| *from <= number && *state != State::Unknown)?;
+        Some((*from, state.definition()?))
+    }
+
+    /// Compares the tables with a read that began after transaction `began`.
+    pub(crate) fn infer_renames(&mut self, shown: &History, began: u64) {
+        let mut renames = std::mem::take(&mut self.renames);
+        for (name, columns) in shown.tables() {
+            if let Some(((from, earlier), columns)) =
+                self.last_definition(name, u64::MAX).zip(columns)
+                && self.changed_at(name) <= began
+            {
+                renames.infer(from, name, earlier, &columns);
+            }
+        }
+        self.renames = renames;
+    }
+
+    /// Forgets the renames of tables that are gone, so that rotating tables do not displace others.
+    pub(crate) fn prune_renames(&mut self) {
+        if self.renames.0.len() < RENAMES_MAX / 2 {
+            return;
+        }
+        let names = self
+            .tables
+            .keys()
+            .flat_map(|name| self.renames.former_names(name, u64::MAX).tables);
+        let needed: BTreeSet<Name> = names.map(|name| folded(&name)).collect();
+        Arc::make_mut(&mut self.renames.0).retain(|(table, _), _| needed.contains(table));
+    }
+}
+
+fn renamed_column(mut clause: Cursor<'_>) -> Option<(&str, &str)> {
+    clause.require(&["CHANGE COLUMN", "CHANGE", "RENAME COLUMN"])?;
+    clause.take("IF EXISTS");
+    let old = clause.unqualified()?;
+    clause.take("TO");
+    Some((old, clause.unqualified()?))
+}
+
+fn folded((database, table): &Name) -> Name {
+    (fold_case(database), fold_case(table))
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_base::version::Version;
+    use kingbus_binlog::scn::Scn;
+
+    use super::*;
+    use crate::Selection;
+    use crate::merge::tests::{ddl, read, tracked};
+
+    #[test]
+    fn hidden_column_stays_hidden_through_a_failover_a_read_a_purge_and_a_restart() {
+        let swap = "ALTER TABLE _t_gho CHANGE secret x INT; RENAME TABLE t TO _t_del, _t_gho TO t";
+        for (script, table) in [
+            (
+                "ALTER TABLE t CHANGE Secret y NOVELTY; ALTER TABLE t RENAME COLUMN y TO X",
+                "t",
+            ),
+            (
+                "ALTER TABLE t CHANGE secret x INT, RENAME u; RENAME TABLE u TO v",
+                "v",
+            ),
+            ("ALTER TABLE t CHANGE secret x INT", "_t_new"),
+            (swap, "t"),
+            (
+                "ALTER TABLE t COMMENT 'only the new source has another name'",
+                "t",
+            ),
+        ] {
+            let mut history = tracked(&[("t", "id INT, secret INT")]);
+            for (number, text) in (12..).zip(script.split("; ")) {
+                ddl(&mut history, number, text);
+            }
+            history.continue_after(20, Scn::new(1, 20));
+            read(&mut history, 30, &[(table, "id INT, x INT")]);
+            history.forget_before(40);
+            let history =
+                History::decode(&history.encode(Version::FIFTH).expect("small")).expect("valid");
+            for selection in [
+                Selection::default().without_columns("d.t.secret"),
+                Selection::default().only_columns("d.t.id,d.t.x"),
+            ] {
+                let mut selection = selection.expect("valid");
+                selection.follow_renames(history.renames(), 40);
+                assert!(selection.excludes_column("d", table, "x"), "{script}");
+                assert!(!selection.excludes_column("d", table, "id"), "{script}");
+                selection.follow_renames(history.renames(), 11);
+                assert!(!selection.excludes_column("d", table, "x"), "{script}");
+            }
+        }
+    }
+}
