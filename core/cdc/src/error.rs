@@ -20,7 +20,7 @@ pub(crate) enum DecodeError {
 
 /// Why a table's rows cannot be shown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TableError {
+pub enum TableError {
     #[error("{0}")]
     Map(Box<RowError>),
     #[error(
@@ -35,4 +35,15 @@ pub(crate) enum TableError {
     PrecisionUnknown { database: String, table: String },
     #[error("all columns of {database}.{table} are excluded; exclude the table instead")]
     AllExcluded { database: String, table: String },
+    #[error(
+        "{database}.{table} lacks an excluded or masked column, which may have been renamed. Correct the \
+         pattern, or grant REFERENCES to the replication account so that kingbus can track renames"
+    )]
+    HiddenColumnMissing { database: String, table: String },
+    #[error("the masked column {column} of {database}.{table} has a malformed value")]
+    Unhashable {
+        database: String,
+        table: String,
+        column: String,
+    },
 }

@@ -15,10 +15,12 @@
 #![forbid(unsafe_code)]
 
 mod catch_up;
+mod column_rules;
 mod debezium_schema;
 mod error;
 pub mod event;
 pub mod line;
+mod masks;
 pub mod resume;
 pub mod scanner;
 pub mod snapshot;

@@ -9,11 +9,14 @@ use kingbus_binlog::Flavor;
 use kingbus_rows::Decimals;
 use kingbus_rows::image::Cell;
 use kingbus_rows::table_map::{self, Column, MetadataLevel, Table};
+use kingbus_schema::filter::shadow;
 use kingbus_schema::{Definition, Name, SchemaFollower, Selection};
 
 use super::debezium_schema;
 use super::stream::StreamOptions;
+use crate::column_rules::SeenRenames;
 use crate::error::{DecodeError, TableError};
+use crate::masks::Masks;
 
 /// Maximum number of table maps cached between statements.
 const TABLES_MAX: usize = 1_024;
@@ -27,6 +30,9 @@ pub(crate) struct Scope {
     pub(crate) folds_case: Option<bool>,
     pub(crate) filter: Selection,
     pub(crate) privileges: Selection,
+    /// Whether the stream can have a snapshot, as that of a sink or a named consumer can.
+    pub(crate) is_unattended: bool,
+    pub(crate) seen: SeenRenames,
 }
 
 impl Scope {
@@ -36,6 +42,8 @@ impl Scope {
             filter: options.filter.clone().for_source(folds_case),
             privileges: options.privileges.clone().for_source(folds_case),
             folds_case,
+            is_unattended: options.snapshot.is_some(),
+            seen: SeenRenames::default(),
         }
     }
 
@@ -51,16 +59,6 @@ impl Scope {
     pub(crate) fn wants_some_of(&self, database: &str) -> bool {
         self.filter.wants_some_of(database) && self.privileges.wants_some_of(database)
     }
-
-    pub(crate) fn wants_column(&self, (database, table): &Name, column: &str) -> bool {
-        !self.filter.excludes_column(database, table, column)
-            && !self.privileges.excludes_column(database, table, column)
-    }
-
-    pub(crate) fn may_exclude_columns(&self, (database, table): &Name) -> bool {
-        self.filter.may_exclude_columns(database, table)
-            || self.privileges.may_exclude_columns(database, table)
-    }
 }
 
 /// A table whose rows are delivered.
@@ -70,6 +68,8 @@ pub struct SelectedTable {
     pub logged: Table,
     /// The table without its excluded columns, and where the others are in `logged`.
     reduced: Option<(Table, Vec<usize>)>,
+    /// Applies to the images after that reduction.
+    pub(crate) masks: Option<Masks>,
     /// The Kafka Connect schemas of the envelope and the key, if lines carry them.
     pub(crate) schema: Vec<u8>,
     pub(crate) key_schema: Vec<u8>,
@@ -83,6 +83,9 @@ pub struct SelectedTable {
 impl SelectedTable {
     /// Returns the table as the consumer sees it.
     pub fn visible(&self) -> &Table {
+        if let Some(masks) = &self.masks {
+            return &masks.table;
+        }
         self.reduced
             .as_ref()
             .map_or(&self.logged, |(table, _)| table)
@@ -102,7 +105,8 @@ impl SelectedTable {
         let columns: usize = self.logged.columns.iter().map(Column::memory_bytes).sum();
         size_of::<SelectedTable>()
             + self.schema.len()
-            + columns * (1 + usize::from(self.reduced.is_some()))
+            + columns
+                * (1 + usize::from(self.reduced.is_some()) + 2 * usize::from(self.masks.is_some()))
     }
 }
 
@@ -204,6 +208,7 @@ impl Tables {
         };
         if let Some(name) = &name {
             self.parsed += 1;
+            self.scope.follow_schema(schema, number);
             let (definition, expires) = schema.at(name, number);
             let mut needs_definition = false;
             let table = Table::parse(body, flavor)
@@ -220,6 +225,12 @@ impl Tables {
                     }
                     definition.inspect(|definition| table.complete(definition));
                     needs_definition = lacks_precision || table.known < MetadataLevel::History;
+                    if table.known == MetadataLevel::Names {
+                        self.scope.follow_table_map(name, &table, schema, number);
+                        self.scope
+                            .check_columns(name, &table.columns)
+                            .inspect_err(|_| needs_definition = true)?;
+                    }
                     let mut selected = self.select(name, table)?;
                     selected.lacks_precision = lacks_precision;
                     if self.is_scan {
@@ -234,6 +245,12 @@ impl Tables {
             described.valid = number..expires;
             described.mapping = match table {
                 Ok(table) => Mapping::Selected(Box::new(table)),
+                // The bookkeeping tables of gh-ost have none of the included columns.
+                Err(TableError::AllExcluded { .. })
+                    if shadow::originals(&name.1).next().is_some() =>
+                {
+                    Mapping::Skipped
+                }
                 Err(error) => Mapping::Unreadable(name.clone(), error.to_string()),
             };
         }
@@ -261,7 +278,8 @@ impl Tables {
         Ok(self.prepare(logged, reduced))
     }
 
-    /// Applies the stream's format options to a table.
+    /// Applies the stream's masks and format options to a table. That also removes a hidden column which
+    /// a snapshot selected before the stream saw its rename.
     pub(crate) fn prepare(
         &self,
         mut logged: Table,
@@ -272,6 +290,13 @@ impl Tables {
             .columns
             .iter_mut()
             .for_each(|column| column.decimals = self.decimals);
+        let name = (visible.database.clone(), visible.name.clone());
+        let treatments = visible
+            .columns
+            .iter()
+            .map(|column| self.scope.treatment(&name, &column.name).clone());
+        let masks = Masks::new(visible, treatments.collect());
+        let visible = masks.as_ref().map_or(&*visible, |masks| &masks.table);
         let (mut schema, mut key_schema) = (Vec::new(), Vec::new());
         if let Some(server) = &self.schema_name {
             debezium_schema::put_envelope(&mut schema, server, visible);
@@ -280,6 +305,7 @@ impl Tables {
         SelectedTable {
             logged,
             reduced,
+            masks,
             schema,
             key_schema,
             serial: self.parsed,

@@ -3,20 +3,23 @@
 use kingbus_api::schema::{ColumnDescription, KnownTable, TableDescription};
 
 use super::history::State;
-use super::{Definition, History, Name, SourceTraits, fold_case, is_system_database};
+use super::{Definition, History, Name, SourceTraits, is_system_database};
 use crate::Selection;
+use crate::filter::Treatment;
 
 impl History {
-    /// Whether a table, or one of its columns (in lower case), is known not to exist.
+    /// Whether a table, or one of its columns (in lower case), is known not to exist. A column also exists
+    /// under its former names.
     pub(crate) fn lacks(&self, name: &Name, column: Option<&str>) -> bool {
         match self.now(name) {
             State::Absent => true,
             State::Unknown | State::Presumed(..) => false,
             State::Known(known) => column.is_some_and(|column| {
+                let former = self.renames.former_names(name, u64::MAX);
                 known
                     .columns
                     .iter()
-                    .all(|other| fold_case(&other.name) != column)
+                    .all(|other| !former.of_column(&other.name).contains(column))
             }),
         }
     }
@@ -35,16 +38,17 @@ impl History {
         privileges: Selection,
         source: SourceTraits,
     ) -> Vec<KnownTable> {
-        let [filter, privileges] =
+        let [filter, mut privileges] =
             [filter, privileges].map(|one| one.for_source(source.folds_case));
+        privileges.follow_renames(&self.renames, u64::MAX);
         let selected = self.definitions().filter(|((database, table), _)| {
             !is_system_database(database)
                 && filter.wants(database, table)
                 && privileges.permits(database, table)
         });
-        let tables = selected.map(|((database, table), known)| {
-            let is_visible = |column: &str| !privileges.excludes_column(database, table, column);
-            let definition = known.map(|known| known.describe(is_visible));
+        let tables = selected.map(|(name @ (database, table), known)| {
+            let definition =
+                known.map(|known| known.describe(|column| privileges.treatment(name, column)));
             let columns = definition.iter().flat_map(|definition| &definition.columns);
             KnownTable {
                 database: database.clone(),
@@ -60,17 +64,24 @@ impl History {
 }
 
 impl Definition {
-    /// Describes the columns whose names are wanted.
-    pub fn describe(&self, is_wanted: impl Fn(&str) -> bool) -> TableDescription {
-        let columns = self.columns.iter().filter(|column| is_wanted(&column.name));
-        let columns = columns.map(|column| ColumnDescription {
-            name: column.name.clone(),
-            column_type: column.column_type.clone(),
-            nullable: column.nullable,
+    /// Describes the columns as a consumer receives them.
+    pub fn describe<'a>(&self, treatment: impl Fn(&str) -> &'a Treatment) -> TableDescription {
+        let columns = self.columns.iter().filter_map(|column| {
+            let column_type = match treatment(&column.name) {
+                Treatment::Include => column.column_type.clone(),
+                Treatment::Hash(_) => Some("char(64)".to_owned()),
+                Treatment::Constant(_) => Some("text".to_owned()),
+                Treatment::Exclude => return None,
+            };
+            Some(ColumnDescription {
+                name: column.name.clone(),
+                column_type,
+                nullable: column.nullable,
+            })
         });
         let key = self.key().into_iter().map(|at| &self.columns[at].name);
         let key: Option<_> = key
-            .map(|name| is_wanted(name).then(|| name.clone()))
+            .map(|name| treatment(name).identifies_rows().then(|| name.clone()))
             .collect();
         TableDescription {
             columns: columns.collect(),

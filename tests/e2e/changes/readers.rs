@@ -4,8 +4,12 @@ use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
 
+use kingbus_harness::cdc::Stage;
+use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::Version;
 use kingbus_harness::topology::Topology;
 use kingbus_harness::{http, wait};
+use serde_json::Value;
 
 use super::types::FLAGS;
 use super::{changes, rows};
@@ -64,6 +68,70 @@ fn token_of_a_reader_shows_its_tables_and_nothing_else() {
     assert_eq!(ask("GET /v1/changes?tables=shop.secret", "").code, 403);
     assert_eq!(ask("PUT /v1/consumers/cache", r#"{"scn":1}"#).code, 200);
     assert_eq!(ask("DELETE /v1/consumers/archive", "").code, 403);
+}
+
+#[test]
+fn masked_and_unlisted_columns_stay_hidden_in_every_response_after_renames() {
+    let mut stage = Stage::start(
+        "masks",
+        1,
+        Versions::all(Version::V8_4),
+        &["--loose-binlog-row-value-options=PARTIAL_JSON"],
+    );
+    stage.run(&[
+"CREATE DATABASE d", "USE d",
+        "CREATE TABLE t (id INT KEY, m_enum ENUM('secret'), m_json JSON, m_null INT, m_price DECIMAL(5, 2), \
+         m_time TIMESTAMP(3) NULL, m_bytes BINARY(4), m_float FLOAT, secret TEXT)",
+"CREATE TABLE keyed (m_id CHAR(6) KEY)", "INSERT INTO keyed VALUES ('secret')",
+"ALTER TABLE t CHANGE m_enum open_enum ENUM('secret'), CHANGE secret open_text TEXT, RENAME u",
+"INSERT INTO u VALUES (1, 1, JSON_ARRAY('secret', REPEAT('x', 99)), NULL, 1, NOW(), 1, .1, 'secret')",
+"UPDATE u SET m_json = JSON_SET(m_json, '$[1]', 'secret')",
+]);
+    let node = &mut stage.cluster.nodes[0];
+    let admin = "[admin]\ntoken = 'all'\nreaders = [{ name = 'cache', token = 'own', tables = 'd.*', \
+                 include_columns = 'd.t.id,d.t.m_*,d.t.open_*', mask_columns = 'd.*.m_*', mask_key = 'k' }]";
+    let text = fs::read_to_string(node.config()).expect("a configuration");
+    fs::write(node.config(), text.replace("[admin]", admin)).expect("written");
+    node.process().hang_up();
+    let get = |path: &str| {
+        http::request_with(
+            node.admin(),
+            &format!("GET {path}"),
+            &["Authorization: Bearer own"],
+            "",
+        )
+        .expect("a response")
+    };
+    wait::until("the token takes effect", || {
+        (get("/status").code == 403).then_some(())
+    });
+    let body = |path: &str| {
+        let body = get(path).body;
+        assert!(
+            body.contains("open_enum") && !body.contains("secret") && !body.contains("open_text"),
+            "{path}: {body}"
+        );
+        body
+    };
+    let last_row = |path: &str| {
+        let lines: Vec<Value> = body(path).lines().flat_map(serde_json::from_str).collect();
+        lines
+            .iter()
+            .rev()
+            .find_map(|line| line.get("after"))
+            .expect("a row")
+            .clone()
+    };
+    let logged = last_row("/v1/changes?after=earliest&until=latest");
+    assert!(logged["m_null"].is_null() && logged["m_json"].is_string());
+    assert_eq!(
+        last_row("/v1/changes?snapshot=true&tables=d.u&until=latest"),
+        logged
+    );
+    body("/v1/schema");
+    body("/v1/row-history?table=d.u&key=1");
+    let refused = get("/v1/changes?snapshot=true&tables=d.keyed&until=latest").body;
+    assert!(refused.contains("is masked"), "{refused}");
 }
 
 #[test]

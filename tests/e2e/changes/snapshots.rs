@@ -7,6 +7,7 @@ use kingbus_harness::http;
 use kingbus_harness::kingbus::Node;
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version::{V5_7, V9_7};
+use kingbus_harness::proxy::Proxy;
 use kingbus_harness::topology::Topology;
 use kingbus_harness::wait::{self, seconds};
 use serde_json::{Value, json};
@@ -120,4 +121,30 @@ fn open_stream_gets_names_after_a_grant_unlogged_ddl_and_a_new_source() {
     wait::throughout("there is no history", seconds(1), || {
         !node.command(&["schema", "show"], None).1
     });
+}
+
+#[test]
+fn stream_outwaits_a_failed_read_and_names_the_rows_between_a_failover_and_ddl() {
+    let mut stage = Topology::new("pending", 1, &[]);
+    let node = &stage.cluster.nodes[0];
+    stage.source.run(&[
+        "GRANT REFERENCES ON *.* TO repl",
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.t (id INT PRIMARY KEY, a INT)",
+    ]);
+    run(node, &["schema", "snapshot"]);
+    let live = stage.scratch.path().join("live");
+    let _live = node.spawn(&["changes", "--after", "earliest"], &live);
+    wait_same_executed(&stage.source, &stage.replica);
+    stage.source.kill();
+    let source = &stage.replica;
+    source.run_translated(&["STOP REPLICA", "RESET REPLICA ALL"]);
+    source.run(&[
+        "INSERT INTO shop.t VALUES (1, 2)",
+        "ALTER TABLE shop.t ADD b INT FIRST",
+    ]);
+    let proxy = Proxy::start(source.port());
+    proxy.lose_reply_to("SHOW CREATE TABLE");
+    stage.cluster.follow(proxy.port(), "earliest");
+    assert_inserted(&live, json!({"id": 1, "a": 2}));
 }

@@ -81,6 +81,8 @@ pub(crate) struct Lines {
     pub(crate) recorder: Option<Box<Recorder>>,
     /// What follows the SCN in a position, if the consumer has had a snapshot.
     progress: Option<String>,
+    /// Whether lines omit their position, whose last key may be masked. Only a sink has such a filter.
+    hides_position: bool,
     /// Whether the rows come from a snapshot.
     is_reading: bool,
     /// Whether the transaction has voided, lost or committed rows other than by its own row images.
@@ -128,6 +130,7 @@ impl Lines {
                 .and_then(|one| one.progress.as_ref())
                 .map(Progress::suffix),
             after_line: options.after_line,
+            hides_position: options.filter.has_masks_or_column_lists(),
             ..Lines::default()
         }
     }
@@ -207,6 +210,31 @@ impl Lines {
         before: &[Cell<'_>],
         after: &[Cell<'_>],
     ) -> Result<(), Unreadable> {
+        let Some(masks) = &selected.masks else {
+            return self.visible_row(out, selected, before, after);
+        };
+        match (masks.hashes(before, &[]), masks.hashes(after, before)) {
+            (Ok(old), Ok(new)) => self.visible_row(
+                out,
+                selected,
+                &masks.apply(before, &old),
+                &masks.apply(after, &new),
+            ),
+            (Err(error), _) | (_, Err(error)) => self.unreadable(
+                out,
+                Some((&masks.table.database, &masks.table.name)),
+                &error.to_string(),
+            ),
+        }
+    }
+
+    fn visible_row(
+        &mut self,
+        out: &mut Vec<u8>,
+        selected: &SelectedTable,
+        before: &[Cell<'_>],
+        after: &[Cell<'_>],
+    ) -> Result<(), Unreadable> {
         if let Some(scanner) = &mut self.scanner {
             // Savepoints refer to the count, but no line is open.
             (self.count, self.skipped) = (self.count + 1, u64::MAX);
@@ -230,8 +258,8 @@ impl Lines {
                 if self.splits_key_changes && row.changes_key() =>
             {
                 let newest: Vec<_> = (0..after.len()).map(|at| row.newest(at)).collect();
-                self.row(out, selected, before, &[])?;
-                return self.row(out, selected, &[], &newest);
+                self.visible_row(out, selected, before, &[])?;
+                return self.visible_row(out, selected, &[], &newest);
             }
             (false, _) => row.operations(),
         };
@@ -393,7 +421,9 @@ impl Lines {
     }
 
     fn close(&mut self, out: &mut Vec<u8>, id: Option<u64>) {
-        if let Some((scn, progress)) = id.zip(self.progress.as_ref()) {
+        if let Some((scn, progress)) = id.zip(self.progress.as_ref())
+            && !self.hides_position
+        {
             put_string(out, "position", &format!("{scn}{progress}"));
         }
         if std::mem::take(&mut self.is_wrapped) {

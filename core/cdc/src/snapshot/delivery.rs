@@ -26,9 +26,16 @@ impl Snapshot {
                 if self.progress.cursor.is_none() {
                     self.announce(Milestone::JobStarted(self.progress.jobs[0].clone()));
                 }
+                // The next target has the renames up to here.
+                self.target = None;
                 self.tables.extend(names);
                 self.is_listed = true;
                 self.next_table(lines, out);
+            }
+            // The key was renamed after the job began.
+            Found::Layout(layout) if !tables.scope.may_read_by_key(&layout.table) => {
+                self.target = None;
+                self.discard();
             }
             Found::Layout(layout) => self.start_table(layout, tables, lines, out),
             Found::NoTable => self.next_table(lines, out),

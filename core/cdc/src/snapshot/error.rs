@@ -5,6 +5,7 @@ use kingbus_rows::error::KeyError;
 
 use super::layout::KEY_BYTES_MAX;
 use crate::Unreadable;
+use crate::error::TableError;
 
 const KEYLESS: &str = "Without a key, only a whole InnoDB table can be read, with --lines all";
 
@@ -15,6 +16,8 @@ pub enum ReadError {
     Request(#[from] InvalidValue),
     #[error(transparent)]
     Key(#[from] KeyError),
+    #[error(transparent)]
+    Table(#[from] TableError),
     #[error("{}", .0.text)]
     Row(Unreadable),
     #[error(
@@ -71,6 +74,10 @@ pub enum ReadError {
     Server { code: u16, message: String },
     #[error("the position has a malformed key")]
     MalformedKey,
+    #[error(
+        "a column of the primary key of {table} is masked or hidden. Exclude the table with !{table}"
+    )]
+    KeyHidden { table: String },
     #[error("{text:?} is not a value of the column {column}")]
     Bound { text: String, column: String },
     #[error("the query server sent a malformed row")]

@@ -66,6 +66,7 @@ impl Layout {
             table: shown.clone(),
         })?;
         let (index, mut key) = first_index(indexes, &all).unwrap_or_default();
+        target.scope.check_columns(name, &all)?;
         let kept: Vec<usize> = (0..all.len())
             .filter(|at| target.scope.wants_column(name, &all[*at].name))
             .collect();
@@ -100,6 +101,9 @@ impl Layout {
             known: MetadataLevel::Names,
             flavor: Default::default(),
         };
+        if !target.scope.may_read_by_key(&table) {
+            return Err(ReadError::KeyHidden { table: shown });
+        }
         let list: Vec<_> = table
             .columns
             .iter()

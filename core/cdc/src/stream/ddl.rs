@@ -39,7 +39,7 @@ impl PendingDdl {
                 scope.privileges.is_all() && scope.filter.is_all()
             }
             Ddl::Other | Ddl::Repair(_) | Ddl::Unreadable | Ddl::Shadow(_) => {
-                scope.privileges.is_all()
+                scope.privileges.is_all() && !scope.filter.has_masks_or_column_lists()
             }
             _ => effects.iter().all(|effect| may_read(&effect.table)),
         };
@@ -112,9 +112,7 @@ impl PendingDdl {
         let is_gone = kind == DdlKind::Drop || kind == DdlKind::Rename && effect.from.is_none();
         let columns = match definition.or(self.created.as_ref()) {
             _ if is_gone || op == Op::Truncate => Columns::Omitted,
-            Some(definition) => {
-                Columns::Known(definition.describe(|column| scope.wants_column(name, column)))
-            }
+            Some(definition) => Columns::Known(scope.describe(name, definition)),
             None => Columns::Unknown,
         };
         let [from, to] = [&effect.from, &effect.to].map(|other| {

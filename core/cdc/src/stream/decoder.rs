@@ -154,6 +154,8 @@ impl Decoder {
                 }
             }
             None if self.is_snapshot_due() => {
+                let number = self.scn().number();
+                self.tables.scope.follow_schema(&self.schema, number);
                 let snapshot = self.snapshot.as_mut().expect("it is due");
                 snapshot.step(&mut self.tables, &mut self.lines, out);
                 self.lines.record_boundary(snapshot.take_milestones());
@@ -544,6 +546,9 @@ impl Decoder {
             self.schema.record(number, &statement);
             return self.end_unless_block(out);
         }
+        self.tables
+            .scope
+            .follow_schema(&self.schema, number.saturating_sub(1));
         let tokens = statement.tokens();
         let mut ddl = Ddl::parse(&tokens, &statement.database);
         if self.folds_case {
@@ -551,6 +556,7 @@ impl Decoder {
         }
         self.report_ddl(&ddl);
         if ddl.affects_schema() {
+            self.tables.scope.follow_ddl(&ddl, number);
             self.schema.define(number, &statement);
         }
         if let Some(snapshot) = &mut self.snapshot {

@@ -125,3 +125,77 @@ fn statement_text_is_omitted_if_it_could_have_rows_of_an_excluded_table() {
         ["statement"]
     );
 }
+
+#[test]
+fn hash_is_the_same_in_all_formats_and_serves_as_the_key() {
+    // Test case 2 of RFC 4231.
+    let hash = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
+    let store = Store::new(&[committed(&[insert(
+        "t",
+        [1],
+        b"what do ya want for nothing?",
+    )])]);
+    let line = |masks, format| {
+        let filter = Selection::default()
+            .with_masks(masks, "Jefe")
+            .expect("patterns");
+        store
+            .lines(
+                0,
+                StreamOptions {
+                    filter,
+                    format,
+                    with_schema: format == Format::Debezium,
+                    ..tables("")
+                },
+            )
+            .remove(0)
+    };
+    let native = line("d.t.*", Format::Kingbus);
+    assert!(native["after"]["v"] == hash && native["key"]["id"].is_string());
+    assert_eq!(line("d.t.*", Format::Maxwell)["data"], native["after"]);
+    let debezium = line("d.t.*", Format::Debezium);
+    assert_eq!(debezium["payload"]["after"], native["after"]);
+    assert_eq!(
+        debezium["schema"]["fields"][1]["fields"][0]["type"],
+        "string"
+    );
+    let constant = line("d.t.id=x", Format::Kingbus);
+    assert!(constant["after"]["id"] == "x" && constant["key"].is_null());
+}
+
+#[test]
+fn renamed_column_is_hidden_or_its_rows_are_withheld() {
+    for rename in [
+        "ALTER TABLE t CHANGE old v LONGTEXT",
+        "FLUSH TABLES /* the rename is not logged */",
+    ] {
+        let store = Store::new(&[
+            query("CREATE TABLE t (id INT KEY, old LONGTEXT)"),
+            query(rename),
+            committed(&[insert("t", [1], b"secret")]),
+        ]);
+        let last = |after, history| {
+            let options = StreamOptions {
+                privileges: without("d.t.old"),
+                tolerant: true,
+                history,
+                ..tables("")
+            };
+            summary(&store.lines(after, options), &["/op", "/after"])
+                .pop()
+                .expect("a line")
+        };
+        assert_eq!(last(2, store.history()), "insert {id:1}");
+        assert_eq!(last(2, None), "unreadable");
+        let is_logged = rename.starts_with("ALTER");
+        assert_eq!(
+            last(0, None),
+            if is_logged {
+                "insert {id:1}"
+            } else {
+                "unreadable"
+            }
+        );
+    }
+}

@@ -28,6 +28,7 @@ use kingbus_schema::charset::Charset;
 use self::decimal::put_decimal;
 use self::json::put_json;
 use super::text::{put_base64, put_escaped, put_real, put_signed, put_text, put_unsigned};
+use crate::patch::Patches;
 use crate::table_map::{Column, Kind};
 
 /// How a value was written, which determines the notes on its line.
@@ -42,6 +43,16 @@ pub enum Written {
     Number,
     /// With U+FFFD for invalid UTF-8 inside a JSON document.
     Lossy,
+}
+
+/// Returns a value as the native format shows it, after any partial updates, or None if it is malformed.
+pub fn plain_json(column: &Column, bytes: &[u8], patches: Option<Patches<'_>>) -> Option<Vec<u8>> {
+    let mut json = Vec::new();
+    match patches {
+        Some(patches) => patches.put_applied(&mut json, bytes)?,
+        None => put_value(&mut json, column, bytes)?,
+    };
+    Some(json)
 }
 
 /// Appends the value, or returns None if it is malformed.

@@ -125,7 +125,7 @@ impl Streams {
                 .for_source(options.source.folds_case);
             for name in privileges.unmatched_exclusions(history, &Selection::default()) {
                 warn!(
-                    "admin.readers: a token excludes {name}, which does not exist. Check its spelling"
+                    "admin.readers: a token names {name}, which does not exist. Check its spelling"
                 );
             }
         }

@@ -259,7 +259,8 @@ pub(super) struct AdminSection {
     pub(super) listen_08: Option<String>,
     /// Tokens that can only read the changes of certain tables and store a consumer position under
     /// their name: `[{ name = "cache", token_file = "PATH", tables = "shop.*" }, ...]`. An entry can
-    /// also have `exclude_columns = "shop.users.email"`, and `stream = "NAME"` if that is not `default`.
+    /// also have `exclude_columns = "shop.users.email"`, `include_columns`, `mask_columns` with `mask_key`
+    /// or `mask_key_file`, and `stream = "NAME"` if that is not `default`.
     #[serde(default)]
     pub(super) readers: Vec<ReaderEntry>,
 }
@@ -275,6 +276,13 @@ pub(super) struct ReaderEntry {
     pub(super) tables: String,
     #[serde(default)]
     pub(super) exclude_columns: String,
+    #[serde(default)]
+    pub(super) include_columns: String,
+    #[serde(default)]
+    pub(super) mask_columns: String,
+    pub(super) mask_key: Option<String>,
+    #[cfg_attr(feature = "schema", schemars(extend("format" = "path")))]
+    pub(super) mask_key_file: Option<PathBuf>,
     pub(super) stream: Option<String>,
 }
 

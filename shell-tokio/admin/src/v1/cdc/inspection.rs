@@ -107,10 +107,9 @@ pub(crate) async fn history(
         .map_err(Refusal::unavailable)?
         .unwrap_or_default();
     // An error or a lookup in the index could reveal a hidden key.
-    let hides_columns = privileges
-        .clone()
-        .for_source(folds_case)
-        .may_exclude_columns(&name.0, &name.1);
+    let mut rules = privileges.clone().for_source(folds_case);
+    rules.follow_renames(schema.renames(), u64::MAX);
+    let hides_columns = rules.may_exclude_columns(&name.0, &name.1);
     if !hides_columns
         && let (Some(definition), _) = schema.at(&name, *wanted.end())
         && let Some(layout) = KeyLayout::defined(&name, definition)

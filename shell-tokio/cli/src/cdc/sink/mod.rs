@@ -16,9 +16,9 @@ use self::settings::SettingsArgs;
 pub(crate) use self::text::describe;
 use self::text::{consequences, details, list};
 use crate::client::node_args::NodeArgs;
-use crate::client::{Json, is_unset};
+use crate::client::{Json, is_unset, note};
 use crate::terminal::confirm::ConfirmArgs;
-use crate::terminal::output::{done, message, note, response};
+use crate::terminal::output::{done, message, response};
 
 #[derive(Debug, Subcommand)]
 pub enum SinkCommand {
@@ -215,6 +215,6 @@ fn warn(text: &str) {
 
 #[test]
 fn secret_is_shown_despite_unknown_settings() {
-    let added = json!({ "settings": { "secret": "key", "from_a_newer_node": 1 } });
+    let added = serde_json::json!({ "settings": { "secret": "key", "from_a_newer_node": 1 } });
     assert_eq!(generated_secret(&added).as_deref(), Some("key"));
 }

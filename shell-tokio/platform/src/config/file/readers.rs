@@ -23,6 +23,10 @@ impl ConfigReader<'_> {
             token_file,
             tables,
             exclude_columns,
+            include_columns,
+            mask_columns,
+            mask_key,
+            mask_key_file,
             stream,
         } in entries
         {
@@ -63,9 +67,21 @@ impl ConfigReader<'_> {
             if tables.is_all() {
                 return Err(wrong("`tables` is empty; \"*.*\" allows all tables"));
             }
+            let mask_key = self
+                .secret("admin.readers.mask_key", mask_key, mask_key_file, "")?
+                .map(|key| key.meant);
+            if mask_key.as_ref() == Some(&token) {
+                return Err(wrong(
+                    "mask_key must differ from the token, which the reader knows",
+                ));
+            }
             let tables = tables
                 .without_columns(&exclude_columns)
-                .map_err(|error| wrong(&format!("exclude_columns: {error}")))?;
+                .map_err(|error| wrong(&format!("exclude_columns: {error}")))?
+                .only_columns(&include_columns)
+                .map_err(|error| wrong(&format!("include_columns: {error}")))?
+                .with_masks(&mask_columns, mask_key.as_ref().map_or("", Secret::reveal))
+                .map_err(|error| wrong(&format!("mask_columns: {error}")))?;
             all.push(ChangeReader {
                 stream: parse_name(stream.as_deref().unwrap_or(DEFAULT))
                     .map_err(|text| wrong(&text.to_string()))?,

@@ -1,0 +1,119 @@
+//! Combines the column rules of a request and a token, and keeps them in step with renames.
+
+use kingbus_api::schema::TableDescription;
+use kingbus_rows::table_map::{Column, Table};
+use kingbus_schema::filter::Treatment;
+use kingbus_schema::{Ddl, Definition, Name, Renames, SchemaFollower};
+
+use crate::error::TableError;
+use crate::table_cache::Scope;
+
+/// The renames in the schema history, and those that the stream has seen itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SeenRenames {
+    renames: Renames,
+    schema_revision: Option<u64>,
+    /// Without a history, renames from before the start of the stream are unknown.
+    lacks_history: bool,
+}
+
+impl Scope {
+    pub(crate) fn wants_column(&self, name: &Name, column: &str) -> bool {
+        *self.treatment(name, column) != Treatment::Exclude
+    }
+
+    /// Whether any column rule applies to a table.
+    pub(crate) fn may_exclude_columns(&self, (database, table): &Name) -> bool {
+        self.filter.may_exclude_columns(database, table)
+            || self.privileges.may_exclude_columns(database, table)
+    }
+
+    pub(crate) fn treatment(&self, name: &Name, column: &str) -> &Treatment {
+        self.filter
+            .treatment(name, column)
+            .max(self.privileges.treatment(name, column))
+    }
+
+    pub(crate) fn describe(&self, name: &Name, definition: &Definition) -> TableDescription {
+        definition.describe(|column| self.treatment(name, column))
+    }
+
+    /// Whether a snapshot may read a table in the order of its key. A reader would learn a masked key from
+    /// the order of the rows, its position and key ranges. A sink's destination has only the order.
+    pub(crate) fn may_read_by_key(&self, table: &Table) -> bool {
+        let name = (table.database.clone(), table.name.clone());
+        table.key.iter().all(|at| {
+            let column = &table.columns[*at].name;
+            *self.privileges.treatment(&name, column) == Treatment::Include
+                && self.filter.treatment(&name, column).identifies_rows()
+        })
+    }
+
+    /// Fails if one of a table's columns may be a hidden one under a new name.
+    pub(crate) fn check_columns(&self, name: &Name, columns: &[Column]) -> Result<(), TableError> {
+        if !self.seen.lacks_history {
+            return Ok(());
+        }
+        let columns: Vec<_> = columns.iter().map(|column| &*column.name).collect();
+        if self.privileges.misses_hidden_column(name, &columns)
+            || self.is_unattended && self.filter.misses_hidden_column(name, &columns)
+        {
+            return Err(TableError::HiddenColumnMissing {
+                database: name.0.clone(),
+                table: name.1.clone(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Applies the rules as of transaction `number`.
+    pub(crate) fn follow_schema(&mut self, schema: &SchemaFollower, number: u64) {
+        if !self.has_column_rules() {
+            return;
+        }
+        self.seen.lacks_history = schema.history().is_none();
+        if let Some(history) = schema.history()
+            && self.seen.schema_revision != Some(schema.revision())
+        {
+            self.seen.schema_revision = Some(schema.revision());
+            self.seen.renames.extend(history.renames());
+        }
+        self.apply_renames(number);
+    }
+
+    pub(crate) fn follow_ddl(&mut self, ddl: &Ddl<'_>, number: u64) {
+        if self.has_column_rules() {
+            self.seen.renames.follow(number, ddl);
+            self.apply_renames(number);
+        }
+    }
+
+    /// Takes note of names in a table map that differ from the history's, as after unlogged DDL.
+    pub(crate) fn follow_table_map(
+        &mut self,
+        name: &Name,
+        table: &Table,
+        schema: &SchemaFollower,
+        number: u64,
+    ) {
+        let earlier = schema
+            .history()
+            .and_then(|history| history.last_definition(name, number));
+        if let Some((_, earlier)) = earlier
+            && self.may_exclude_columns(name)
+        {
+            let columns: Vec<_> = table.columns.iter().map(|column| &*column.name).collect();
+            self.seen.renames.infer(number, name, earlier, &columns);
+            self.apply_renames(number);
+        }
+    }
+
+    fn apply_renames(&mut self, number: u64) {
+        self.filter.follow_renames(&self.seen.renames, number);
+        self.privileges.follow_renames(&self.seen.renames, number);
+    }
+
+    fn has_column_rules(&self) -> bool {
+        self.filter.has_column_rules() || self.privileges.has_column_rules()
+    }
+}
