@@ -81,6 +81,7 @@ pub use self::raft::one_vote_per_term::OneVoteATerm;
 pub use self::raft::only_an_empty_node_is_renumbered::only_an_empty_node_is_renumbered;
 pub use self::raft::state_machine_safety::StateMachineSafety;
 pub use self::readers::a_consumer_gets_every_row::ConsumerProgress;
+pub use self::readers::a_copy_is_right_or_stale::CopyCheck;
 pub use self::readers::a_dump_ends_once::a_dump_ends_once;
 pub use self::readers::a_node_serves_only_while_current::{Lag, check_serves_while_fresh};
 pub use self::readers::a_wrong_position_is_refused::{

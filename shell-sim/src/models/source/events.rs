@@ -160,7 +160,7 @@ pub fn stop(context: EventContext, start: u64) -> Vec<u8> {
     event(context, kind::STOP, start, 0, &[])
 }
 
-pub(super) fn query(statement: &[u8]) -> Vec<u8> {
+pub fn query(statement: &[u8]) -> Vec<u8> {
     let mut body = vec![0; 4 + 4];
     body.extend_from_slice(&[1, 0, 0, 0, 0, b'd', 0]);
     body.extend_from_slice(statement);

@@ -7,7 +7,9 @@ use kingbus_api::retention::Limits;
 use kingbus_api::states::SourceState;
 use kingbus_api::status::Status;
 use kingbus_base::types::Index;
-use kingbus_log::state::catalog::{Command, SourceDefinition};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::catalog::{Catalog, Command, SourceDefinition};
 use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_log::state::failover_state::{FailoverChange, Policy};
 use kingbus_log::state::intents::{Intents, Stage};
@@ -20,6 +22,9 @@ use crate::oracles::Violation;
 pub struct Commands {
     all: Vec<(Index, Command, OperatorSettings)>,
     at_first: OperatorSettings,
+    /// Has only the sinks and their consumers.
+    sinks: Catalog,
+    skipped: GtidSet,
 }
 
 /// The settings that operators have made.
@@ -107,7 +112,30 @@ impl Commands {
     pub(crate) fn applied(&mut self, entry: Index, command: Command) {
         let mut set = self.behind(entry).clone();
         set.change(entry, &command);
+        match &command {
+            Command::Cdc { change, .. } => {
+                self.sinks.change_cdc(change, entry);
+                let consumers = self
+                    .sinks
+                    .cdc
+                    .sinks
+                    .keys()
+                    .filter_map(|name| self.sinks.consumers.get(name));
+                set.consumers
+                    .extend(consumers.map(|consumer| (consumer.name.clone(), consumer.clone())));
+            }
+            Command::Skip(gtids) if !self.skipped.contains_set(gtids) => {
+                self.skipped.union(gtids);
+                self.sinks.cdc.note_gap(Scn(0));
+            }
+            _ => {}
+        }
         self.all.push((entry, command, set));
+    }
+
+    /// Returns the latest state of the sinks.
+    pub fn sinks(&self) -> &Catalog {
+        &self.sinks
     }
 
     /// Returns the settings after an entry.

@@ -1,0 +1,77 @@
+//! Models a sink's consumer as docs/guides/sinks.md describes it: it upserts and deletes rows, sweeps at
+//! markers, and discards a request with a lower sequence than it has seen. It ignores DDL.
+
+use std::collections::BTreeMap;
+
+use kingbus_sink::Record;
+use serde_json::Value;
+
+#[derive(Default)]
+pub struct Destination {
+    /// By table and key, including deleted rows.
+    pub rows: BTreeMap<(String, i64), CopiedRow>,
+    /// The highest transaction number in any record.
+    pub newest: u64,
+    sequence: (u64, u64),
+    generation: u64,
+}
+
+#[derive(Debug)]
+pub struct CopiedRow {
+    /// Null if it has been deleted.
+    pub value: Value,
+    /// The transaction number of the record that last changed it.
+    pub number: u64,
+    generation: u64,
+}
+
+impl Destination {
+    /// Returns false if the request has been overtaken.
+    pub fn admits(&mut self, sequence: (u64, u64)) -> bool {
+        self.sequence = self.sequence.max(sequence);
+        self.sequence == sequence
+    }
+
+    /// Returns the number of rows that it has swept.
+    pub fn apply(&mut self, record: &Record) -> usize {
+        let number = record.scn.number();
+        self.newest = self.newest.max(number);
+        let value: Value = serde_json::from_slice(&record.value).unwrap_or_default();
+        let table = value["table"]
+            .as_str()
+            .or(value["source"]["table"].as_str());
+        let marker = value["generation"].as_u64().unwrap_or(0);
+        match value["op"].as_str().or(value["type"].as_str()) {
+            Some("snapshot-start") => self.generation = self.generation.max(marker),
+            Some("snapshot-end") => return self.sweep(table, marker, number),
+            _ => {
+                for (image, new) in [("before", &Value::Null), ("after", &value["after"])] {
+                    if let Some((table, id)) = table.zip(value[image]["id"].as_i64()) {
+                        let row = CopiedRow {
+                            value: new.clone(),
+                            number,
+                            generation: self.generation,
+                        };
+                        self.rows.insert((table.to_owned(), id), row);
+                    }
+                }
+            }
+        }
+        0
+    }
+
+    fn sweep(&mut self, only: Option<&str>, generation: u64, number: u64) -> usize {
+        let mut swept = 0;
+        for ((table, _), row) in &mut self.rows {
+            if only.is_none_or(|only| only == table)
+                && row.generation < generation
+                && !row.value.is_null()
+            {
+                row.value = Value::Null;
+                row.number = number;
+                swept += 1;
+            }
+        }
+        swept
+    }
+}

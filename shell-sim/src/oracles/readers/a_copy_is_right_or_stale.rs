@@ -1,0 +1,119 @@
+//! Promise 10: checks at every stored position of a sink that its consumer has the source's rows of each
+//! table that kingbus reports as live.
+//!
+//! Delivery runs ahead of the stored position, and a reset moves that back. A row may therefore also have a
+//! later state, up to the furthest that the sink has come. Once the sink is idle, the comparison is exact.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kingbus_api::sink_tables::{TableSet, TableState};
+use kingbus_log::state::cdc::SinkUpdate;
+use kingbus_log::state::delivery::DeliveryChange;
+use kingbus_sink::worker::Assignment;
+use kingbus_sink::{Config, tables};
+use serde_json::Value;
+
+use crate::models::destination::Destination;
+use crate::models::tables::{COLUMNS, KEYS, NAMES, Tables};
+use crate::oracles::Violation;
+
+#[derive(Default)]
+pub struct CopyCheck {
+    furthest: u64,
+    /// The tables whose difference the operator has accepted, with the reads that have started since.
+    acknowledged: BTreeMap<&'static str, BTreeSet<TableSet>>,
+}
+
+impl CopyCheck {
+    /// Takes note of an update that has taken effect.
+    pub fn updated(&mut self, update: &SinkUpdate) {
+        for change in &update.delivery {
+            for name in NAMES {
+                let table = TableSet::Table(("d".to_owned(), name.to_owned()));
+                match (change, self.acknowledged.get_mut(name)) {
+                    (DeliveryChange::Clear { tables, .. }, _)
+                        if update.change.is_none() && tables.contains(&table) =>
+                    {
+                        self.acknowledged.insert(name, BTreeSet::new());
+                    }
+                    (DeliveryChange::StartRead { tables, .. }, Some(reads))
+                        if tables.contains(&table) =>
+                    {
+                        reads.insert(tables.clone());
+                    }
+                    (
+                        DeliveryChange::EndRead {
+                            tables,
+                            is_swept: true,
+                        },
+                        Some(reads),
+                    ) if reads.contains(tables) => {
+                        self.acknowledged.remove(name);
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    /// Returns the number of tables that it has compared.
+    pub fn check(
+        &mut self,
+        stored: &Assignment,
+        config: &Config,
+        source: &Tables,
+        copy: &Destination,
+    ) -> Result<usize, Violation> {
+        let number = stored.position.scn.number();
+        self.furthest = self.furthest.max(number).max(copy.newest);
+        let selection = stored.selection(config);
+        let states = tables::list(stored, NAMES.map(|name| ("d".to_owned(), name.to_owned())));
+        let is_live = |name: &str| {
+            states.iter().any(|listed| {
+                listed.table == format!("d.{name}") && listed.state == TableState::Live
+            })
+        };
+        let live = Vec::from_iter(NAMES.into_iter().filter(|name| {
+            selection.wants("d", name) && is_live(name) && !self.acknowledged.contains_key(name)
+        }));
+        for &name in &live {
+            let expected = |id: i32, number| {
+                // Once the two have been swapped, the rules of each apply to both.
+                let has_rules_of = |other: &str| other == name || source.has_swapped(name, number);
+                let pattern = config
+                    .settings
+                    .exclude_columns
+                    .as_deref()
+                    .and_then(|text| text["d.".len()..].split_once('.'));
+                let excluded = pattern
+                    .filter(|(table, _)| has_rules_of(table))
+                    .map(|(_, column)| column);
+                let row = source
+                    .at(number)
+                    .get(name)
+                    .and_then(|table| table.rows.get(&id));
+                row.map_or(Value::Null, |row| {
+                    COLUMNS
+                        .into_iter()
+                        .zip(row.clone())
+                        .filter(|(column, _)| Some(*column) != excluded)
+                        .collect()
+                })
+            };
+            for id in 0..KEYS as i32 {
+                let row = copy.rows.get(&(name.to_owned(), id.into()));
+                let value = row.map_or(&Value::Null, |row| &row.value);
+                let is_ahead = row.is_some_and(|row| row.number > number);
+                if !is_ahead && (number..=self.furthest).all(|later| expected(id, later) != *value)
+                {
+                    let text = format!(
+                        "d.{name} is live at {number}, where row {id} is {}, but the copy has {row:?}",
+                        expected(id, number)
+                    );
+                    return Err(Violation::new("a_copy_is_right_or_stale", text));
+                }
+            }
+        }
+        Ok(live.len())
+    }
+}
