@@ -13,7 +13,8 @@ pub(crate) mod members;
 pub(crate) mod repair;
 pub(crate) mod replicas;
 pub(crate) mod retention;
-pub(crate) mod source;
+pub(crate) mod sinks;
+mod source;
 pub(crate) mod streams;
 
 use kingbus_base::types::StreamId;
@@ -38,6 +39,7 @@ pub const ALL: &[Registration] = &[
     streams::WORKLOAD,
     mariadb::WORKLOAD,
     disk_restore::WORKLOAD,
+    sinks::WORKLOAD,
 ];
 
 /// What a workload adds to the simulator. The settings and faults that several workloads share are in

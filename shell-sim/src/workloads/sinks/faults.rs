@@ -1,0 +1,117 @@
+//! Defines and generates the faults of a sink's destination and query server.
+
+use kingbus_sink::{Batch, Failure, Outcome};
+
+use super::{CHANGES_PPM, IRREGULAR_PPM, SINK};
+use crate::models::query_server::QueryServer;
+use crate::rng::Rng;
+use crate::schedule::{Fault, Schedule, What, syntax};
+
+const SCHEDULES_PPM: u64 = 150_000;
+/// A request that would take longer times out, although it is still applied.
+pub(super) const TIMEOUT_US: u64 = 1_500_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SinkFault {
+    /// The destination needs this many milliseconds for each record.
+    Slow(u64),
+    /// It fails one record of each batch, and applies the others.
+    Refuses,
+    /// It applies batches, but its replies are lost.
+    LosesReplies,
+    /// It rejects the rows with this key.
+    Rejects(u64),
+    QueryLag(u64),
+    QueryDown,
+    QueryDenied,
+}
+
+syntax! {
+    SinkFault, "fault";
+    "destination-slow" [ms] => Slow(ms),
+    "destination-refuses" [] => Refuses,
+    "destination-loses-replies" [] => LosesReplies,
+    "destination-rejects" [key] => Rejects(key),
+    "query-server-lag" [ms] => QueryLag(ms),
+    "query-server-down" [] => QueryDown,
+    "query-server-denies" [] => QueryDenied,
+}
+
+/// The faults that are active.
+#[derive(Default)]
+pub(super) struct Outages(Vec<SinkFault>);
+
+impl Outages {
+    pub(super) fn begin(&mut self, fault: SinkFault) {
+        self.0.push(fault);
+    }
+
+    pub(super) fn end(&mut self, fault: SinkFault) {
+        self.0.retain(|active| *active != fault);
+    }
+
+    pub(super) fn impair(&self, server: &mut QueryServer, rng: &mut Rng) {
+        server.is_down = self.0.contains(&SinkFault::QueryDown);
+        server.denies_access = self.0.contains(&SinkFault::QueryDenied);
+        // Its state can then change between any two calls.
+        server.lag_us = rng.below(200_000);
+        for fault in &self.0 {
+            if let SinkFault::QueryLag(ms) = fault {
+                server.lag_us += ms * 1_000;
+            }
+        }
+    }
+
+    /// Removes the records that the destination does not apply. Returns how long it takes, and the outcome.
+    pub(super) fn judge(&self, batch: &mut Batch, rng: &mut Rng) -> (u64, Outcome) {
+        let records = &mut batch.records;
+        let mut us = rng.range(1, 5_000);
+        for fault in &self.0 {
+            match fault {
+                SinkFault::Slow(ms) => us += ms * 1_000 * records.len() as u64,
+                SinkFault::LosesReplies => return (us, Err((0, Failure::transient("no reply")))),
+                SinkFault::Refuses => {
+                    let failed = rng.below(records.len() as u64) as usize;
+                    records.remove(failed);
+                    return (us, Err((failed, Failure::transient("refused"))));
+                }
+                SinkFault::Rejects(id) => {
+                    let key = format!(r#"{{"id":{id}}}"#);
+                    if records.iter().any(|record| record.key == key) {
+                        records.clear();
+                        return (us, Err((0, Failure::Rejected("a bad row".to_owned()))));
+                    }
+                }
+                SinkFault::QueryLag(_) | SinkFault::QueryDown | SinkFault::QueryDenied => {}
+            }
+        }
+        (us, Ok(()))
+    }
+}
+
+pub(super) fn extend(schedule: &mut Schedule, rng: &mut Rng) {
+    let settings = &mut schedule.settings;
+    if settings.steady > 0 || !rng.chance(SCHEDULES_PPM) {
+        return;
+    }
+    SINK.set(settings, rng.range(1, 2));
+    IRREGULAR_PPM.set(settings, *rng.pick(&[5_000, 20_000, 50_000, 200_000]));
+    CHANGES_PPM.set(settings, *rng.pick(&[0, 50_000, 200_000]));
+    for _ in 0..rng.below(7) {
+        let all = [
+            SinkFault::Slow(rng.range(1, 200)),
+            SinkFault::Refuses,
+            SinkFault::LosesReplies,
+            SinkFault::Rejects(rng.below(20)),
+            SinkFault::QueryLag(rng.range(100, 2_000)),
+            SinkFault::QueryDown,
+            SinkFault::QueryDenied,
+        ];
+        let what = What::of_workload(*rng.pick(&all));
+        schedule.faults.push(Fault::new(
+            rng.below(settings.faults_ms),
+            rng.range(100, 4_000),
+            what,
+        ));
+    }
+}

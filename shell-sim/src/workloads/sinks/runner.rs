@@ -1,0 +1,225 @@
+//! Executes the outputs of each node's sink worker, as `shell-tokio/cdc/src/sinks/` does.
+
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::Status;
+use kingbus_api::stream_position::StreamPosition;
+use kingbus_base::types::{Index, NodeId};
+use kingbus_base::version::Version;
+use kingbus_log::state::cdc::Checkpoint;
+use kingbus_node::io::{AdminEffect, AdminInput};
+use kingbus_sink::worker::{Assignment, Input, Output};
+use kingbus_sink::{Batch, Failure, Worker};
+
+use super::faults::TIMEOUT_US;
+use super::feed::Feed;
+use super::{NAME, Sinks};
+use crate::engine::trace::Note;
+use crate::engine::{Channel, Env, ProcessId, refusal};
+
+pub(super) struct Runner {
+    worker: Worker,
+    pub(super) feed: Option<Feed>,
+    /// The sequence of the last request.
+    sequence: (u64, u64),
+    is_sending: bool,
+}
+
+impl Sinks {
+    /// Tells a node's worker the sink's state.
+    pub(super) fn supervise(&mut self, env: &mut Env<'_>, node: usize, status: &Status) {
+        let leads = status.role == NodeRole::Leader && status.serving;
+        if !leads
+            && self.runners[node]
+                .as_ref()
+                .is_none_or(|runner| runner.worker.is_finished())
+        {
+            return;
+        }
+        self.runners[node].get_or_insert_with(|| Runner {
+            worker: Worker::new(NAME, NodeId(status.node)),
+            feed: None,
+            sequence: (0, 0),
+            is_sending: false,
+        });
+        ask(
+            env,
+            node,
+            |token| AdminInput::Catalog { token },
+            move |this, env, reply| {
+                let AdminEffect::Catalog { catalog, .. } = reply else {
+                    return;
+                };
+                if let Some(feed) = &mut this.runner(node).feed {
+                    feed.load_requests(&catalog);
+                }
+                let observed = Assignment::of(&catalog, NAME, Version::LAST).filter(|_| leads);
+                this.step(env, node, Input::Observed(observed));
+            },
+        );
+    }
+
+    /// Gives a worker an input, and then as many events as it wants.
+    pub(super) fn step(&mut self, env: &mut Env<'_>, node: usize, mut input: Input) {
+        loop {
+            self.runner(node).worker.step(input, env.clock_ms(node));
+            while let Some(output) = self.runner(node).worker.poll() {
+                self.execute(env, node, output);
+            }
+            if !self.runner(node).worker.wants_events() {
+                return;
+            }
+            match self.decode(env, node) {
+                events if events.is_empty() => return,
+                events => input = Input::Events(events),
+            }
+        }
+    }
+
+    pub(super) fn runner(&mut self, node: usize) -> &mut Runner {
+        self.runners[node]
+            .as_mut()
+            .expect("it lives as long as its process")
+    }
+
+    fn execute(&mut self, env: &mut Env<'_>, node: usize, output: Output) {
+        match output {
+            Output::Propose(proposal) => {
+                let at = checkpoint(env, node, proposal.position().clone());
+                let change = Box::new(proposal.into_change(NAME, at));
+                ask(
+                    env,
+                    node,
+                    |token| AdminInput::ChangeCdc { token, change },
+                    move |this, env, reply| {
+                        this.step(
+                            env,
+                            node,
+                            Input::Proposed(refusal(&reply).cloned().map_or(Ok(()), Err)),
+                        );
+                    },
+                );
+            }
+            Output::Open(claimed) => {
+                self.runner(node).sequence = (claimed.sequence(), 0);
+                self.open(env, node, claimed);
+            }
+            Output::Send(batch) => self.send(env, node, batch),
+            Output::Close => {
+                let runner = self.runner(node);
+                runner.is_sending = false;
+                runner.feed.take().expect("it was opened").close(env);
+                later(
+                    env,
+                    env.process(node),
+                    Channel::Local,
+                    1,
+                    move |this, env| this.step(env, node, Input::Closed),
+                );
+            }
+            Output::Reread(jobs) => {
+                env.probes.hit("table_read_again");
+                self.runner(node)
+                    .feed
+                    .as_mut()
+                    .expect("it was opened")
+                    .reread(jobs);
+            }
+            Output::Warning(text) => env.note(Note::Text(text)),
+        }
+    }
+
+    fn send(&mut self, env: &mut Env<'_>, node: usize, mut batch: Batch) {
+        let process = env.process(node);
+        let runner = self.runner(node);
+        runner.sequence.1 += 1;
+        runner.is_sending = true;
+        let sequence = runner.sequence;
+        let finish = move |this: &mut Self, env: &mut Env<'_>, outcome| {
+            let runner = this.runner(node);
+            if runner.is_sending && runner.sequence == sequence {
+                runner.is_sending = false;
+                this.step(env, node, Input::Sent(outcome));
+            }
+        };
+        later(
+            env,
+            process,
+            Channel::Local,
+            TIMEOUT_US,
+            move |this, env| {
+                finish(
+                    this,
+                    env,
+                    Err((
+                        0,
+                        Failure::TimedOut {
+                            text: "timed out".to_owned(),
+                            retry_after_ms: 0,
+                        },
+                    )),
+                );
+            },
+        );
+        let (us, outcome) = self.outages.judge(&mut batch, &mut self.rng);
+        env.send(node, Channel::ToService, us, move |this: &mut Self, env| {
+            let destination = &mut this.outside.as_mut().expect("there is a sink").destination;
+            if destination.admits(sequence) {
+                let swept: usize = batch
+                    .records
+                    .iter()
+                    .map(|record| destination.apply(record))
+                    .sum();
+                env.probes.hit_if(swept > 0, "copy_swept");
+            } else {
+                env.probes.hit("sink_request_overtaken");
+            }
+            later(env, process, Channel::FromService, 1, move |this, env| {
+                finish(this, env, outcome)
+            });
+            Ok(())
+        });
+    }
+}
+
+pub(super) fn checkpoint(env: &Env<'_>, node: usize, position: StreamPosition) -> Checkpoint {
+    let history = &env.oracles.history;
+    let last = position
+        .scn
+        .number()
+        .checked_sub(history.purged().count() + 1);
+    let entry = last.map_or(Index(1), |at| history.transactions()[at as usize].index);
+    Checkpoint {
+        position,
+        entry,
+        unix_s: env.wall_clock_s(node),
+    }
+}
+
+/// Sends a request from inside a node's process.
+pub(super) fn ask(
+    env: &mut Env<'_>,
+    node: usize,
+    request: impl FnOnce(u64) -> AdminInput,
+    on_reply: impl FnOnce(&mut Sinks, &mut Env<'_>, AdminEffect) + 'static,
+) {
+    let process = env.process(node);
+    env.request(node, 1, request, move |_: &mut Sinks, env, reply| {
+        later(env, process, Channel::Local, 1, |this, env| {
+            on_reply(this, env, reply)
+        });
+        Ok(())
+    });
+}
+
+pub(super) fn later(
+    env: &mut Env<'_>,
+    process: ProcessId,
+    channel: Channel,
+    us: u64,
+    act: impl FnOnce(&mut Sinks, &mut Env<'_>) + 'static,
+) {
+    env.deliver(process, channel, us, |this: &mut Sinks, env| {
+        act(this, env);
+        Ok(())
+    });
+}
