@@ -1,3 +1,6 @@
-//! Integration tests of `kingbus-sink`, linked into one executable.
+//! Tests sinks through their workers.
 
-mod sinks;
+mod records;
+mod support;
+mod tables;
+mod takeovers;

@@ -1,0 +1,152 @@
+//! Provides a log with one sink, and a node that runs it without delays.
+
+use std::sync::Arc;
+
+use kingbus_api::refusal::Refusal;
+use kingbus_api::stream_position::StreamPosition;
+use kingbus_base::sealed::Sealed;
+use kingbus_base::types::{Index, NodeId};
+use kingbus_base::version::Version;
+use kingbus_binlog::scn::Scn;
+use kingbus_cdc::event::{Change, ChangeKind, Event};
+use kingbus_log::state::catalog::Catalog;
+use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkDefinition};
+use kingbus_sink::worker::{Assignment, Input, Output, Proposal, TICK_MS};
+use kingbus_sink::{Config, Failure, Record, Worker};
+use serde_json::Value;
+
+pub struct Log {
+    catalog: Catalog,
+    pub entries: u64,
+    pub config: Arc<Config>,
+    pub version: Version,
+}
+
+pub struct Node {
+    pub log: Log,
+    pub worker: Worker,
+    /// The destination rejects the records with this key.
+    pub rejected_key: Option<&'static str>,
+    pub delivered: Vec<Record>,
+    now_ms: u64,
+}
+
+impl Log {
+    pub fn new(settings: Value) -> Log {
+        let config =
+            Config::new("s", serde_json::from_value(settings).expect("settings")).expect("valid");
+        let mut log = Log {
+            catalog: Catalog::default(),
+            entries: 0,
+            config: Arc::new(config),
+            version: Version::LAST,
+        };
+        let definition = SinkDefinition {
+            destination: String::new(),
+            settings: Sealed(Vec::new()),
+        };
+        log.apply(CdcChange::AddSink(
+            "s".to_owned(),
+            definition,
+            checkpoint(StreamPosition::default()),
+        ))
+        .expect("added");
+        log
+    }
+
+    pub fn stored(&self) -> Box<Assignment> {
+        Assignment::of(&self.catalog, "s", self.version).expect("it exists")
+    }
+
+    pub fn propose(&mut self, proposal: Proposal) -> Input {
+        let at = checkpoint(proposal.position().clone());
+        Input::Proposed(self.apply(proposal.into_change("s", at)))
+    }
+
+    pub fn apply(&mut self, change: CdcChange) -> Result<(), Refusal> {
+        assert!(change.version() <= self.version);
+        self.entries += 1;
+        self.catalog.change_cdc(&change, Index(self.entries));
+        match self.catalog.cdc.rejection {
+            Some(rejection) => Err(Refusal::rejected(format!("{rejection:?}"))),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Node {
+    pub fn new(settings: Value) -> Node {
+        Node {
+            log: Log::new(settings),
+            worker: Worker::new("s", NodeId(1)),
+            rejected_key: None,
+            delivered: Vec::new(),
+            now_ms: 0,
+        }
+    }
+
+    /// Delivers these events, and waits until the result is stored.
+    pub fn feed(&mut self, events: Vec<Event>) {
+        self.wait(1_000);
+        self.step(Input::Events(events));
+        self.wait(2_000);
+    }
+
+    pub fn wait(&mut self, ms: u64) {
+        for _ in 0..ms / TICK_MS {
+            self.now_ms += TICK_MS;
+            self.step(Input::Observed(Some(self.log.stored())));
+        }
+    }
+
+    pub fn step(&mut self, input: Input) {
+        self.worker.step(input, self.now_ms);
+        while let Some(output) = self.worker.poll() {
+            let is_rejected =
+                |record: &Record| self.rejected_key.is_some_and(|key| record.key == key);
+            let input = match output {
+                Output::Propose(proposal) => self.log.propose(*proposal),
+                Output::Open(_) => Input::Opened(Ok(self.log.config.clone())),
+                Output::Send(batch) if batch.records.iter().any(is_rejected) => {
+                    Input::Sent(Err((0, Failure::Rejected(String::new()))))
+                }
+                Output::Send(batch) => {
+                    self.delivered.extend(batch.records);
+                    Input::Sent(Ok(()))
+                }
+                Output::Close => Input::Closed,
+                Output::Reread(_) | Output::Warning(_) => continue,
+            };
+            self.worker.step(input, self.now_ms);
+        }
+    }
+}
+
+pub fn checkpoint(position: StreamPosition) -> Checkpoint {
+    Checkpoint {
+        position,
+        entry: Index(1),
+        unix_s: 1_800_000_000,
+    }
+}
+
+/// Returns a change of `d.t`.
+pub fn row(kind: ChangeKind, scn: u64, key: &'static str) -> Change {
+    Change {
+        kind,
+        table: Arc::new(("d".to_owned(), "t".to_owned())),
+        scn: Scn(scn),
+        line: 1,
+        defect: None,
+        key: key.into(),
+        value: "{}".into(),
+    }
+}
+
+pub fn boundary(scn: u64) -> Event {
+    Event::Boundary {
+        scn: Scn(scn),
+        progress: None,
+        milestones: Vec::new(),
+    }
+}

@@ -1,0 +1,164 @@
+//! Tests what a worker stores about tables, and how it gets past records that it cannot deliver.
+
+use kingbus_api::refusal::Refusal;
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_base::version::Version;
+use kingbus_binlog::scn::Scn;
+use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
+use kingbus_cdc::snapshot::Milestone;
+use kingbus_log::state::cdc::{CdcChange, SinkUpdate};
+use kingbus_sink::requests;
+use kingbus_sink::worker::Input;
+use serde_json::json;
+
+use crate::support::{Node, boundary, row};
+
+fn webhook() -> Node {
+    Node::new(json!({ "url": "http://destination" }))
+}
+
+fn stale(node: &Node) -> Vec<String> {
+    let stale = node.log.stored().delivery.stale;
+    stale
+        .marks()
+        .map(|(tables, mark)| format!("{tables} {}", mark.reason))
+        .collect()
+}
+
+fn update(node: &mut Node, update: Result<SinkUpdate, Refusal>) {
+    node.log
+        .apply(CdcChange::UpdateSink(
+            "s".to_owned(),
+            update.expect("it is possible"),
+        ))
+        .expect("applied");
+}
+
+fn statement(scn: u64) -> Vec<Event> {
+    vec![
+        Event::Stale {
+            scn: Scn(scn),
+            tables: TableSet::All,
+            reason: StaleReason::Statement,
+        },
+        boundary(scn),
+    ]
+}
+
+#[test]
+fn every_kind_of_obstacle_can_be_skipped_and_leaves_a_mark() {
+    let nameless = Change {
+        defect: Some(Defect::UnknownNames),
+        ..row(ChangeKind::Upsert, 1, "")
+    };
+    for (obstacle, mark) in [
+        (
+            Event::Change(row(ChangeKind::Read, 0, "bad")),
+            "d.t rejected",
+        ),
+        (
+            Event::Change(row(ChangeKind::Delete, 1, "bad")),
+            "d.t skipped",
+        ),
+        (Event::Change(nameless), "d.t unknown-columns"),
+        (
+            Event::Lost {
+                scn: Scn(1),
+                tables: TableSet::All,
+                text: String::new(),
+            },
+            "*.* skipped",
+        ),
+    ] {
+        let mut node = Node::new(json!({ "kafka": "broker" }));
+        node.rejected_key = Some("bad");
+        let events = vec![
+            obstacle,
+            Event::Change(row(ChangeKind::Upsert, 2, "good")),
+            boundary(2),
+        ];
+        node.feed(events.clone());
+        assert!(
+            node.delivered.is_empty() && stale(&node).is_empty(),
+            "{mark}"
+        );
+        let skip = requests::skip(&node.log.stored());
+        update(&mut node, skip);
+        node.feed(events);
+        assert_eq!(stale(&node), [mark]);
+        assert_eq!(node.delivered.len(), 1, "{mark}");
+        assert!(requests::skip(&node.log.stored()).is_err());
+    }
+}
+
+#[test]
+fn acknowledgement_does_not_cover_a_later_change_or_part_of_a_group() {
+    let mut node = webhook();
+    node.feed(statement(1));
+    let acknowledge = |node: &Node, tables: &str| {
+        requests::acknowledge(&node.log.stored(), tables.parse().expect("patterns"))
+    };
+    assert!(acknowledge(&node, "d.t").is_err());
+    let early = acknowledge(&node, "");
+    node.feed(statement(2));
+    update(&mut node, early);
+    assert_eq!(stale(&node), ["*.* statement"]);
+    let timely = acknowledge(&node, "");
+    update(&mut node, timely);
+    assert!(stale(&node).is_empty());
+}
+
+#[test]
+fn table_without_a_key_is_stale_once_it_is_read_twice_without_markers() {
+    let mut node = webhook();
+    let milestones = vec![Milestone::TableStarted {
+        table: ("d".to_owned(), "t".to_owned()),
+        has_key: false,
+    }];
+    let read = vec![
+        Event::Boundary {
+            scn: Scn(0),
+            progress: None,
+            milestones,
+        },
+        Event::Change(row(ChangeKind::Read, 0, "")),
+    ];
+    node.feed(read.clone());
+    assert!(stale(&node).is_empty());
+    node.feed(read);
+    assert_eq!(stale(&node), ["d.t repeated"]);
+    assert_ne!(node.delivered[0].id, node.delivered[1].id);
+}
+
+#[test]
+fn sink_only_warns_until_the_cluster_is_upgraded_and_its_sequence_keeps_growing() {
+    let mut node = webhook();
+    node.log.version = Version::FOURTH;
+    node.feed(statement(1));
+    let (report, _) = node.worker.report().expect("it runs");
+    assert!(report.warning.expect("a warning").contains("stale"));
+    assert_eq!(node.log.stored().sequence(), 2);
+    node.log.version = Version::FIFTH;
+    node.feed(statement(2));
+    assert_eq!(stale(&node), ["*.* statement"]);
+    node.feed(vec![Event::Failed(Refusal::unavailable("a restart"))]);
+    assert_eq!(node.log.stored().sequence(), 1_800_000_000_000_000);
+}
+
+#[test]
+fn idle_sink_writes_nothing_and_a_failing_one_backs_off() {
+    let mut node = webhook();
+    node.feed(vec![boundary(1)]);
+    let entries = node.log.entries;
+    node.wait(60_000);
+    assert_eq!(node.log.entries, entries);
+    for _ in 0..600 {
+        if node.worker.wants_events() {
+            node.step(Input::Events(vec![Event::Failed(Refusal::unavailable(
+                "again",
+            ))]));
+        }
+        node.wait(100);
+    }
+    assert!((10..30).contains(&(node.log.entries - entries)));
+}
