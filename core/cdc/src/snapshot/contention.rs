@@ -3,8 +3,9 @@
 /// Live changes wait after this many useless reads in a row, or this many restarts of a table.
 const SETBACKS_MAX: u32 = 3;
 
-/// The snapshot fails after this many useless reads in a row, or interrupted scans of a table.
+/// The snapshot fails after this many useless reads in a row, or restarts or interrupted scans of a table.
 const DISCARDS_MAX: u32 = 100;
+const RESTARTS_MAX: u32 = 20;
 const INTERRUPTIONS_MAX: u32 = 5;
 
 /// What live changes wait for.
@@ -50,12 +51,13 @@ impl Contention {
         self.discards < DISCARDS_MAX
     }
 
-    /// Counts a change that has voided the rows read so far.
-    pub(super) fn restart(&mut self) {
+    /// Counts a change that has voided the rows read so far. Returns false if there have been too many.
+    pub(super) fn restart(&mut self) -> bool {
         self.restarts += 1;
         if self.restarts >= SETBACKS_MAX {
             self.hold = Hold::Table;
         }
+        self.restarts < RESTARTS_MAX
     }
 
     /// Counts an interrupted scan. Returns false if there have been too many.

@@ -84,13 +84,17 @@ impl Snapshot {
 
     fn discard(&mut self) {
         if !self.contention.discard() {
-            self.failures.add(Refusal::unavailable(format!(
-                "The snapshot makes no progress at {}, because changes that cannot be matched with its \
-                 rows never pause: cascades, statements, partial row images, or writes to a table without \
-                 a key. Resume it later, or stop the query server's replication for a moment.",
-                self.progress
-            )));
+            self.fail_overtaken();
         }
+    }
+
+    pub(super) fn fail_overtaken(&mut self) {
+        self.failures.add(Refusal::unavailable(format!(
+            "The snapshot makes no progress at {}, because cascades, statement-format writes, partial row \
+             images or writes to a table without a key keep overtaking it. Resume it when the table is \
+             less busy.",
+            self.progress
+        )));
     }
 
     fn start_table(
@@ -101,7 +105,7 @@ impl Snapshot {
         out: &mut Vec<u8>,
     ) {
         let cursor = self.progress.cursor.as_mut().expect("it was described");
-        let is_scan = !layout.is_ordered || self.contention.hold() == Hold::Table;
+        let is_scan = layout.needs_scan || layout.can_scan && self.contention.hold() == Hold::Table;
         if is_scan || cursor.key_order != layout.key_order || cursor.after.is_empty() {
             cursor.after.clear();
             cursor.rows = 0;

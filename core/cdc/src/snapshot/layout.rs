@@ -25,8 +25,10 @@ pub(super) const KEY_BYTES_MAX: usize = 8 << 10;
 #[derive(Debug)]
 pub struct Layout {
     pub(super) table: Table,
-    /// Whether an index serves ranges of the key in order. Otherwise each chunk would cost a full scan.
-    pub(super) is_ordered: bool,
+    /// Whether a long statement sees one state of the table, and blocks no writes.
+    pub(super) can_scan: bool,
+    /// Whether no index serves ranges of the key in order, so that each chunk would cost a full scan.
+    pub(super) needs_scan: bool,
     pub(super) key_order: u32,
     pub(super) rows_estimated: u64,
     /// The number of all columns, including excluded ones.
@@ -41,6 +43,7 @@ pub struct Layout {
 struct KeyPart {
     /// Its index among all columns.
     ordinal: usize,
+    /// The expression by which it is compared.
     name: String,
     is_descending: bool,
     is_ordered: bool,
@@ -74,12 +77,13 @@ impl Layout {
             .iter()
             .map(|part| kept.binary_search(&part.ordinal).ok())
             .collect();
+        let can_scan = status.iter().any(|value| value == "InnoDB");
         // Without a key, only a consistent view can be related to the changes.
         let needs_key = target.needs_keys
             || target.from.is_some()
             || target.to.is_some()
             || kept.is_empty()
-            || !status.iter().any(|value| value == "InnoDB");
+            || !can_scan;
         if needs_key && key.is_empty() {
             return Err(ReadError::NoKey { table: shown });
         }
@@ -133,7 +137,8 @@ impl Layout {
                 .first()
                 .and_then(|rows| rows.parse().ok())
                 .unwrap_or(0),
-            is_ordered,
+            can_scan,
+            needs_scan: can_scan && !is_ordered,
             width: all.len(),
             table,
             key,
@@ -173,7 +178,7 @@ impl Layout {
         until: Option<i128>,
         limit: u64,
     ) -> Result<Select, ReadError> {
-        assert!(self.is_ordered && after.len() <= self.key.len());
+        assert!(self.has_key() && after.len() <= self.key.len());
         // The optimizer makes no range out of `(a, b) > (1, 2)`.
         let mut equal = String::new();
         let mut alternatives = Vec::new();
@@ -357,13 +362,20 @@ fn first_index<'a>(indexes: &'a Rows, columns: &[Column]) -> Option<(&'a str, Ve
                 return None;
             };
             let ordinal = columns.iter().position(|column| column.name == *name)?;
+            let is_set = matches!(columns[ordinal].kind, Kind::Set(_));
+            let name = sql::identifier(name);
             (non_unique == "0" && nullable != "YES").then(|| KeyPart {
                 ordinal,
-                name: sql::identifier(name),
+                // The 64th member would make it negative.
+                name: if is_set {
+                    format!("CAST({name} AS UNSIGNED)")
+                } else {
+                    name
+                },
                 is_descending: order == "D",
                 is_ordered: prefix.is_empty()
                     && rest.first().is_none_or(|kind| kind != "HASH")
-                    && !matches!(columns[ordinal].kind, Kind::Set(_)),
+                    && !is_set,
                 stored: columns[ordinal].clone(),
             })
         });

@@ -176,7 +176,9 @@ impl Snapshot {
     pub(super) fn void_rows(&mut self, lines: &mut Lines) {
         let cursor = self.progress.cursor.as_ref().expect("a table is current");
         if cursor.rows > 0 || !cursor.after.is_empty() {
-            self.contention.restart();
+            if !self.contention.restart() {
+                self.fail_overtaken();
+            }
             self.restart_table(lines);
         }
     }
