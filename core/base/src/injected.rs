@@ -165,6 +165,12 @@ bugs! {
     HeartbeatPositionCut = "heartbeat-position-cut":
         "A heartbeat's position is truncated to 32 bits.",
     HeartbeatsEnd = "heartbeats-end": "Heartbeats to an idle replica stop after 30 s.",
+    CascadeUnnoticed = "cascade-unnoticed": "A foreign key cascade is not reported.",
+    OvertakenRowSent = "overtaken-row-sent": "A snapshot sends a row that a delivered change has replaced.",
+    FailedRecordPassed = "failed-record-passed": "A sink's position passes a record that has failed.",
+    LateMarkRepaired = "late-mark-repaired": "A read repairs a table that became stale after it started.",
+    LeftoverRowsRepaired = "leftover-rows-repaired": "A read without markers repairs deleted rows.",
+    AddedTableLive = "added-table-live": "A table that joins a sink without a snapshot is live.",
 }
 
 /// Whether this bug is injected on this thread.

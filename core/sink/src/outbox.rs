@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use kingbus_api::stream_position::Progress;
 use kingbus_base::backoff::Backoff;
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::delivery::DeliveryChange;
 
@@ -198,7 +199,9 @@ impl Outbox {
     pub(crate) fn finish_batch(&mut self, outcome: Outcome, now_ms: u64) -> (usize, Next) {
         let len = std::mem::take(&mut self.batch_len);
         let elapsed_ms = now_ms - self.sent_ms;
-        let Err((succeeded, failure)) = outcome else {
+        let Some((succeeded, failure)) =
+            outcome.err().filter(|_| !injected(Bug::FailedRecordPassed))
+        else {
             self.remove(len);
             self.size.succeeded(len, elapsed_ms);
             self.backoff_ms = 0;

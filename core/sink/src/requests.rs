@@ -3,6 +3,7 @@
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::Job;
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::version::Version;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition, SinkUpdate};
 use kingbus_log::state::delivery::DeliveryChange;
@@ -146,6 +147,9 @@ fn with_inherited_rules(history: &History, selections: [&Selection; 2]) -> Vec<T
 }
 
 fn mark_added(stored: &Assignment, added: Vec<TableSet>) -> Vec<DeliveryChange> {
+    if injected(Bug::AddedTableLive) {
+        return Vec::new();
+    }
     // A table that comes back may have lost rows while it was out.
     let reason = if stored.delivery.was_narrowed {
         StaleReason::Skipped

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 /// Maximum memory of the changed keys. Beyond it, the chunks in flight are read again.
@@ -110,7 +111,7 @@ impl Window {
         low: &GtidSet,
         key: impl FnOnce() -> Option<Vec<u8>>,
     ) -> bool {
-        if self.changed.is_empty() {
+        if self.changed.is_empty() || injected(Bug::OvertakenRowSent) {
             return false;
         }
         let last_change = key().and_then(|key| self.changed.get(&key));

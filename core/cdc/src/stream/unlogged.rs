@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_rows::table_map::Table;
 use kingbus_schema::{Ddl, Name};
 
@@ -34,7 +35,8 @@ impl Unlogged {
 
     /// Whether cascades are missing from a transaction that a server of this version has logged.
     pub(super) fn lacks_cascades(&self, server_version: u32) -> bool {
-        !self.source_logs_cascades || server_version < LOGS_CASCADES_VERSION
+        (!self.source_logs_cascades || server_version < LOGS_CASCADES_VERSION)
+            && !injected(Bug::CascadeUnnoticed)
     }
 
     pub(super) fn note_write(&mut self, table: &Table) {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_api::sink_tables::{SinkTable, StaleReason, TableSet, TableState};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
@@ -87,11 +88,12 @@ impl StaleTables {
         };
         self.reads.retain(|inner, _| !tables.contains(inner));
         self.marks.retain(|marked, mark| {
-            if !tables.contains(marked) || mark.serial > read.serial {
+            let is_later = mark.serial > read.serial && !injected(Bug::LateMarkRepaired);
+            if is_later || !tables.contains(marked) {
                 return true;
             }
             mark.reason = StaleReason::LeftoverRows;
-            mark.leaves_rows && !is_swept
+            mark.leaves_rows && !is_swept && !injected(Bug::LeftoverRowsRepaired)
         });
     }
 
