@@ -284,3 +284,24 @@ fn placement() -> Placement {
 fn addresses() -> Addresses {
     [(NodeId(1), "a:1".to_owned()), (NodeId(3), "c:1".to_owned())].into()
 }
+
+#[test]
+fn version_5_adds_deliveries_to_this_state_and_to_its_base() {
+    let raise = |applied: &mut Applied, scn| {
+        applied.cluster_version = Version::FIFTH;
+        applied.catalog.cdc.note_gap(Scn(scn));
+    };
+    let mut applied = state();
+    raise(&mut applied, 1);
+    let base = applied.base.as_mut().expect("it has one");
+    raise(&mut base.applied, 2);
+    let purge = Command::Purge {
+        by: 2,
+        number: 300,
+        base: base.clone(),
+    };
+    assert!(Command::decode(&purge.encode(), Version::FOURTH).is_err_and(|error| error.is_later()));
+    assert_eq!(Command::decode(&purge.encode(), Version::FIFTH), Ok(purge));
+    let checkpoint = checkpoint(applied);
+    assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
+}

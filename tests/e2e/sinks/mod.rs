@@ -1,5 +1,6 @@
 //! Tests Kafka sinks with the Tansu broker, and their errors with librdkafka's mock cluster.
 
+mod copy;
 mod webhook;
 
 use std::collections::BTreeMap;

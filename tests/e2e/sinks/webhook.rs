@@ -1,8 +1,8 @@
 //! Tests webhook sinks with a receiver that records its requests.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use std::{fs, thread};
@@ -49,6 +49,17 @@ fn answer(mut stream: &TcpStream, receiver: &Mutex<Receiver>) -> io::Result<()> 
         String::from_utf8(body).expect("text"),
         receiver.lock().expect("no panic"),
     );
+    if body.contains("malformed") {
+        return write!(
+            stream,
+            "HTTP/1.1 422 No\r\nConnection: close\r\n\r\nv is `bad`,\ns3cret-token"
+        );
+    }
+    if body.matches("slow").count() > 3 {
+        drop(receiver);
+        // It waits until the sink gives up.
+        return input.read_to_end(&mut Vec::new()).map(drop);
+    }
     let status = receiver.refusals.pop_front().unwrap_or_else(|| {
         receiver.accepted += &body;
         "200 OK"
@@ -58,6 +69,69 @@ fn answer(mut stream: &TcpStream, receiver: &Mutex<Receiver>) -> io::Result<()> 
         stream,
         "HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
     )
+}
+
+fn listen(refusals: VecDeque<&'static str>) -> (SocketAddr, Arc<Mutex<Receiver>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let receiver = Arc::new(Mutex::new(Receiver {
+        refusals,
+        ..Receiver::default()
+    }));
+    let shared = receiver.clone();
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let shared = shared.clone();
+            thread::spawn(move || answer(&stream, &shared));
+        }
+    });
+    (address, receiver)
+}
+
+#[test]
+fn snapshot_gets_past_a_timeout_and_a_rejected_row_and_headers_stay_secret() {
+    let stage = Stage::start("webhook-obstacles", 1, Versions::all(Version::V8_0), &[]);
+    let node = stage.node();
+    let (address, receiver) = listen(VecDeque::new());
+    stage.run(&[
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id SERIAL, v TEXT)",
+        &format!(
+            "INSERT INTO d.t (v) VALUES {}('malformed'), ('last')",
+            "('slow'), ".repeat(8)
+        ),
+    ]);
+    node.succeeds(&words(&format!(
+        "sink add w --url http://{address}/ --tables d.t --snapshot --timeout 1s --batch-size 8 \
+         --header X-Key:s3cret-token"
+    )));
+    let shown = node.wait_output(&words("sink show w"), "`kingbus sink skip w`");
+    assert!(shown.contains("422 (v is 'bad', (hidden))"), "{shown}");
+    assert!(!(shown + &node.log()).contains("s3cret"));
+    node.refuses(
+        &words("sink set w --url http://127.0.0.1:1/"),
+        "never sent to another URL",
+    );
+    node.succeeds(&words("sink skip w"));
+    wait_delivered(node, "w");
+    node.wait_output(
+        &words("sink show w"),
+        "d.t: stale because the destination rejected a row",
+    );
+    let Receiver {
+        requests, accepted, ..
+    } = &*receiver.lock().expect("no panic");
+    let keys = BTreeSet::from_iter(
+        lines(accepted)
+            .iter()
+            .filter_map(|line| line["key"]["id"].as_u64()),
+    );
+    assert_eq!(Vec::from_iter(keys), [1, 2, 3, 4, 5, 6, 7, 8, 10]);
+    assert!(
+        requests
+            .iter()
+            .all(|(_, head, _)| head["x-key:"] == "s3cret-token")
+    );
 }
 
 #[test]
@@ -70,20 +144,7 @@ fn signed_batches_are_retried_and_outlive_a_frozen_node() {
         "500 Oops",
     ]
     .into();
-    let (listener, receiver) = (
-        TcpListener::bind("127.0.0.1:0").expect("a port"),
-        Arc::new(Mutex::new(Receiver {
-            refusals,
-            ..Receiver::default()
-        })),
-    );
-    let (address, shared) = (listener.local_addr().expect("an address"), receiver.clone());
-    thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let shared = shared.clone();
-            thread::spawn(move || answer(&stream, &shared));
-        }
-    });
+    let (address, receiver) = listen(refusals);
     let wait_requests = |more| {
         let count = || receiver.lock().expect("no panic").requests.len();
         let wanted = count() + more;
@@ -115,6 +176,8 @@ fn signed_batches_are_retried_and_outlive_a_frozen_node() {
 
     let Receiver { requests, .. } = &*receiver.lock().expect("no panic");
     assert!(requests[1].0 - requests[0].0 >= seconds(2) && requests[0].2 == requests[3].2);
+    let id = |at: usize| &requests[at].1["webhook-id:"];
+    assert!(id(0) == id(3) && id(3) != id(4));
     for (_, head, body) in requests {
         assert_eq!(head["POST"], "/hook?t0ken HTTP/1.1");
         let (time, signature) = head["kingbus-signature:"][2..]

@@ -1,0 +1,207 @@
+//! Tests stale tables and their repair, with the consumer from docs/guides/copies.md and with Kafka.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use kingbus_harness::cdc::Stage;
+use kingbus_harness::kingbus::Node;
+use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::Version;
+use kingbus_harness::process::Process;
+use kingbus_harness::{http, kafka, ports, wait};
+use rdkafka::mocking::MockCluster;
+use serde_json::Value;
+
+use super::{wait_delivered, words};
+
+const GUIDE: &str = include_str!("../../../docs/guides/copies.md");
+
+struct Consumer {
+    _process: Process,
+    database: PathBuf,
+    /// The options of `sink add` that lead to it.
+    options: String,
+}
+
+impl Consumer {
+    fn start(stage: &Stage) -> Consumer {
+        let [script, database, secret, log] =
+            ["consumer.py", "copy.db", "copy.secret", "consumer.log"]
+                .map(|name| stage.scratch.path().join(name));
+        let code = GUIDE
+            .split("```")
+            .find_map(|block| block.strip_prefix("python"));
+        fs::write(&script, code.expect("the guide has it")).expect("written");
+        fs::write(&secret, "a secret\n").expect("written");
+        let port = ports::free();
+        let mut command = Command::new("python3");
+        command
+            .arg(script)
+            .arg(port.to_string())
+            .args([&database, &secret]);
+        Consumer {
+            _process: Process::start("consumer", command, &log),
+            database,
+            options: format!(
+                "--url http://127.0.0.1:{port}/ --secret-file {}",
+                secret.display()
+            ),
+        }
+    }
+
+    fn rows(&self) -> String {
+        let code = "import json, sqlite3, sys\n\
+                    for t, row in sqlite3.connect(sys.argv[1]).execute('SELECT tbl, data FROM copy'): \
+                    print(t, *json.loads(row).values())";
+        let output = Command::new("python3")
+            .args(["-c", code])
+            .arg(&self.database)
+            .output()
+            .expect("it runs");
+        let text = String::from_utf8(output.stdout).expect("text");
+        Vec::from_iter(BTreeSet::from_iter(text.lines())).join(", ")
+    }
+}
+
+/// Returns the sink's stale tables with their reasons.
+fn stale(node: &Node) -> String {
+    let status = wait::until("the node responds", || node.status());
+    let tables = status["sinks"][0]["tables"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let reasons = tables.filter_map(|row| {
+        Some(format!(
+            "{} {}",
+            row["table"].as_str()?,
+            row["reason"].as_str()?
+        ))
+    });
+    Vec::from_iter(reasons).join(", ")
+}
+
+#[test]
+fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
+    let mut stage = Stage::start("copy", 1, Versions::all(Version::V8_4), &[]);
+    stage.run(&["CREATE DATABASE d", "CREATE DATABASE other"]);
+    for table in
+        "d.altered d.child d.dropped d.partial d.quiet d.swapped other.parent other.new".split(' ')
+    {
+        stage.source.run(&[
+            &format!("CREATE TABLE {table} (id INT PRIMARY KEY, v INT)"),
+            &format!("INSERT INTO {table} VALUES (1, 1), (2, 2)"),
+        ]);
+    }
+    stage.run(&[
+        "ALTER TABLE d.child ADD FOREIGN KEY (v) REFERENCES other.parent (id) \
+         ON DELETE CASCADE ON UPDATE CASCADE",
+    ]);
+    let consumer = Consumer::start(&stage);
+    let added = stage.node().succeeds(&words(&format!(
+        "sink add s --tables d.* --snapshot {}",
+        consumer.options
+    )));
+    assert!(added.contains("makes d.child stale"), "{added}");
+    stage.node().wait_output(&["doctor"], "makes d.child stale");
+    stage.run(&[
+        "UPDATE other.parent SET v = 9",
+        "ALTER TABLE d.quiet ADD INDEX (v)",
+        "UPDATE d.quiet SET id = 3 WHERE id = 2",
+        "SET binlog_format = STATEMENT",
+        "DELETE FROM other.new WHERE id = 1",
+    ]);
+    wait_delivered(stage.node(), "s");
+    assert_eq!(stale(stage.node()), "");
+
+    stage.run(&[
+        "SET binlog_format = ROW, binlog_row_image = MINIMAL",
+        "UPDATE d.partial SET id = 5 WHERE id = 2",
+        "ALTER TABLE d.altered ADD w INT DEFAULT 7",
+        "DELETE FROM other.parent WHERE id = 1",
+        "DROP TABLE d.dropped",
+        "RENAME TABLE d.swapped TO other.old, other.new TO d.swapped",
+    ]);
+    wait_delivered(stage.node(), "s");
+    stage.cluster.nodes[0].stop();
+    stage.cluster.nodes[0].start();
+    let node = stage.node();
+    node.wait_output(&["status"], "Sink 's': d.altered is stale");
+    let expected = "d.altered altered, d.child cascade, d.dropped dropped, d.partial partial-image, \
+                    d.swapped renamed";
+    assert_eq!(stale(node), expected);
+    let metrics = http::request(node.admin(), "GET", "/metrics", "")
+        .expect("a response")
+        .body;
+    assert!(metrics.contains(r#"sink_stale_tables{sink="s"} 5"#));
+    node.wait_output(&words("sink show s"), "d.quiet: live");
+
+    node.succeeds(&words(
+        "consumers snapshot s --tables d.altered,d.child,d.partial",
+    ));
+    wait_delivered(node, "s");
+    assert_eq!(
+        stale(node),
+        "d.child leftover-rows, d.dropped dropped, d.swapped renamed"
+    );
+
+    node.succeeds(&words("sink set s --markers --on-stale resnapshot"));
+    wait::until("all tables are live", || {
+        stale(node).is_empty().then_some(())
+    });
+    let expected = "altered 1 1 7, altered 2 2 7, child 2 2, partial 1 1, partial 5 2, quiet 1 1, \
+                    quiet 3 2, swapped 2 2";
+    assert_eq!(consumer.rows(), expected);
+
+    node.succeeds(&words("sink set s --on-stale alert --tables d.quiet"));
+    stage.run(&["TRUNCATE d.quiet", "TRUNCATE d.altered"]);
+    wait_delivered(node, "s");
+    assert_eq!(stale(node), "d.quiet truncated");
+    node.refuses(&words("sink ack s --tables d.typo"), "No stale table");
+    node.succeeds(&words("sink ack s --tables d.quiet"));
+    assert_eq!(stale(node), "");
+}
+
+#[test]
+fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes() {
+    let stage = Stage::start("markers", 1, Versions::all(Version::V8_0), &[]);
+    let node = stage.node();
+    let mock = MockCluster::new(1).expect("a cluster");
+    let brokers = mock.bootstrap_servers();
+    mock.create_topic("s.d.t", 3, 1).expect("a topic");
+    stage.run(&[
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, v TEXT)",
+        "REVOKE SELECT ON *.* FROM reader",
+    ]);
+    node.succeeds(&words(&format!(
+        "sink add s --kafka {brokers} --tables d.t --markers --on-stale resnapshot \
+         --mask-columns d.t.v"
+    )));
+    stage.run(&["TRUNCATE d.t"]);
+    node.wait_output(&["status"], "lacks the SELECT privilege");
+    stage.run(&["INSERT INTO d.t VALUES (1, 'private'), (2, 'private')"]);
+    wait::until("live changes arrive", || {
+        (kafka::records(&brokers, "s.d.t").len() == 2).then_some(())
+    });
+    stage.run(&["GRANT SELECT ON d.* TO reader"]);
+    wait::until("the table is live", || stale(node).is_empty().then_some(()));
+    let records = kafka::records(&brokers, "s.d.t");
+    assert_eq!(records.len(), 2 + 2 + 2 * 3);
+    for partition in 0..3 {
+        let values = records
+            .iter()
+            .filter(|record| record["partition"] == partition)
+            .map(|record| &record["value"]);
+        let types: Vec<_> = values
+            .filter(|value| value["op"] != "c")
+            .map(|value| &value["type"])
+            .collect();
+        assert_eq!(
+            [types[0], types[types.len() - 1]],
+            ["snapshot-start", "snapshot-end"]
+        );
+    }
+    assert!(!Value::from(records).to_string().contains("private"));
+}
