@@ -254,14 +254,21 @@ impl Snapshot {
         let Some(Reading { plan, .. }) = &self.reading else {
             return false;
         };
-        if plan.reply().is_some() {
-            return false;
-        }
-        if plan.continues_scan() {
-            return self.contention.hold() == Hold::Table || self.window.is_nearly_full();
-        }
         // Only an urgent request has a limit on its wait for a lagging server.
-        self.contention.hold() != Hold::Nothing && self.readers[0].is_none_or(|read| read.is_urgent)
+        let is_limited = plan.continues_scan() || self.readers[0].is_none_or(|read| read.is_urgent);
+        self.has_priority() && is_limited && plan.reply().is_none()
+    }
+
+    /// Whether the next chunk goes before the transactions that it does not reflect. Otherwise it follows
+    /// all that the node had when it was read, so that a snapshot never starves live changes.
+    fn has_priority(&self) -> bool {
+        match &self.reading {
+            Some(reading) if reading.plan.continues_scan() => {
+                self.contention.hold() == Hold::Table || self.window.is_nearly_full()
+            }
+            Some(_) => self.contention.hold() != Hold::Nothing,
+            None => false,
+        }
     }
 
     /// Whether [`step`](Self::step) has work after this transaction.
@@ -271,9 +278,8 @@ impl Snapshot {
             None => self.metadata.as_ref(),
         };
         let has_passed = |Reply { watermarks, .. }: &Reply| {
-            // The SCN is 0 until the stream's first event.
             watermarks.scn.number() <= delivered.number()
-                || delivered.number() > 0 && self.window.delivered().contains_set(&watermarks.high)
+                || self.has_priority() && self.window.delivered().contains_set(&watermarks.high)
         };
         self.has_job_update() || reply.is_some_and(has_passed)
     }

@@ -69,7 +69,7 @@ pub struct Watermarks {
     pub low: GtidSet,
     /// It reflects at most these.
     pub high: GtidSet,
-    /// A transaction by which the stream has passed `high`, even if the binlog skips some of it.
+    /// The node's newest transaction, by which the stream has passed `high`.
     pub scn: Scn,
 }
 

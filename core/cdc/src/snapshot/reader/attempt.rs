@@ -13,7 +13,7 @@ use std::sync::Arc;
 use kingbus_api::refusal::Refusal;
 use kingbus_binlog::gtid::GtidSet;
 
-use super::queries::{Findings, SCAN_SESSION, SESSION};
+use super::queries::{Results, SCAN_SESSION, SESSION};
 use super::{Answer, Call, Query, Server, Watermark, unavailable};
 use crate::snapshot::error::ReadError;
 use crate::snapshot::{Chunk, Found, Read, Request, Select, Target, Watermarks, failure};
@@ -41,7 +41,7 @@ pub(super) struct Attempt {
     /// The first call is outstanding.
     pub(super) agenda: VecDeque<Call>,
     pub(super) watermarks: Watermarks,
-    pub(super) findings: Findings,
+    pub(super) results: Results,
     pub(super) found: Option<Found>,
     pub(super) selected_ms: u64,
     pub(super) is_lagging: bool,
@@ -69,7 +69,7 @@ impl Attempt {
             session,
             agenda,
             watermarks: scan.unwrap_or_default(),
-            findings: Findings::default(),
+            results: Results::default(),
             found: None,
             selected_ms: 0,
             is_lagging: false,
@@ -148,7 +148,8 @@ impl Attempt {
             if !is_connected {
                 return Err(unavailable("it has been replaced"));
             }
-            self.insert([Call::Fetch { limit }]);
+            let locate = Call::Locate(self.watermarks.high.clone());
+            self.insert([locate, Call::Fetch { limit }]);
             return Ok(());
         }
         self.insert([Call::Executed(Watermark::Low)]);
