@@ -1,5 +1,6 @@
 //! Tests snapshots against real servers.
 
+pub mod keys;
 pub mod passthrough;
 mod tools;
 mod values;
@@ -273,13 +274,17 @@ fn incomplete_table_is_refused_and_a_lagging_server_is_awaited() {
     cdc::create_tables(&stage.source, 10);
     stage.run(&[
         "CREATE DATABASE other",
-        "CREATE TABLE other.keyless (a INT UNIQUE)",
+        "CREATE TABLE other.keyless (a INT UNIQUE) ENGINE = MyISAM",
     ]);
     let refuses = |tables, part| node.refuses(&[&SNAPSHOT[..], &[tables]].concat(), part);
     refuses("*.*", "other.keyless has no primary key");
     refuses("k.bytes,k.typo", "k.typo matches no table");
     node.refuses(
-        &[&SNAPSHOT[..], &["k.*", "--exclude-columns", "k.bytes.a"]].concat(),
+        &[
+            &SNAPSHOT[..],
+            &["k.*", "--exclude-columns", "k.bytes.a", "--lines=rows"],
+        ]
+        .concat(),
         "is excluded",
     );
     stage.run(&[
