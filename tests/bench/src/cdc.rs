@@ -6,8 +6,8 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use kingbus_harness::cdc::Stage;
-use kingbus_harness::check::checksums;
+use kingbus_harness::cdc::{Churn, Stage, create_tables, set_query_server};
+use kingbus_harness::check::{checksums, follow, wait_same_executed};
 use kingbus_harness::debezium::{self, Debezium};
 use kingbus_harness::failover::median;
 use kingbus_harness::matrix::Versions;
@@ -43,6 +43,10 @@ pub fn snapshot(arguments: &Arguments, figures: &mut Results) {
         ]));
         figures.add("mysqldump_rows_per_s", "1/s", rows as f64 / took);
 
+        let cpu_before = [
+            stage.source.process().cpu(),
+            stage.cluster.nodes[0].process().cpu(),
+        ];
         let idle = stage.cluster.nodes[0].process().resident_bytes();
         let (started, (arrival, arrivals)) = (Instant::now(), mpsc::sync_channel(1));
         let mut stream = changes::ask(stage.node().admin(), "snapshot=true&tables=shop.*");
@@ -78,10 +82,60 @@ pub fn snapshot(arguments: &Arguments, figures: &mut Results) {
             "1/s",
             rows as f64 / reader.join().expect("all rows"),
         );
+        for (name, cpu) in [
+            (
+                "snapshot_rows_per_mysql_cpu_s",
+                stage.source.process().cpu() - cpu_before[0],
+            ),
+            (
+                "snapshot_rows_per_cpu_s",
+                stage.cluster.nodes[0].process().cpu() - cpu_before[1],
+            ),
+        ] {
+            figures.add(name, "1/s", rows as f64 / cpu.as_secs_f64());
+        }
         figures.add("snapshot_live_lag_ms", "ms", lag.as_secs_f64() * 1e3);
         figures.add("snapshot_added_mib", "MiB", (peak - idle) as f64 / MIB);
         stage.catch_up();
     }
+}
+
+/// Reads 1,000 small tables from a replica that lags 3 s, while three more are being written.
+pub fn small_tables(figures: &mut Results) {
+    let stage = start("small-tables");
+    let replica = Versions::all(Version::V8_4).start_replica(&stage.scratch, "replica", &[]);
+    follow(&replica, &[stage.source.port()]);
+    create_tables(&stage.source, 10);
+    stage.run(&["CREATE DATABASE shop"]);
+    for table in 0..1_000 {
+        stage.source.run(&[
+            &format!("CREATE TABLE shop.t{table} (id INT PRIMARY KEY)"),
+            &format!("INSERT INTO shop.t{table} VALUES (1), (2), (3)"),
+        ]);
+    }
+    wait_same_executed(&stage.source, &replica);
+    replica.run(&[
+        "STOP REPLICA SQL_THREAD",
+        "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3",
+        "START REPLICA",
+    ]);
+    set_query_server(
+        stage.node(),
+        &["--host", &format!("127.0.0.1:{}", replica.port())],
+    );
+    let _churn = Churn::start(vec![stage.source.port()]);
+    thread::sleep(Duration::from_secs(3));
+    let started = Instant::now();
+    let lines = changes::ask(stage.node().admin(), "snapshot=true&until=latest").lines();
+    let reads = lines
+        .map_while(Result::ok)
+        .filter(|line| line.contains(r#""read","key":{"id""#));
+    assert_eq!(reads.count(), 3_000);
+    figures.add(
+        "snapshot_1000_tables_lagging_s",
+        "s",
+        started.elapsed().as_secs_f64(),
+    );
 }
 
 /// The broker is librdkafka's mock, so the figures leave out a real broker's replication.

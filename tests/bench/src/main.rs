@@ -62,7 +62,7 @@ struct Arguments {
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
     /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession,
-    /// cdc (or cdc-snapshot, cdc-sink, cdc-undo, cdc-apply, cdc-history, cdc-schema),
+    /// cdc (or cdc-snapshot, cdc-tables, cdc-sink, cdc-undo, cdc-apply, cdc-history, cdc-schema),
     /// switchover, streams, simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
@@ -93,7 +93,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 43] = [
+const PARTS: [&str; 44] = [
     "limits",
     "small",
     "large",
@@ -113,6 +113,7 @@ const PARTS: [&str; 43] = [
     "tib",
     "changes",
     "cdc-snapshot",
+    "cdc-tables",
     "cdc-sink",
     "cdc-undo",
     "cdc-apply",
@@ -269,6 +270,7 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "tib" => tib::tib(arguments, figures),
         "changes" => changes::changes(arguments, figures),
         "cdc-snapshot" => cdc::snapshot(arguments, figures),
+        "cdc-tables" => cdc::small_tables(figures),
         "cdc-sink" => cdc::sink(arguments, figures),
         "cdc-undo" => cdc::undo(arguments, figures),
         "cdc-apply" => cdc::apply(arguments, figures),
