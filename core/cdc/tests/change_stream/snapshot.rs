@@ -1,258 +1,318 @@
 //! Simulates snapshots: a source whose keys move, a query server that lags or is replaced, and a consumer
 //! that crashes.
 
-use std::collections::BTreeMap;
+mod consumer;
+mod source;
 
-use kingbus_api::stream_position::{Progress, StreamPosition};
-use kingbus_base::budget::Share;
-use kingbus_binlog::event::{kind, make_scn_event};
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_api::refusal::Refusal;
+use kingbus_api::stream_position::{Job, Progress, StreamPosition};
+use kingbus_binlog::event::make_scn_event;
 use kingbus_binlog::scn::Scn;
-use kingbus_cdc::snapshot::{Chunk, Found, Layout, Read, Reply, Request, SnapshotOptions};
+use kingbus_cdc::event::Encoding;
+use kingbus_cdc::snapshot::reader::{Answer, Call, Step};
+use kingbus_cdc::snapshot::{Milestone, READERS_MAX, Reader, SnapshotOptions};
 use kingbus_cdc::{Changes, StreamOptions};
-use kingbus_fixtures::binlog::UUID;
 use proptest::prelude::*;
-use serde_json::Value;
+use proptest::sample::select;
 
-use super::{Store, committed, insert, query};
+use self::consumer::Consumer;
+use self::source::{Connection, KEYLESS, KEYS, Operation, Source, TABLES, Write, gtids};
 
-type Table = BTreeMap<u32, String>;
-
-const KEYS: u32 = 24;
-
-/// Returns the binlog, and the table before and after each transaction.
-fn source(operations: &[(u8, u32, u32)]) -> (Store, Vec<Table>) {
-    let mut table: Table = (0..KEYS)
-        .filter(|id| id % 4 != 0)
-        .map(|id| (id, "old".to_owned()))
-        .collect();
-    let (mut transactions, mut states) = (Vec::new(), vec![table.clone()]);
-    for (nth, &(operation, id, other)) in operations.iter().enumerate() {
-        let (old, new) = (table.get(&id).cloned(), nth.to_string());
-        let mut events = insert("t", [id], old.as_ref().unwrap_or(&new).as_bytes());
-        transactions.push(match (operation, old) {
-            (0, _) => query("ALTER TABLE t ADD INDEX (id)"),
-            (1, Some(_)) => {
-                events[1].0 = kind::DELETE_ROWS;
-                committed(&[query("SAVEPOINT `s`"), events, query("ROLLBACK TO `s`")])
-            }
-            (_, None) => {
-                table.insert(id, new);
-                committed(&[events])
-            }
-            (2..6, Some(_)) => {
-                table.remove(&id);
-                events[1].0 = kind::DELETE_ROWS;
-                committed(&[events])
-            }
-            (_, Some(_)) => {
-                let to = if table.contains_key(&other) {
-                    id
-                } else {
-                    other
-                };
-                let after = insert("t", [to], new.as_bytes()).remove(1).1;
-                events[1] = (
-                    kind::UPDATE_ROWS,
-                    [&events[1].1[..12], &events[1].1[11..], &after[12..]].concat(),
-                );
-                table.remove(&id);
-                table.insert(to, new);
-                committed(&[events])
-            }
-        });
-        states.push(table.clone());
-    }
-    (Store::new(&transactions), states)
+struct World {
+    source: Source,
+    consumer: Consumer,
+    is_sink: bool,
+    changes: Changes,
+    /// What the stream has yet to consume of the first `received` transactions.
+    binlog: Vec<u8>,
+    received: usize,
+    /// How many the query server has applied.
+    applied: usize,
+    is_committing: bool,
+    is_refusing: bool,
+    readers: [Link; READERS_MAX],
+    parallel_reads: usize,
 }
 
-fn gtids(count: usize) -> GtidSet {
-    format!("{UUID}:1-{count}").parse().expect("a set")
+#[derive(Default)]
+struct Link {
+    reader: Reader,
+    step: Option<Step>,
+    connection: Connection,
 }
 
-fn answer(request: &Request, table: &Table) -> Found {
-    let rows = |rows: &[&str]| {
-        rows.iter()
-            .map(|row| row.split(',').map(str::to_owned).collect())
-            .collect()
-    };
-    match &request.read {
-        Read::Tables(_) => Found::Tables(vec![("d".to_owned(), "t".to_owned())]),
-        Read::Layout(name) => {
-            let results = [
-                rows(&[]),
-                rows(&["id,int,int,,", "v,text,text,utf8mb4,"]),
-                rows(&["t,0,PRIMARY,1,id,A,,,,"]),
-                rows(&[]),
-            ];
-            Found::Layout(Box::new(
-                Layout::parse(name, &request.target, &results).expect("a key"),
-            ))
-        }
-        Read::Chunk { statement, limit } => {
-            let after = statement
-                .split_once("> ")
-                .and_then(|(_, rest)| rest.split(')').next()?.parse::<u32>().ok());
-            let mut chunk = Chunk::new(*limit, &Share::default());
-            for (id, value) in table
-                .iter()
-                .filter(|(id, _)| Some(**id) > after)
-                .take(*limit as usize)
-            {
-                chunk.push(
-                    &[&id.to_string(), value]
-                        .map(|text| [&[text.len() as u8], text.as_bytes()].concat())
-                        .concat(),
-                );
-            }
-            Found::Chunk(chunk)
-        }
-    }
-}
-
-struct Consumer {
-    copy: Table,
-    position: StreamPosition,
-    /// The lines after that position.
-    output: Vec<u8>,
-}
-
-impl Consumer {
-    /// Returns a new stream and its binlog.
-    fn connect(&mut self, store: &Store) -> (Changes, Vec<u8>) {
-        self.output.clear();
-        let after = self.position.scn.0 as usize;
-        let snapshot = SnapshotOptions {
-            executed: gtids(after),
-            progress: self.position.progress.clone(),
-            xa_at_commit: None,
-            rows_per_s_max: Some(16),
-            extends_until: false,
-            outlasts_failures: false,
+impl World {
+    fn new(operations: &[Operation], is_sink: bool) -> World {
+        let mut world = World {
+            source: Source::new(operations),
+            consumer: Consumer::default(),
+            is_sink,
+            changes: Changes::new(StreamOptions::default()),
+            binlog: Vec::new(),
+            received: 0,
+            applied: 1,
+            is_committing: false,
+            is_refusing: false,
+            readers: Default::default(),
+            parallel_reads: 0,
         };
-        let changes = Changes::new(StreamOptions {
-            snapshot: Some(snapshot),
-            ..StreamOptions::default()
-        });
-        (
-            changes,
-            [
-                make_scn_event(after as u64),
-                store.transactions[after..].concat(),
-            ]
-            .concat(),
-        )
+        world.consumer.position = StreamPosition {
+            progress: Some(Progress::initial()),
+            ..StreamPosition::after(Scn(3))
+        };
+        world.reconnect();
+        world
     }
 
-    /// Applies complete transactions and chunks. No row of the copy may ever differ from the source's.
-    fn apply(&mut self, states: &[Table]) {
-        let (text, mut copy, mut len) = (
-            String::from_utf8(self.output.clone()).expect("text"),
-            self.copy.clone(),
-            0,
-        );
-        for text in text
-            .split_inclusive('\n')
-            .filter(|line| line.ends_with('\n'))
+    fn reconnect(&mut self) {
+        self.consumer.crash();
+        let position = &self.consumer.position;
+        self.received = position.scn.0 as usize;
+        self.binlog = make_scn_event(position.scn.0);
+        self.readers = Default::default();
+        self.changes = Changes::new(StreamOptions {
+            snapshot: Some(SnapshotOptions {
+                executed: gtids(self.received),
+                progress: position.progress.clone(),
+                chunk_rows_max: Some(4),
+                outlasts_failures: self.is_sink,
+                ..SnapshotOptions::default()
+            }),
+            events: self.is_sink.then_some(Encoding::Line),
+            ..super::tables("!d.excluded")
+        });
+    }
+
+    fn receive(&mut self, transactions: usize) {
+        for transaction in self.source.store.transactions[self.received..]
+            .iter()
+            .take(transactions)
         {
-            let line: Value = serde_json::from_str(text).expect(text);
-            let id = |image: &str| line[image]["id"].as_u64().map(|id| id as u32);
-            copy.retain(|key, _| Some(*key) != id("before"));
-            copy.extend(id("after").zip(line["after"]["v"].as_str().map(str::to_owned)));
-            len += text.len();
-            if line["op"] == "rollback" {
-                copy.clone_from(&self.copy);
-            }
-            if let Some(position) = line["position"].as_str() {
-                (self.copy, self.position) = (
-                    copy.clone(),
-                    StreamPosition::of_stream(position).expect(position),
-                );
-                self.output.drain(..std::mem::take(&mut len));
-                let state = &states[self.position.scn.0 as usize];
-                assert!(
-                    copy.iter().all(|(id, value)| state.get(id) == Some(value)),
-                    "{line}"
-                );
-                assert!(!self.is_complete() || copy == *state, "{line}");
-            }
+            self.binlog.extend(transaction);
+            self.received += 1;
         }
     }
 
-    fn is_complete(&self) -> bool {
-        self.position
-            .progress
-            .as_ref()
-            .is_some_and(|progress| progress.jobs.is_empty())
+    fn decode(&mut self, bytes: usize) {
+        let mut out = Vec::new();
+        let consumed = self
+            .changes
+            .take(&self.binlog[..bytes.min(self.binlog.len())], &mut out);
+        self.binlog.drain(..consumed.expect("readable"));
+        if self.is_sink {
+            for event in self.changes.events(out) {
+                self.consumer.take_event(event, &self.source);
+            }
+        } else {
+            self.consumer.take_lines(&out, &self.source);
+        }
+        while let Some(request) = self.changes.next_read().expect("no failure") {
+            self.parallel_reads += usize::from(request.reader > 0);
+            let link = &mut self.readers[request.reader];
+            link.step = Some(link.reader.start(request, 0));
+        }
     }
+
+    /// Answers a reader's next calls. No time passes, so it never stalls.
+    fn serve(&mut self, index: usize, calls: usize) {
+        let link = &mut self.readers[index];
+        let visible = self
+            .source
+            .operations
+            .len()
+            .min(self.applied + usize::from(self.is_committing));
+        for _ in 0..calls {
+            let call = match link.step.take() {
+                Some(Step::Call(call)) => call,
+                Some(Step::Done(reply)) => return self.changes.complete_read(index, reply),
+                None => return,
+            };
+            if let Call::Report(delay) = &call {
+                self.changes.delay_read(index, delay);
+            }
+            let answer = match &call {
+                Call::Locate(gtids) => {
+                    Ok(Answer::Scn(Scn(gtids.count().max(self.received as u64))))
+                }
+                Call::Select(_) if self.is_refusing => Err(Refusal::rejected("refused")),
+                _ => link
+                    .connection
+                    .answer(&call, &self.source, self.applied, visible),
+            };
+            link.step = Some(link.reader.answer(answer, 0));
+        }
+    }
+
+    /// Commits one transaction, while the query server lags by this many.
+    fn tick(&mut self, lag: usize) {
+        self.receive(1);
+        self.applied = self.applied.max(self.received.saturating_sub(lag));
+        self.decode(usize::MAX);
+        for index in (0..READERS_MAX).rev() {
+            self.serve(index, 30);
+        }
+    }
+
+    fn finish(&mut self) {
+        self.is_committing = false;
+        self.is_refusing = false;
+        (0..200).for_each(|_| self.tick(0));
+        assert!(self.consumer.is_complete() && self.binlog.is_empty());
+    }
+}
+
+fn operation() -> impl Strategy<Value = Operation> {
+    let write = prop_oneof![
+        1 => select(&[Write::Alter, Write::RolledBack, Write::Statement][..]),
+        6 => select(&[Write::Insert, Write::Delete, Write::Update][..]),
+    ];
+    (write, select(&TABLES[..]), 0..KEYS, 0..KEYS)
 }
 
 proptest! {
     #[test]
     fn copy_is_never_stale_and_ends_complete(
-        operations in prop::collection::vec((0..24_u8, 0..KEYS, 0..KEYS), 60),
-        steps in prop::collection::vec((0..40_u8, 0..4_usize), 300),
+        operations in prop::collection::vec(operation(), 120),
+        steps in prop::collection::vec((0..100_u8, 0..4_usize), 600),
+        is_sink: bool,
     ) {
-        simulate(&operations, &steps);
+        simulate(World::new(&operations, is_sink), &steps);
     }
 }
 
-fn simulate(operations: &[(u8, u32, u32)], steps: &[(u8, usize)]) {
-    let (store, states) = source(operations);
-    let position = StreamPosition {
-        progress: Some(Progress::initial()),
-        ..StreamPosition::after(Scn(3))
-    };
-    let mut consumer = Consumer {
-        copy: Table::new(),
-        position,
-        output: Vec::new(),
-    };
-    let (mut changes, mut binlog) = consumer.connect(&store);
-    let (mut applied, mut request, mut reply): (usize, Option<Request>, _) = (1, None, None);
-    let calm = [(2, 3), (10, 0), (20, 0), (30, 3)]
-        .into_iter()
-        .cycle()
-        .take(400);
-    for (step, size) in steps.iter().copied().chain(calm) {
-        let mut len = 0;
-        match step {
-            0 if size == 0 => {
-                ((changes, binlog), request, reply) = (consumer.connect(&store), None, None)
-            }
-            // Another server, which lags more.
-            1 => applied = applied.saturating_sub(size).max(1),
-            0 | 2..8 => applied = operations.len().min(applied + size),
-            8..18 => {
-                if let Some(request) =
-                    request.take_if(|request| gtids(applied).contains_set(&request.floor))
-                {
-                    let (low, high) = (applied, operations.len().min(applied + size));
-                    let found = answer(
-                        &request,
-                        &states[low + usize::from(step) % (high - low + 1)],
-                    );
-                    reply = Some(Reply {
-                        low: gtids(low),
-                        high: Scn(high as u64),
-                        unix_us: 1,
-                        found,
-                    });
+fn simulate(mut world: World, steps: &[(u8, usize)]) {
+    for &(step, size) in steps {
+        match (step, size) {
+            (0, 0) => world.reconnect(),
+            (0, 1) => {
+                // Another server, which lags more.
+                world.applied = world.applied.saturating_sub(3).max(1);
+                for link in &mut world.readers {
+                    link.connection = Connection::default();
                 }
             }
-            18..28 => reply
-                .take()
-                .into_iter()
-                .for_each(|reply| changes.complete_read(Ok(reply))),
-            _ => len = binlog.len().min(size * 130),
+            (0, _) if world.consumer.is_complete() => world.changes.reread(Job::default()),
+            (..4, _) => {
+                world.is_committing = size == 0;
+                world.is_refusing = world.is_sink && step == 1 && size == 1;
+            }
+            (4..20, _) => {
+                world.applied = (world.applied + size)
+                    .min(world.received + 2)
+                    .max(world.applied)
+                    .min(world.source.operations.len())
+            }
+            (20..32, _) => world.receive(size),
+            _ => world.serve(size % READERS_MAX, usize::from(step % 16)),
         }
-        let mut out = Vec::new();
-        binlog.drain(..changes.take(&binlog[..len], &mut out).expect("readable"));
-        request = request.or(changes.next_read().expect("no failure"));
-        if !out.is_empty() {
-            consumer.output.append(&mut out);
-            consumer.apply(&states);
+        world.decode(size * 130);
+    }
+    world.finish();
+}
+
+/// Returns how many transactions pass until a snapshot is complete, if they repeat this write.
+fn duration(write: Write, table: &'static str, lag: usize) -> usize {
+    let operations = [(write, table, 1, 0), (write, table, 0, 1)].repeat(500);
+    let mut world = World::new(&operations, true);
+    while !world.consumer.is_complete() {
+        assert!(
+            world.received < operations.len(),
+            "{write:?} on {table} starves it"
+        );
+        world.tick(lag);
+    }
+    world.received
+}
+
+#[test]
+fn snapshot_ends_under_steady_writes() {
+    for write in [
+        Write::Insert,
+        Write::Update,
+        Write::RolledBack,
+        Write::Statement,
+    ] {
+        for table in ["integer", KEYLESS, "prefix"] {
+            duration(write, table, 10);
         }
     }
-    assert!(consumer.is_complete() && Some(&consumer.copy) == states.last());
+}
+
+#[test]
+fn lag_is_paid_at_the_start_and_for_the_table_that_changed() {
+    let [prompt, lagging] = [0, 100].map(|lag| duration(Write::Update, "integer", lag));
+    assert!(lagging <= prompt + 200, "{prompt} and {lagging}");
+}
+
+#[test]
+fn scan_does_not_starve_live_changes() {
+    let mut world = World::new(&[(Write::Update, "integer", 1, 1); 99], true);
+    let start = Milestone::TableStarted {
+        table: ("d".to_owned(), KEYLESS.to_owned()),
+        has_key: false,
+    };
+    while !world.consumer.milestones.contains(&start) {
+        world.tick(0);
+    }
+    world.receive(1);
+    for _ in 0..20 {
+        world.decode(0);
+        world.serve(0, 30);
+    }
+    assert_eq!(world.consumer.milestones.last(), Some(&start));
+}
+
+#[test]
+fn failure_suspends_only_the_snapshot() {
+    let mut world = World::new(&[(Write::Update, "integer", 1, 1); 40], true);
+    world.is_refusing = true;
+    (0..40).for_each(|_| world.tick(0));
+    assert_eq!(world.consumer.position.scn, Scn(40));
+    world.finish();
+    assert!(world.parallel_reads > 0);
+    let mut states = world.consumer.milestones;
+    states.retain(|milestone| matches!(milestone, Milestone::Suspended(_) | Milestone::Resumed));
+    assert_eq!(
+        states,
+        [
+            Milestone::Suspended("refused".to_owned()),
+            Milestone::Resumed
+        ]
+    );
+}
+
+#[test]
+fn only_jobs_for_whole_included_tables_start_and_end() {
+    let mut world = World::new(&[(Write::Update, "integer", 1, 1); 3], true);
+    world.changes.request_snapshot(1, None);
+    let job = |tables: &str| Job {
+        tables: tables.to_owned(),
+        ..Job::default()
+    };
+    let range = Job {
+        from: Some("0".to_owned()),
+        ..job("d.integer")
+    };
+    for job in [job("d.excluded"), range, job("d.missing"), Job::default()] {
+        world.changes.reread(job);
+    }
+    world.finish();
+    assert_eq!(
+        world.consumer.milestones[..4],
+        [
+            Milestone::Cancelled(vec![Job::default()]),
+            Milestone::Resumed,
+            Milestone::JobStarted(job("d.missing")),
+            Milestone::JobEnded(job("d.missing"))
+        ]
+    );
+}
+
+#[test]
+fn unread_row_that_moves_before_the_cursor_is_read() {
+    for moment in 3..20 {
+        let mut operations = vec![(Write::Update, "prefix", 1, 1); moment];
+        operations.push((Write::Statement, "integer", KEYS - 1, 0));
+        World::new(&operations, true).finish();
+    }
 }
