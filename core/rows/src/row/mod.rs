@@ -310,7 +310,11 @@ impl Row<'_> {
                 return Ok(());
             }
             Cell::Value(bytes) if notes.unconverted.binary_search(&at).is_ok() => {
-                put_base64(out, bytes);
+                let plain = column.inflated(bytes);
+                put_base64(
+                    out,
+                    &plain.ok_or_else(|| self.malformed(at, "malformed value"))?,
+                );
                 return Ok(());
             }
             Cell::Value(bytes) => (put_value(out, column, bytes), bytes, "malformed value"),
@@ -486,6 +490,15 @@ mod tests {
             insert(Format::Kingbus, &[252, 1, 2], b"a", forget),
             expected
         );
+    }
+
+    #[test]
+    fn compressed_value_is_inflated_in_the_key_and_the_image() {
+        let line = insert(Format::Kingbus, &[140, 1, 2], b"\0a", |table| {
+            table.columns[0].charset = Charset::Unknown;
+            table.key = vec![0];
+        });
+        assert_eq!(line.matches("YQ==").count(), 2, "{line}");
     }
 
     #[test]
