@@ -8,7 +8,7 @@ use crate::charsets::{charset_of, fold_case, is_generic_collation};
 use crate::column::Attributes;
 use crate::cursor::Cursor;
 use crate::indexes::{IndexKind, KeyPart};
-use crate::statement::Statement;
+use crate::statement::{Author, Statement};
 
 /// Earlier versions ignore REFERENCES in a column definition.
 const INLINE_REFERENCES_SINCE: u32 = 90_000;
@@ -126,7 +126,13 @@ impl ColumnClause<'_> {
             self.has_default = !at.sees(&["NULL"]);
             default_value(at)?;
         } else if at.take("AUTO_INCREMENT") {
-            (self.attributes.is_auto_increment, self.nullable) = (true, Some(false));
+            self.attributes.is_auto_increment = true;
+            // The server's own text has NOT NULL wherever it applies.
+            match statement.author {
+                Author::Client => self.nullable = Some(false),
+                Author::Either if self.nullable != Some(false) => self.nullable = None,
+                Author::Either | Author::Server => {}
+            }
         } else if at.take("SERIAL DEFAULT VALUE") {
             self.make_serial();
         } else if at.take_any(&["PRIMARY KEY", "KEY"]) {

@@ -67,6 +67,13 @@ impl<'a> Alteration<'a> {
     }
 }
 
+/// Whether a clause defines a column with `IF [NOT] EXISTS`.
+pub(super) fn is_conditional_column(mut clause: Cursor<'_>) -> bool {
+    clause.take_any(&["ADD", "MODIFY", "CHANGE"]);
+    clause.take("COLUMN");
+    clause.sees(&["IF EXISTS", "IF NOT EXISTS"])
+}
+
 /// Whether a key part is `name WITHOUT OVERLAPS`.
 pub(super) fn is_period(mut part: Cursor<'_>) -> bool {
     part.name().is_some() && part.take("WITHOUT OVERLAPS") && part.end().is_some()
@@ -74,9 +81,21 @@ pub(super) fn is_period(mut part: Cursor<'_>) -> bool {
 
 /// Consumes the `IF NOT EXISTS` of a new index, and returns the kind to record.
 pub(super) fn refine_kind(kind: IndexKind, at: &mut Cursor<'_>) -> Option<IndexKind> {
-    let is_hashed = at.list().next()?.contains(&["USING HASH"]);
+    let mut clause = at.list().next()?;
+    let mut is_hashed = false;
+    // The last algorithm applies.
+    loop {
+        if clause.take_any(&["USING HASH", "TYPE HASH"]) {
+            is_hashed = true;
+        } else if clause.take_any(&["USING BTREE", "TYPE BTREE"]) {
+            is_hashed = false;
+        } else if !clause.pass() {
+            break;
+        }
+    }
     match (at.take("IF NOT EXISTS"), kind) {
         (true, IndexKind::Primary) => None,
+        (true, IndexKind::Unique) if is_hashed => None,
         (true, IndexKind::Unique) => Some(IndexKind::Doubtful),
         (false, IndexKind::Unique) if is_hashed => Some(IndexKind::Hashed),
         _ => Some(kind),
@@ -110,4 +129,45 @@ pub(super) fn skip_ineffective(
         .filter(|clause| !clause.contains(&["KEY", "UNIQUE", "SERIAL"]))?;
     at.0 = &at.0[clause.0.len()..];
     Some(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_binlog::Flavor;
+
+    use crate::merge::tests::{name, tracked};
+    use crate::{Definition, Statement};
+
+    #[test]
+    fn key_is_unknown_if_the_server_may_have_skipped_it() {
+        for (clauses, key) in [
+            ("ADD UNIQUE USING HASH (b) USING BTREE", Some(vec![1])),
+            ("ADD UNIQUE USING BTREE (b) TYPE HASH", Some(vec![])),
+            ("DROP a, ADD UNIQUE IF NOT EXISTS k (b)", None),
+            ("ADD IF NOT EXISTS k INT NOT NULL UNIQUE", None),
+            ("MODIFY IF EXISTS a INT PRIMARY KEY", Some(vec![0])),
+        ] {
+            let mut history = tracked(&[("t", "a INT, b INT NOT NULL, UNIQUE k (a)")]);
+            let statement = Statement {
+                text: format!("ALTER TABLE d.t {clauses}").into(),
+                flavor: Flavor::MariaDb,
+                ..Statement::default()
+            };
+            history.follow(11, &statement);
+            assert_eq!(
+                history.at(&name("t"), 11).0.map(Definition::key),
+                key,
+                "{clauses}"
+            );
+        }
+    }
+
+    #[test]
+    fn shown_auto_increment_column_can_be_nullable() {
+        let history = tracked(&[("t", "a INT AUTO_INCREMENT, UNIQUE (a)")]);
+        assert_eq!(
+            history.at(&name("t"), 11).0.expect("known").columns[0].nullable,
+            Some(true)
+        );
+    }
 }

@@ -41,6 +41,8 @@ pub(crate) struct Alteration<'a> {
     pub(crate) converts: Option<CharsetOption>,
     pub(crate) engine: Option<&'a str>,
     pub(crate) is_partitioned: Option<bool>,
+    /// One of `indexes` inherits `IF [NOT] EXISTS` from its column, so MariaDB skips it if its name is taken.
+    pub(crate) has_conditional_key: bool,
     is_versioned: bool,
     /// The declared end of a system-versioned table's period.
     row_end: Option<&'a str>,
@@ -85,7 +87,11 @@ impl<'a> Alteration<'a> {
         let mut alteration = Alteration::default();
         loop {
             if !mariadb::skip_ineffective(&mut at, has_column)? {
+                let is_conditional = mariadb::is_conditional_column(at);
+                let earlier_indexes = alteration.indexes.len();
                 alteration.clause(&mut at, statement)?;
+                alteration.has_conditional_key |=
+                    is_conditional && alteration.indexes.len() > earlier_indexes;
             }
             if !at.symbol(',') {
                 break;

@@ -63,12 +63,21 @@ impl Indexes {
         if rebuild.is_some_and(|rebuild| rebuild.is_certain) {
             self.forget_hashes();
         }
-        // `IF NOT EXISTS` sees the indexes that the same statement drops.
+        // `IF NOT EXISTS` sees the indexes that the same statement drops, also with their columns.
         let is_conditional = alteration
             .indexes
             .iter()
             .any(|clause| clause.kind == IndexKind::Doubtful);
-        (!is_conditional || alteration.dropped_indexes.is_empty()).then_some(())?;
+        if alteration.has_conditional_key && self.may_skip_any(&alteration.indexes) {
+            return None;
+        }
+        let keeps_names = alteration.dropped_indexes.is_empty()
+            && alteration.dropped_constraints.is_empty()
+            && alteration.dropped_columns.is_empty()
+            && alteration.renamed_indexes.is_empty();
+        if is_conditional && !keeps_names {
+            return None;
+        }
         for name in &alteration.dropped_indexes {
             self.doubt_namesakes(name);
             self.0.retain(|index| !index.is_named(name));
@@ -117,6 +126,21 @@ impl Indexes {
     pub(crate) fn copy_as_mariadb(&mut self, columns: &[Column], has_other_engine: bool) {
         self.forget_hashes();
         self.arrange_as_mariadb(columns, Rebuild::of_create(has_other_engine), &[]);
+    }
+
+    /// Whether the name of one of these unnamed indexes may be taken, also by another of them.
+    fn may_skip_any(&self, clauses: &[IndexClause<'_>]) -> bool {
+        let [clause] = clauses else {
+            return true;
+        };
+        self.0.iter().any(|index| {
+            index.kind == IndexKind::Primary && clause.kind == IndexKind::Primary
+                || clause
+                    .parts
+                    .iter()
+                    .flatten()
+                    .any(|part| may_collide(&index.name, &part.column))
+        })
     }
 
     fn forget_hashes(&mut self) {
