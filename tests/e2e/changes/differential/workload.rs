@@ -272,7 +272,7 @@ impl Workload {
         if column.nullable && self.generator.one_in(8) {
             return "NULL".to_owned();
         }
-        self.generator.derive(match column.class {
+        let value = self.generator.derive(match column.class {
             Class::Integer | Class::Float | Class::Double | Class::Decimal => "number_value",
             Class::Date => "date_value",
             Class::Time => "time_value",
@@ -283,7 +283,19 @@ impl Workload {
             Class::Json => "json_value",
             Class::Vector => "vector_value",
             Class::Geometry => return format!("ST_GeomFromText('{}')", shape(&column.column_type)),
-        })
+        });
+        // An empty member has the same text as the value 0, so a consumer could not tell such rows apart.
+        let has_empty_member = column
+            .column_type
+            .split(['(', ',', ')'])
+            .any(|member| member == "''");
+        match column.class {
+            Class::Member if has_empty_member && column.column_type.starts_with("set") => {
+                "7".to_owned()
+            }
+            Class::Member if has_empty_member => "''".to_owned(),
+            _ => value,
+        }
     }
 
     fn run_ddl(&mut self, statement: String) -> bool {
