@@ -45,6 +45,8 @@ pub enum Event {
         text: String,
     },
     Warning(String),
+    /// The stream has been waiting for a schema read, which has last failed with this error.
+    AwaitingSchema(Option<String>),
     /// Why the snapshot is delayed. It applies until the progress changes.
     SnapshotWaiting(String),
     /// The last event.

@@ -103,6 +103,7 @@ impl Intake {
                 }
                 self.mark(tables, StaleReason::Skipped, scn, outbox);
             }
+            Event::AwaitingSchema(_) => {}
             Event::Warning(text) => self.warning = Some(text),
             Event::SnapshotWaiting(text) => self.snapshot_delay = Some(text),
             Event::Failed(refusal) => return Err(refusal.into()),

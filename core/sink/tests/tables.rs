@@ -162,3 +162,15 @@ fn idle_sink_writes_nothing_and_a_failing_one_backs_off() {
     }
     assert!((10..30).contains(&(node.log.entries - entries)));
 }
+
+#[test]
+fn wait_for_a_schema_read_is_reported_until_it_ends() {
+    let mut node = webhook();
+    for (event, is_stalled) in [(Event::AwaitingSchema(None), true), (boundary(1), false)] {
+        node.feed(vec![event]);
+        assert_eq!(
+            node.worker.report().expect("it runs").0.error.is_some(),
+            is_stalled
+        );
+    }
+}

@@ -25,6 +25,7 @@ pub(super) struct Pipeline {
     outbox: Outbox,
     opened_ms: u64,
     has_advanced: bool,
+    awaits_schema: bool,
     /// Takes effect once the records before it are acknowledged.
     end: Option<End>,
 }
@@ -43,6 +44,7 @@ impl Pipeline {
             config,
             opened_ms: now_ms,
             has_advanced: false,
+            awaits_schema: false,
             end: None,
         }
     }
@@ -80,6 +82,13 @@ impl Pipeline {
     ) {
         assert!(self.wants_events());
         for mut event in events {
+            self.awaits_schema = matches!(event, Event::AwaitingSchema(_));
+            if let Event::AwaitingSchema(error) = &event {
+                let cause = error.as_deref().unwrap_or("the read has not finished");
+                activity.fail(&format!(
+                    "it is waiting for table definitions from the source: {cause}"
+                ));
+            }
             // The mark cannot be stored yet.
             if let Event::Stale { tables, reason, .. } = &event
                 && stored.cluster_version < Version::FIFTH
@@ -118,7 +127,8 @@ impl Pipeline {
             if let Some(end) = self.end.take() {
                 return Err(end);
             }
-            if self.has_advanced || now_ms >= self.opened_ms + IDLE_RECOVERY_MS {
+            let is_working = self.has_advanced || now_ms >= self.opened_ms + IDLE_RECOVERY_MS;
+            if is_working && !self.awaits_schema {
                 activity.recover();
             }
         }

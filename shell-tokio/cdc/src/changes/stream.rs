@@ -48,6 +48,9 @@ const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS * 9 / 10);
 /// The longest silence inside a transaction. Proxies usually time out after a minute.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
+/// A sink that waits this long for a schema read counts as stalled.
+const SCHEMA_PATIENCE: Duration = Duration::from_secs(15);
+
 /// A stream that has to wait this long releases its read window.
 const HOLD_MAX: Duration = Duration::from_millis(10);
 
@@ -260,13 +263,7 @@ impl Stream {
                 continue;
             }
             if self.schema.is_due(&self.changes) {
-                while !events
-                    .hold_briefly(self.schema.update(&mut self.changes))
-                    .await?
-                {
-                    events.release();
-                    self.flush_if_due(true).await?;
-                }
+                self.update_schema(events).await?;
             }
             if let (None, Some(slice), Some(dump)) = (&events.bytes, events.slice, &mut dump) {
                 events.bytes = Some(dump.read(slice).await?.into_events());
@@ -287,6 +284,27 @@ impl Stream {
             events.release();
             self.flush().await?;
             sleep(SHORTAGE_RETRY).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the stream has the definitions that it needs. A sink is told of a long wait.
+    async fn update_schema(&mut self, events: &mut Events) -> Result<(), Refusal> {
+        let mut reported = Instant::now();
+        while !events
+            .hold_briefly(self.schema.update(&mut self.changes))
+            .await?
+        {
+            events.release();
+            self.flush_if_due(true).await?;
+            if let Outlet::Events(to) = self.to.clone()
+                && reported.elapsed() >= SCHEMA_PATIENCE
+            {
+                reported = Instant::now();
+                let schema = self.streams.node.current_status().await?.schema;
+                let error = schema.and_then(|schema| schema.report.error);
+                self.send(&to, vec![Event::AwaitingSchema(error)]).await?;
+            }
         }
         Ok(())
     }
@@ -343,8 +361,8 @@ impl Stream {
             self.send(to, events).await?;
         }
         if is_large {
-            // A sink reserves no memory of its own. The second message fits once the sink has taken the first,
-            // and so has delivered its large rows.
+            // A sink reserves no memory of its own. The second message fits once the sink has taken the
+            // first, and so has delivered its large rows.
             self.send(to, Vec::new()).await?;
             self.send(to, Vec::new()).await?;
         }
