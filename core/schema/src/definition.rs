@@ -33,6 +33,9 @@ pub struct Definition {
     pub(crate) is_partitioned: bool,
     /// It derives from the first stored form, which has no attributes and no secondary indexes.
     pub(crate) is_partial: bool,
+    /// It has or had a generated column. The stored forms before cluster version 5 lose this.
+    #[serde(skip)]
+    pub(crate) has_generated: bool,
 }
 
 /// What the result of DDL depends on, apart from the table's definition.
@@ -136,6 +139,8 @@ impl Definition {
                 .map_or(self.has_other_engine, is_other_engine),
             is_partitioned: alteration.is_partitioned.unwrap_or(self.is_partitioned),
             is_partial: self.is_partial,
+            has_generated: self.has_generated
+                || alteration.columns.iter().any(|clause| clause.is_generated),
         };
         let mut slots =
             self.altered_columns(alteration, new.charset.as_deref(), scope.statement)?;

@@ -2,6 +2,7 @@
 //! reads a missing column as NULL. Whatever is not known to be harmless makes a table stale.
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_base::sql::Token;
 use kingbus_binlog::Flavor;
 
 use super::charsets::is_same_name;
@@ -58,6 +59,7 @@ impl Ddl<'_> {
                 DdlKind::Create | DdlKind::Replace => {
                     self.has_query().then_some(StaleReason::Statement)
                 }
+                DdlKind::Alter if self.reorganizes_list() => Some(StaleReason::Partition),
                 DdlKind::Alter => self.alter_reason(table, before(table).known(), &|column| {
                     is_visible(table, column)
                 }),
@@ -75,7 +77,20 @@ impl Ddl<'_> {
     }
 
     fn has_query(&self) -> bool {
-        matches!(self, Ddl::Create { body, .. } if body.contains(&["SELECT", "TABLE", "VALUES ROW"]))
+        let Ddl::Create { body, .. } = self else {
+            return false;
+        };
+        let starts_rows =
+            |pair: &[Token<'_>]| pair[0].is("VALUES") && pair[1] == Token::Symbol('(');
+        body.contains(&["SELECT", "TABLE", "VALUES ROW"]) || body.0.windows(2).any(starts_rows)
+    }
+
+    /// The server silently deletes the rows whose values the new partitions do not list.
+    fn reorganizes_list(&self) -> bool {
+        let Ddl::Alter { clauses, .. } = self else {
+            return false;
+        };
+        clauses.contains(&["REORGANIZE PARTITION"]) && clauses.contains(&["VALUES IN"])
     }
 
     fn alter_reason(
@@ -191,6 +206,12 @@ fn compare(
     if record_key(before, is_visible) != record_key(after, is_visible) {
         return Some(StaleReason::KeyChanged);
     }
+    // An expression can depend on a hidden column, a collation or a display width, and be part of the key.
+    let redefines = alteration.converts.is_some()
+        || alteration.columns.iter().any(|clause| clause.old.is_some());
+    if before.has_generated && redefines {
+        return Some(StaleReason::KeyChanged);
+    }
     let key = record_key(before, is_visible);
     let mut is_altered = adds_values(alteration, is_visible);
     for column in &before.columns {
@@ -226,6 +247,10 @@ fn adds_values(alteration: &Alteration<'_>, is_visible: &dyn Fn(&str) -> bool) -
     let is_null = |clause: &ColumnClause<'_>| {
         clause.nullable == Some(true)
             && !clause.has_default
+            && !alteration
+                .defaulted_columns
+                .iter()
+                .any(|name| is_same_name(name, clause.name))
             && !clause.is_generated
             && !clause.attributes.is_auto_increment
     };

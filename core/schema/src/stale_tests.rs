@@ -94,7 +94,9 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
         ),
         ("u", "a INT NOT NULL, UNIQUE k (a)"),
         ("unknown", "a NOVELTY"),
+        ("g", "hidden INT, a INT AS (hidden) STORED"),
     ]);
+    let before = reloaded(&before, Version::FIFTH);
     for (text, expected) in [
         ("CREATE TABLE n (a INT)", ""),
         ("DROP TABLE IF EXISTS n", ""),
@@ -133,6 +135,17 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
         ("DROP INDEX k ON u", "d.u key-changed"),
         ("DROP INDEX k ON unknown", "d.unknown key-changed"),
         ("ALTER TABLE t DROP PARTITION p", "d.t partition"),
+        (
+            "ALTER TABLE t REORGANIZE PARTITION p INTO (PARTITION p VALUES IN (1))",
+            "d.t partition",
+        ),
+        (
+            "ALTER TABLE t ADD x INT, ALTER x SET DEFAULT 1",
+            "d.t altered",
+        ),
+        ("ALTER TABLE g MODIFY hidden TINYINT", "d.g key-changed"),
+        ("ALTER TABLE g ADD x INT", ""),
+        ("CREATE TABLE n AS VALUES (1)", "d.n statement"),
         ("TRUNCATE t", "d.t truncated"),
         ("CREATE OR REPLACE TABLE t (a INT)", "d.t dropped"),
         ("DROP DATABASE d", "d.* dropped"),

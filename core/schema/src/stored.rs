@@ -93,6 +93,8 @@ struct Additions {
     references: Vec<Option<Reference>>,
     cascading: Arc<BTreeSet<Name>>,
     renames: Renames,
+    /// For each definition, in their stored order.
+    has_generated: Vec<bool>,
 }
 
 impl Additions {
@@ -102,22 +104,30 @@ impl Additions {
             .values()
             .flatten()
             .filter_map(|(_, state)| state.definition());
-        let references = definitions.flat_map(|definition| definition.foreign_keys.references());
+        let references = definitions
+            .clone()
+            .flat_map(|definition| definition.foreign_keys.references());
         Additions {
             references: references.cloned().collect(),
             cascading: history.cascading.clone(),
             renames: history.renames.clone(),
+            has_generated: definitions
+                .map(|definition| definition.has_generated)
+                .collect(),
         }
     }
 
     fn restore(mut self, history: &mut History) {
         let mut references = self.references.into_iter();
+        let mut has_generated = self.has_generated.into_iter();
         for (name, states) in history.tables_mut() {
             for (_, state) in states {
                 let Some(definition) = state.definition_mut() else {
                     continue;
                 };
-                for slot in Arc::make_mut(definition).foreign_keys.references_mut() {
+                let definition = Arc::make_mut(definition);
+                definition.has_generated = has_generated.next().unwrap_or_default();
+                for slot in definition.foreign_keys.references_mut() {
                     *slot = references.next().flatten();
                     Arc::make_mut(&mut self.cascading).insert(name.clone());
                 }

@@ -27,6 +27,8 @@ pub(crate) struct Alteration<'a> {
     pub(crate) columns: Vec<ColumnClause<'a>>,
     pub(crate) dropped_columns: Vec<&'a str>,
     pub(crate) renamed_columns: Vec<(&'a str, &'a str)>,
+    /// The columns with a `SET DEFAULT` clause, which may be new in this statement.
+    pub(crate) defaulted_columns: Vec<&'a str>,
     /// Columns, and whether each becomes invisible.
     pub(crate) visibility: Vec<(&'a str, bool)>,
     pub(crate) indexes: Vec<IndexClause<'a>>,
@@ -237,6 +239,7 @@ impl<'a> Alteration<'a> {
         at.take("IF EXISTS");
         let name = at.unqualified()?;
         if at.take("SET DEFAULT") {
+            self.defaulted_columns.push(name);
             column::default_value(at)
         } else if at.take("DROP DEFAULT") {
             Some(())
