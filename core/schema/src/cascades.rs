@@ -81,6 +81,20 @@ impl History {
         cascades.into_values().collect()
     }
 
+    /// Returns all tables whose rows any write to this database may change through foreign keys.
+    pub fn cascades_from_database(&self, database: &str, number: u64) -> BTreeSet<Name> {
+        // No table has this name, so it leads only to the children of unknown parents.
+        let unnamed = self.key(&(database.to_owned(), String::new()));
+        let from_database = self.child_index().range(Some(unnamed.clone())..);
+        from_database
+            .filter_map(|(parent, _)| parent.as_ref())
+            .take_while(|parent| parent.0 == unnamed.0)
+            .chain([&unnamed])
+            .flat_map(|parent| self.cascades_from(parent, number))
+            .map(|cascade| cascade.table)
+            .collect()
+    }
+
     /// Returns a table that has to be read before the cascades from `parent` are known.
     pub(crate) fn awaited_for_cascades<'a>(
         &'a self,
@@ -185,11 +199,13 @@ impl History {
     }
 
     fn children(&self, parent: Option<Name>) -> impl Iterator<Item = &Name> {
-        let index = self
-            .child_index
+        self.child_index().get(&parent).into_iter().flatten()
+    }
+
+    fn child_index(&self) -> &Children {
+        self.child_index
             .0
-            .get_or_init(|| Arc::new(self.index_children()));
-        index.get(&parent).into_iter().flatten()
+            .get_or_init(|| Arc::new(self.index_children()))
     }
 
     fn index_children(&self) -> Children {

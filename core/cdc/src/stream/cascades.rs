@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::event::kind;
 use kingbus_rows::image::{Cell, Rows, flags, table_id};
-use kingbus_rows::table_map::{self, Table};
+use kingbus_rows::table_map::{self, Kind, Table};
 use kingbus_schema::{Cascade, SchemaFollower};
 
 use crate::table_cache::Scope;
@@ -14,6 +14,8 @@ use crate::table_cache::Scope;
 const TABLE_MAPS_MAX: usize = 1_024;
 /// The flag of a rows event from a session with `foreign_key_checks = 0`.
 const NO_FOREIGN_KEY_CHECKS: u16 = 2;
+/// The last bytes of the highest `TIMESTAMP(6)`. The first one depends on MariaDB's version.
+const CURRENT_ROW_END: [u8; 6] = [0xff, 0xff, 0xff, 0x0f, 0x42, 0x3f];
 
 /// The cascades from each mapped table, whether or not the stream selects that table.
 #[derive(Debug, Default)]
@@ -85,10 +87,11 @@ impl Cascades {
             kind::DELETE_ROWS_V1 | kind::DELETE_ROWS => cascade.on_delete,
             kind::UPDATE_ROWS_V1 | kind::UPDATE_ROWS | kind::PARTIAL_UPDATE_ROWS => {
                 match cascade.on_update.as_deref() {
+                    _ if cascade.on_delete && parent.may_end_version(event_kind, body) => true,
                     None => false,
                     Some([]) => true,
                     Some(columns) => parent
-                        .changes_any(columns, event_kind, body)
+                        .changes_any(columns, event_kind, body, |_| true)
                         .unwrap_or(true),
                 }
             }
@@ -120,8 +123,35 @@ impl Cascades {
 }
 
 impl Mapped {
-    /// Whether an update changes any of these columns. Returns `None` if its rows cannot be read.
-    fn changes_any(&self, columns: &[usize], event_kind: u8, body: &[u8]) -> Option<bool> {
+    /// Whether an update may be a delete from a system-versioned table, which only sets the row's end time.
+    fn may_end_version(&self, event_kind: u8, body: &[u8]) -> bool {
+        let Some(table) = &self.table else {
+            return true;
+        };
+        if !table.flavor.is_mariadb() {
+            return false;
+        }
+        let mut times = Vec::from_iter(0..table.columns.len());
+        times.retain(|at| table.columns[*at].kind == Kind::Timestamp(6));
+        let is_current = |end: Cell<'_>| {
+            end.value()
+                .is_some_and(|time| time.ends_with(&CURRENT_ROW_END))
+        };
+        !times.is_empty()
+            && self
+                .changes_any(&times, event_kind, body, is_current)
+                .unwrap_or(true)
+    }
+
+    /// Whether an update changes any of these columns from a value that `was` accepts. Returns `None` if
+    /// its rows cannot be read.
+    fn changes_any(
+        &self,
+        columns: &[usize],
+        event_kind: u8,
+        body: &[u8],
+        was: fn(Cell<'_>) -> bool,
+    ) -> Option<bool> {
         let table = self.table.as_ref()?;
         let mut rows = Rows::parse(event_kind, body, table)?;
         let mut before = Vec::new();
@@ -129,7 +159,7 @@ impl Mapped {
         while !rows.is_empty() {
             rows.next(table, &mut before, &mut after)?;
             for &at in columns {
-                if *after.get(at)? != Cell::Absent && after[at] != before[at] {
+                if *after.get(at)? != Cell::Absent && after[at] != before[at] && was(before[at]) {
                     return Some(true);
                 }
             }

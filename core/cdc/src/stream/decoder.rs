@@ -371,9 +371,7 @@ impl Decoder {
             self.warnings
                 .note_table(&name, definition.is_some_and(|known| known.has_cascade()));
         }
-        if let Some(unlogged) = &mut self.unlogged
-            && unlogged.lacks_cascades(self.server_version)
-        {
+        if let Some(unlogged) = &mut self.unlogged {
             unlogged
                 .cascades
                 .describe(body, self.flavor, number, &self.schema, &self.tables.scope);
@@ -554,7 +552,7 @@ impl Decoder {
         if self.folds_case {
             ddl.fold_case();
         }
-        self.report_ddl(&ddl);
+        self.report_ddl(&ddl, &statement);
         if ddl.affects_schema() {
             self.tables.scope.follow_ddl(&ddl, number);
             self.schema.define(number, &statement);

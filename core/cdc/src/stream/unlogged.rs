@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::injected::{Bug, injected};
+use kingbus_rows::image::flags;
 use kingbus_rows::table_map::Table;
-use kingbus_schema::{Ddl, Name};
+use kingbus_schema::{Ddl, Name, Statement};
 
 use super::cascades::Cascades;
 use super::decoder::Decoder;
 use crate::event::Event;
 
-/// The first version of MySQL that can log cascades.
-const LOGS_CASCADES_VERSION: u32 = 90_600;
+/// The flag of a rows event whose cascades are logged too. MySQL has it since 9.6.
+const USE_SQL_FOREIGN_KEY: u16 = 0x10;
 
 /// Only a stream that can have a snapshot has one.
 #[derive(Debug, Default)]
@@ -33,10 +34,10 @@ impl Unlogged {
         }
     }
 
-    /// Whether cascades are missing from a transaction that a server of this version has logged.
-    pub(super) fn lacks_cascades(&self, server_version: u32) -> bool {
-        (!self.source_logs_cascades || server_version < LOGS_CASCADES_VERSION)
-            && !injected(Bug::CascadeUnnoticed)
+    /// Whether the cascades of a rows event are missing. It may be older than the source's setting.
+    fn lacks_cascades(&self, body: &[u8]) -> bool {
+        let is_flagged = flags(body).is_some_and(|flags| flags & USE_SQL_FOREIGN_KEY != 0);
+        (!self.source_logs_cascades || !is_flagged) && !injected(Bug::CascadeUnnoticed)
     }
 
     pub(super) fn note_write(&mut self, table: &Table) {
@@ -71,6 +72,9 @@ impl Decoder {
         let Some(unlogged) = &self.unlogged else {
             return;
         };
+        if !unlogged.lacks_cascades(body) {
+            return;
+        }
         for cascade in unlogged.cascades.triggered_by(event_kind, body) {
             self.report_write(
                 TableSet::Table(cascade.table),
@@ -87,12 +91,22 @@ impl Decoder {
             return self.report_write(TableSet::All, StaleReason::Statement, true);
         }
         for database in databases {
+            // The list lacks the databases that only a cascade has reached.
+            if let Some(history) = self.schema.history().filter(|_| self.unlogged.is_some()) {
+                let children = history.cascades_from_database(&database, self.scn().number());
+                for child in children.into_iter().filter(|child| child.0 != database) {
+                    self.report_write(TableSet::Table(child), StaleReason::Cascade, true);
+                }
+            }
             self.report_write(TableSet::Database(database), StaleReason::Statement, true);
         }
     }
 
-    pub(super) fn report_ddl(&mut self, ddl: &Ddl<'_>) {
+    pub(super) fn report_ddl(&mut self, ddl: &Ddl<'_>, statement: &Statement<'_>) {
         self.forget_cascades();
+        if is_analyzed_write(statement) {
+            self.report_statement(Vec::new());
+        }
         if self.lines.recorder.is_none() {
             return;
         }
@@ -142,4 +156,14 @@ impl Decoder {
             });
         }
     }
+}
+
+/// MariaDB executes the statement after ANALYZE, and logs it with that prefix.
+fn is_analyzed_write(statement: &Statement<'_>) -> bool {
+    let mut tokens = statement.scan();
+    let starts_with_analyze = tokens.next().is_some_and(|first| first.is("ANALYZE"));
+    starts_with_analyze
+        && tokens
+            .next()
+            .is_some_and(|second| !second.is("TABLE") && !second.is("TABLES"))
 }

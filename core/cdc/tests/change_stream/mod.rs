@@ -4,6 +4,7 @@ mod ddl;
 mod large;
 mod selection;
 mod snapshot;
+mod stale;
 mod xa;
 
 use std::sync::Arc;
