@@ -81,7 +81,7 @@ pub enum ChangeKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
     UnknownNames,
-    /// An `ENUM` or `SET` value is given as a number.
-    UnknownMember,
+    /// An `ENUM` or `SET` value is given as a number, or text as base64 that other records have as text.
+    RawValue,
     PartialImage,
 }

@@ -131,7 +131,7 @@ impl Intake {
         }
         if let Some(defect) = defect {
             let reason = match defect {
-                Defect::UnknownNames | Defect::UnknownMember => StaleReason::UnknownColumns,
+                Defect::UnknownNames | Defect::RawValue => StaleReason::UnknownColumns,
                 Defect::PartialImage => StaleReason::PartialImage,
             };
             self.mark(

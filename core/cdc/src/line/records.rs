@@ -49,8 +49,8 @@ impl Lines {
         };
         let defect = if table.known < MetadataLevel::History {
             Some(Defect::UnknownNames)
-        } else if written.has_unknown_member {
-            Some(Defect::UnknownMember)
+        } else if written.has_raw_value {
+            Some(Defect::RawValue)
         } else {
             is_partial(row).then_some(Defect::PartialImage)
         };

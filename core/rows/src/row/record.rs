@@ -1,5 +1,7 @@
 //! Writes a row as a sink's record, whose key is separate from its value.
 
+use kingbus_schema::charset::Charset;
+
 use super::{Notes, Row};
 use crate::Format;
 use crate::error::RowError;
@@ -9,7 +11,8 @@ use crate::text::{put_string, put_text};
 pub struct WrittenRecord {
     /// Empty if the images have no key.
     pub key: Vec<u8>,
-    pub has_unknown_member: bool,
+    /// A value is not in the form that other records of this row may have.
+    pub has_raw_value: bool,
 }
 
 impl Row<'_> {
@@ -58,8 +61,18 @@ impl Row<'_> {
         }
         Ok(WrittenRecord {
             key,
-            has_unknown_member: notes.has_unknown_member,
+            has_raw_value: notes.has_unknown_member
+                || notes.unconverted.iter().any(|at| self.has_other_forms(*at)),
         })
+    }
+
+    /// Whether a column that is base64 here may be text in other records, so that a copy goes wrong. An
+    /// update encodes both of its values if one cannot be converted, and they may identify the row.
+    fn has_other_forms(&self, at: usize) -> bool {
+        let is_update = !self.before.is_empty() && !self.after.is_empty();
+        let identifies_row = self.table.key.is_empty() || self.table.key.contains(&at);
+        self.table.columns[at].charset == Charset::Unknown
+            || is_update && identifies_row && self.has_changed(at)
     }
 
     /// Appends the key of Maxwell's `kafka_key_format=hash`.
@@ -78,5 +91,33 @@ impl Row<'_> {
         }
         out.push(b'}');
         Ok(())
+    }
+}
+
+#[test]
+fn base64_is_raw_if_another_record_can_have_the_value_as_text() {
+    use crate::image::Cell;
+    use crate::table_map::Table;
+
+    let body = b"\x01\0\0\0\0\0\0\0\x01d\0\x01t\0\x01\xfc\x01\x02\0";
+    let mut table = Table::parse(body, Default::default()).expect("a table map");
+    table.known = crate::table_map::MetadataLevel::Names;
+    for (charset, old, new, is_raw) in [
+        (Charset::named("cp1251"), b"a", b"b", false),
+        (Charset::named("cp1251"), b"\x98", b"\x98", false),
+        (Charset::named("cp1251"), b"a", b"\x98", true),
+        (Charset::Unknown, b"a", b"a", true),
+    ] {
+        table.columns[0].charset = charset;
+        let row = Row {
+            format: Format::Kingbus,
+            with_keys: false,
+            key_schema: b"",
+            table: &table,
+            before: &[Cell::Value(old)],
+            after: &[Cell::Value(new)],
+        };
+        let written = row.put_record(&mut Vec::new(), "update").expect("a record");
+        assert_eq!(written.has_raw_value, is_raw, "{old:?} to {new:?}");
     }
 }
