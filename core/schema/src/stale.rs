@@ -3,7 +3,6 @@
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::sql::Token;
-use kingbus_binlog::Flavor;
 
 use super::charsets::is_same_name;
 use super::column::{StringType, position};
@@ -21,6 +20,7 @@ impl Ddl<'_> {
     /// consumer receives a column. The history need not include the transaction.
     pub fn stale_tables(
         &self,
+        statement: &Statement<'_>,
         history: Option<&History>,
         number: u64,
         is_visible: impl Fn(&Name, &str) -> bool,
@@ -60,9 +60,11 @@ impl Ddl<'_> {
                     self.has_query().then_some(StaleReason::Statement)
                 }
                 DdlKind::Alter if self.reorganizes_list() => Some(StaleReason::Partition),
-                DdlKind::Alter => self.alter_reason(table, before(table).known(), &|column| {
-                    is_visible(table, column)
-                }),
+                DdlKind::Alter => {
+                    self.alter_reason(statement, table, before(table).known(), &|column| {
+                        is_visible(table, column)
+                    })
+                }
                 DdlKind::Rename => rename_reason(&effect, was_absent),
                 DdlKind::Truncate => Some(StaleReason::Truncated),
                 DdlKind::ExchangePartition
@@ -95,41 +97,27 @@ impl Ddl<'_> {
 
     fn alter_reason(
         &self,
+        statement: &Statement<'_>,
         table: &Name,
         before: Option<&Definition>,
         is_visible: &dyn Fn(&str) -> bool,
     ) -> Option<StaleReason> {
-        // The flavor is not known here. MySQL and MariaDB promote different unique indexes.
-        let mut reasons = Vec::new();
-        for flavor in [Flavor::MySql, Flavor::MariaDb] {
-            let statement = Statement {
-                flavor,
-                ..Statement::default()
-            };
-            let Some(alteration) = self.row_preserving_alteration(before, &statement) else {
-                continue;
-            };
-            let Some(before) = before.filter(|known| !known.is_partial) else {
-                return reason_without_definition(&alteration, is_visible);
-            };
-            let scope = Scope {
-                statement: &statement,
-                table,
-                database_charset: None,
-                session_charset: None,
-            };
-            reasons.push(match before.alter(&alteration, &scope) {
-                Some(after) => compare(before, &after, &alteration, is_visible),
-                None => Some(StaleReason::KeyChanged),
-            });
-            if before.indexes.declared_key(&before.columns).is_some() {
-                break;
-            }
-        }
-        if reasons.is_empty() || reasons.contains(&Some(StaleReason::KeyChanged)) {
+        let Some(alteration) = self.row_preserving_alteration(before, statement) else {
             return Some(StaleReason::KeyChanged);
+        };
+        let Some(before) = before.filter(|known| !known.is_partial) else {
+            return reason_without_definition(&alteration, is_visible);
+        };
+        let scope = Scope {
+            statement,
+            table,
+            database_charset: None,
+            session_charset: None,
+        };
+        match before.alter(&alteration, &scope) {
+            Some(after) => compare(before, &after, &alteration, is_visible),
+            None => Some(StaleReason::KeyChanged),
         }
-        reasons[0]
     }
 
     /// Returns `None` if the statement is not understood or may remove rows.
@@ -147,7 +135,8 @@ impl Ddl<'_> {
             } => *clauses,
             _ => return None,
         };
-        if clauses.contains(&["REPAIR PARTITION", "UNION"])
+        if statement.is_uncertain
+            || clauses.contains(&["REPAIR PARTITION", "UNION"])
             || before.is_none() && clauses.contains(&["IF EXISTS"])
         {
             return None;
@@ -278,7 +267,7 @@ fn is_kept(old: &Column, after: &Definition, alteration: &Alteration<'_>) -> boo
         .iter()
         .find(|clause| clause.old.is_some_and(is_it))
     {
-        Some(clause) => !clause.is_generated && !clause.is_real && holds_all_values(old, new),
+        Some(clause) => !clause.is_generated && holds_all_values(old, new),
         None if is_converted => holds_all_values(old, new),
         None => old.nullable == new.nullable,
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kingbus_base::version::Version;
+use kingbus_binlog::Flavor;
 use kingbus_binlog::scn::Scn;
 
 use crate::merge::tests::{ddl, name, read, tracked};
@@ -164,6 +165,7 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
         };
         for history in [&before, &after] {
             let stale = Ddl::parse(&statement.tokens(), "d").stale_tables(
+                &statement,
                 Some(history),
                 12,
                 |_, column| column != "hidden",
@@ -173,6 +175,43 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
                 .map(|(tables, reason)| format!("{tables} {}", reason.as_str()));
             assert_eq!(stale.collect::<Vec<_>>().join(", "), expected, "{text}");
         }
+    }
+}
+
+#[test]
+fn effect_of_ddl_depends_on_the_server_and_the_session() {
+    let history = tracked(&[("t", "id INT KEY, e ENUM('é') CHARSET utf8mb4, d DOUBLE")]);
+    for (clauses, session) in [
+        (
+            "DROP PRIMARY KEY, ADD UNIQUE (id) USING HASH",
+            Statement {
+                flavor: Flavor::MariaDb,
+                ..Statement::default()
+            },
+        ),
+        (
+            "MODIFY e ENUM('é') CHARSET utf8mb4",
+            Statement {
+                connection_charset: Some("cp1251"),
+                ..Statement::default()
+            },
+        ),
+        (
+            "MODIFY d REAL",
+            Statement {
+                sql_mode: crate::sql_mode::REAL_AS_FLOAT,
+                ..Statement::default()
+            },
+        ),
+    ] {
+        let counts = [Statement::default(), session].map(|mut statement| {
+            statement.text = format!("ALTER TABLE t {clauses}").into();
+            let tokens = statement.tokens();
+            Ddl::parse(&tokens, "d")
+                .stale_tables(&statement, Some(&history), 12, |_, _| true)
+                .len()
+        });
+        assert_eq!(counts, [0, 1], "{clauses}");
     }
 }
 

@@ -111,9 +111,12 @@ impl Decoder {
             return;
         }
         let is_visible = |name: &Name, column: &str| self.tables.scope.wants_column(name, column);
-        for (tables, reason) in
-            ddl.stale_tables(self.schema.history(), self.scn().number(), is_visible)
-        {
+        for (tables, reason) in ddl.stale_tables(
+            statement,
+            self.schema.history(),
+            self.scn().number(),
+            is_visible,
+        ) {
             self.report_stale(tables, reason);
         }
     }

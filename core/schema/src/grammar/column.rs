@@ -35,8 +35,6 @@ pub(crate) struct ColumnClause<'a> {
     pub(crate) is_generated: bool,
     /// It has a default other than NULL.
     pub(crate) has_default: bool,
-    /// Its type is REAL, whose precision depends on `sql_mode`.
-    pub(crate) is_real: bool,
     is_primary: bool,
     is_unique: bool,
 }
@@ -58,7 +56,6 @@ impl<'a> Alteration<'a> {
         statement: &Statement<'_>,
     ) -> Option<()> {
         let is_serial = at.sees(&["SERIAL"]);
-        let is_real = at.sees(&["REAL"]);
         let data_type = DataType::parse(at, statement)?;
         let mut column = ColumnClause {
             old,
@@ -72,7 +69,6 @@ impl<'a> Alteration<'a> {
             position: None,
             is_generated: false,
             has_default: false,
-            is_real,
             is_primary: false,
             is_unique: false,
         };
