@@ -75,6 +75,8 @@ enum Stage {
         token: u64,
         request: PurgeRequest,
         file: Box<BinlogFile>,
+        /// The first entry that consumers needed when the file was chosen.
+        consumers_needed: Index,
     },
     /// The purge has been proposed.
     Proposed { first: Index, until: Tick },
@@ -379,7 +381,16 @@ impl RetentionHandler<'_> {
             token,
             request,
             file,
+            consumers_needed: self.consumers_need(),
         };
+    }
+
+    fn consumers_need(&self) -> Index {
+        let consumers = self.node.applied.catalog.consumers.iter();
+        consumers
+            .map(|consumer| consumer.entry)
+            .min()
+            .unwrap_or(Index(u64::MAX))
     }
 
     /// Handles the checkpoint before the first retained file, and returns the purge to propose.
@@ -398,9 +409,21 @@ impl RetentionHandler<'_> {
             | Stage::State { .. }
             | Stage::Proposed { .. } => return None,
         }
-        let Stage::State { request, file, .. } = std::mem::take(&mut self.retention.stage) else {
+        let Stage::State {
+            request,
+            file,
+            consumers_needed,
+            ..
+        } = std::mem::take(&mut self.retention.stage)
+        else {
             return None;
         };
+        if self.consumers_need() < file.first.min(consumers_needed) {
+            let why =
+                "a consumer or sink has just moved back to this binlog; see `kingbus consumers`";
+            self.fail(request, ErrorCode::PurgeBlocked, why);
+            return None;
+        }
         let state = state.expect("there is a checkpoint before each binlog file");
         if state.applied.members.is_empty() || state.applied.members.is_joint() {
             let why = "cannot purge up to this file, because it started during a membership change. Use the \
