@@ -165,11 +165,15 @@ bugs! {
     HeartbeatPositionCut = "heartbeat-position-cut":
         "A heartbeat's position is truncated to 32 bits.",
     HeartbeatsEnd = "heartbeats-end": "Heartbeats to an idle replica stop after 30 s.",
+
+    // Sinks.
     CascadeUnnoticed = "cascade-unnoticed": "A foreign key cascade is not reported.",
     OvertakenRowSent = "overtaken-row-sent": "A snapshot sends a row that a delivered change has replaced.",
     FailedRecordPassed = "failed-record-passed": "A sink's position passes a record that has failed.",
     LateMarkRepaired = "late-mark-repaired": "A read repairs a table that became stale after it started.",
     LeftoverRowsRepaired = "leftover-rows-repaired": "A read without markers repairs deleted rows.",
+    SwappedRulesCached = "swapped-rules-cached": "A table map keeps its column rules after a rename.",
+    ResetPinIgnored = "reset-pin-ignored": "A purge ignores a consumer that has just moved back.",
     AddedTableLive = "added-table-live": "A table that joins a sink without a snapshot is live.",
 }
 

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use kingbus_base::budget::Reservation;
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::Flavor;
 use kingbus_rows::Decimals;
 use kingbus_rows::image::Cell;
 use kingbus_rows::table_map::{self, Column, MetadataLevel, Table};
 use kingbus_schema::filter::shadow;
-use kingbus_schema::{Definition, Name, SchemaFollower, Selection};
+use kingbus_schema::{Ddl, Definition, Name, SchemaFollower, Selection};
 
 use super::debezium_schema;
 use super::stream::StreamOptions;
@@ -165,6 +166,21 @@ impl Tables {
         }
     }
 
+    /// A rename can change a table's column rules, although its table map stays the same.
+    pub(crate) fn follow_ddl(&mut self, ddl: &Ddl<'_>, number: u64) {
+        self.scope.follow_ddl(ddl, number);
+        if !injected(Bug::SwappedRulesCached) {
+            self.expire();
+        }
+    }
+
+    /// Has table maps parsed again, but keeps them for the current statement.
+    fn expire(&mut self) {
+        self.described
+            .values_mut()
+            .for_each(|known| known.valid = 0..0);
+    }
+
     /// Also selects the tables that match these patterns. Call it between transactions.
     pub(crate) fn widen(&mut self, patterns: &str) {
         let added: Selection = patterns.parse().unwrap_or_default();
@@ -188,10 +204,7 @@ impl Tables {
         schema: &mut SchemaFollower,
     ) -> Result<Option<Name>, DecodeError> {
         if std::mem::replace(&mut self.revision, schema.revision()) != schema.revision() {
-            // The statement's earlier table maps are still needed.
-            self.described
-                .values_mut()
-                .for_each(|known| known.valid = 0..0);
+            self.expire();
         }
         let (id, database, name) = table_map::names(body).ok_or(DecodeError::MalformedTableMap)?;
         let known = self.described.get(&id);

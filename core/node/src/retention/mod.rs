@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 
 use kingbus_api::refusal::ErrorCode;
 use kingbus_base::buffers::CHUNK_BYTES_MAX;
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Tick};
 use kingbus_log::state::base::Base;
 use kingbus_log::state::catalog::Command;
@@ -56,6 +57,8 @@ pub(crate) struct Retention {
     ages_due: Tick,
     /// When the last purge happened. Disks report the freed space with a short delay.
     purged: Tick,
+    /// The first entry that consumers needed when the current purge chose its file.
+    consumers_needed: Index,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -75,8 +78,6 @@ enum Stage {
         token: u64,
         request: PurgeRequest,
         file: Box<BinlogFile>,
-        /// The first entry that consumers needed when the file was chosen.
-        consumers_needed: Index,
     },
     /// The purge has been proposed.
     Proposed { first: Index, until: Tick },
@@ -381,7 +382,6 @@ impl RetentionHandler<'_> {
             token,
             request,
             file,
-            consumers_needed: self.consumers_need(),
         };
     }
 
@@ -409,16 +409,12 @@ impl RetentionHandler<'_> {
             | Stage::State { .. }
             | Stage::Proposed { .. } => return None,
         }
-        let Stage::State {
-            request,
-            file,
-            consumers_needed,
-            ..
-        } = std::mem::take(&mut self.retention.stage)
-        else {
+        let Stage::State { request, file, .. } = std::mem::take(&mut self.retention.stage) else {
             return None;
         };
-        if self.consumers_need() < file.first.min(consumers_needed) {
+        if self.consumers_need() < file.first.min(self.retention.consumers_needed)
+            && !injected(Bug::ResetPinIgnored)
+        {
             let why =
                 "a consumer or sink has just moved back to this binlog; see `kingbus consumers`";
             self.fail(request, ErrorCode::PurgeBlocked, why);
