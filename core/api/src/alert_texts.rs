@@ -335,7 +335,7 @@ impl Kind {
                 "sink-stale",
                 Warning,
                 "Changes are still delivered, but the destination's rows may differ from the source's.",
-                "See `kingbus sink show` for how to repair the tables, or run `kingbus sink ack`.",
+                "List the tables with `kingbus sink show NAME`, and run `kingbus sink repair NAME`.",
             ),
             Kind::SinkSnapshotStalled => (
                 "sink-snapshot-stalled",

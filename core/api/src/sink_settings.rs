@@ -60,7 +60,7 @@ pub struct SinkSettings {
     /// The key that signs a webhook's requests. Generated if it is omitted, and shown only then.
     pub secret: Option<String>,
     // Nodes and clients of version 1.0 reject the following fields, even if they are null.
-    /// Patterns of the only columns to deliver of the tables that they name.
+    /// Patterns of the only columns to deliver. Tables that they do not name are unaffected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub include_columns: Option<String>,
     /// Patterns of columns whose values are replaced by a keyed hash, or with `=TEXT` by that text.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use kingbus_base::sql::identifier;
 use serde::{Deserialize, Serialize};
 
 use crate::string_enum::string_enum;
@@ -102,7 +103,7 @@ impl StaleReason {
             StaleReason::Rollback => "logged rows were rolled back",
             StaleReason::Rejected => "the destination rejected a row",
             StaleReason::Skipped => "changes were skipped",
-            StaleReason::Settings => "earlier rows were sent with other settings",
+            StaleReason::Settings => "earlier rows were sent with different settings",
             StaleReason::NotRead => "its existing rows were not sent",
             StaleReason::Repeated => "it has no key, and was read again without markers",
             StaleReason::LeftoverRows => {
@@ -150,11 +151,27 @@ impl TableSet {
 
 impl fmt::Display for TableSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}.{}",
-            self.database().unwrap_or("*"),
-            self.table().unwrap_or("*")
-        )
+        let [database, table] = [self.database(), self.table()].map(pattern_part);
+        write!(f, "{database}.{table}")
+    }
+}
+
+/// Writes a name as a table pattern has it.
+fn pattern_part(name: Option<&str>) -> String {
+    match name {
+        None => "*".to_owned(),
+        Some(name)
+            if name
+                .chars()
+                .all(|c| c.is_alphanumeric() || "_$-".contains(c)) =>
+        {
+            name.to_owned()
+        }
+        Some(name) => identifier(
+            &name
+                .replace('\\', "\\\\")
+                .replace('*', "\\*")
+                .replace('%', "\\%"),
+        ),
     }
 }

@@ -45,6 +45,8 @@ pub enum Event {
         text: String,
     },
     Warning(String),
+    /// The new value for [`StreamOptions::misses_cascades`](crate::StreamOptions::misses_cascades).
+    MissesCascades(bool),
     /// The stream has been waiting for a schema read, which has last failed with this error.
     AwaitingSchema(Option<String>),
     /// Why the snapshot is delayed. It applies until the progress changes.
@@ -70,6 +72,7 @@ pub struct Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
     Upsert,
+    /// Also an update that changes what identifies the row.
     Delete,
     /// A row of a snapshot.
     Read,

@@ -189,7 +189,7 @@ impl History {
     }
 
     /// Whether the current source has been read since all tables last became unknown.
-    pub(crate) fn is_read(&self) -> bool {
+    pub fn is_read(&self) -> bool {
         self.coverage.read_at >= Some(self.coverage.since)
     }
 

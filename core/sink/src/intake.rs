@@ -104,6 +104,11 @@ impl Intake {
                 self.mark(tables, StaleReason::Skipped, scn, outbox);
             }
             Event::AwaitingSchema(_) => {}
+            Event::MissesCascades(misses) => self.advance(
+                None,
+                vec![DeliveryChange::SetMissesCascades(misses)],
+                outbox,
+            ),
             Event::Warning(text) => self.warning = Some(text),
             Event::SnapshotWaiting(text) => self.snapshot_delay = Some(text),
             Event::Failed(refusal) => return Err(refusal.into()),

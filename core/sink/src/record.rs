@@ -32,7 +32,7 @@ pub struct Record {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
     Upsert,
-    /// Also a tombstone.
+    /// Also a tombstone, or an update that changes what identifies the row.
     Delete,
     Read,
     Notice,
@@ -90,10 +90,8 @@ impl Record {
     pub(crate) fn loss(&self) -> Option<DeliveryChange> {
         let reason = match self.kind {
             RecordKind::Notice | RecordKind::Marker => return None,
-            RecordKind::Read => StaleReason::Rejected,
-            // For Kafka, the change of a key is a separate delete.
-            RecordKind::Upsert if !self.route.topic.is_empty() => StaleReason::Rejected,
-            RecordKind::Upsert | RecordKind::Delete => StaleReason::Skipped,
+            RecordKind::Read | RecordKind::Upsert => StaleReason::Rejected,
+            RecordKind::Delete => StaleReason::Skipped,
         };
         let tables = TableSet::Table(Name::clone(&self.route.table));
         Some(DeliveryChange::Stale {

@@ -2,6 +2,7 @@
 //!
 //! Repairs run in rounds, while the sink has no other snapshot. After a round, its tables rest for the
 //! configured interval, or for as long as the round took if that is longer.
+//! A repair that an operator requests does not wait for that.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use kingbus_api::stream_position::Job;
 use kingbus_log::state::stale_tables::StaleTables;
 use kingbus_schema::filter::pattern_of;
 
-use crate::Policy;
+use crate::{OnStale, Policy};
 
 /// The jobs of a round are part of the position.
 const ROUND_JOBS_MAX: usize = 16;
@@ -56,9 +57,10 @@ impl Repairs {
         });
         // Larger sets come first.
         for (tables, mark) in stale.marks() {
-            let mut recent = self.round.iter().chain(self.resting.keys());
-            let is_due =
-                !recent.any(|read| read.contains(tables)) && can_repair(mark.reason, policy);
+            let is_resting = self.resting.keys().any(|read| read.contains(tables));
+            let is_wanted =
+                mark.is_repair_requested || !is_resting && is_automatic(mark.reason, policy);
+            let is_due = is_wanted && !self.round.iter().any(|read| read.contains(tables));
             if is_due && self.round.len() < ROUND_JOBS_MAX {
                 self.round.push(tables.clone());
             }
@@ -74,8 +76,10 @@ impl Repairs {
     }
 }
 
-fn can_repair(reason: StaleReason, policy: &Policy) -> bool {
+fn is_automatic(reason: StaleReason, policy: &Policy) -> bool {
     match reason {
+        _ if policy.on_stale != OnStale::Resnapshot => false,
+
         // The destination would reject the row again.
         StaleReason::Rejected => false,
         StaleReason::LeftoverRows | StaleReason::Repeated => policy.has_markers,
@@ -93,7 +97,10 @@ fn table_that_is_always_stale_is_read_at_most_half_of_the_time() {
         reason: StaleReason::Cascade,
         scn: Default::default(),
     });
-    let policy = Policy::new(&Default::default()).expect("the defaults");
+    let policy = Policy {
+        on_stale: OnStale::Resnapshot,
+        ..Policy::new(&Default::default()).expect("the defaults")
+    };
     for (read_s, expected) in [(10, [1, 71, 141]), (100, [1, 201, 401])] {
         let mut repairs = Repairs::default();
         let mut starts_s = Vec::new();

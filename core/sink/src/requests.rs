@@ -1,9 +1,11 @@
 //! Turns an operator's requests into updates of a sink, with their consequences for its tables.
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::Job;
 use kingbus_base::injected::{Bug, injected};
+use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition, SinkUpdate};
 use kingbus_log::state::delivery::DeliveryChange;
@@ -102,17 +104,63 @@ pub fn skip(stored: &Assignment) -> Result<SinkUpdate, Refusal> {
 
 /// Makes these stale tables live. One that becomes stale again in the meantime stays stale.
 pub fn acknowledge(stored: &Assignment, selection: Selection) -> Result<SinkUpdate, Refusal> {
+    for_marks(stored, selection, |tables, serial| DeliveryChange::Reduce {
+        tables,
+        serial,
+        to: Vec::new(),
+    })
+}
+
+/// Has these stale tables read again. Unlike a snapshot request, it never adds tables to the sink.
+pub fn repair(stored: &Assignment, selection: Selection) -> Result<SinkUpdate, Refusal> {
+    for_marks(stored, selection, |tables, _| {
+        DeliveryChange::RequestRepair(tables)
+    })
+}
+
+/// Fails if a new mask or column list names something that does not exist. A typo would publish clear text.
+pub fn check_column_names(changed: &SinkSettings, history: &History) -> Result<(), InvalidValue> {
+    let all = Selection::default();
+    let text = |setting: &Option<String>| setting.clone().unwrap_or_default();
+    for (key, rules) in [
+        (
+            "include_columns",
+            all.clone().only_columns(&text(&changed.include_columns)),
+        ),
+        (
+            "mask_columns",
+            all.clone()
+                .with_masks(&text(&changed.mask_columns), "any key"),
+        ),
+    ] {
+        if let Some(name) = rules
+            .unwrap_or_default()
+            .unmatched_exclusions(history, &all)
+            .first()
+        {
+            let text = format!(
+                "{name} does not exist. Check its spelling and case. For a future column, end the \
+                 pattern with *"
+            );
+            return Err(InvalidValue::of(key, text));
+        }
+    }
+    Ok(())
+}
+
+fn for_marks(
+    stored: &Assignment,
+    selection: Selection,
+    change: impl Fn(TableSet, u64) -> DeliveryChange,
+) -> Result<SinkUpdate, Refusal> {
     let selection = selection.for_source(stored.folds_case);
     let mut update = SinkUpdate::default();
     for (tables, mark) in stored.delivery.stale.marks() {
         if selection.covers(tables) {
-            update.delivery.push(DeliveryChange::Clear {
-                tables: tables.clone(),
-                serial: mark.serial,
-            });
+            update.delivery.push(change(tables.clone(), mark.serial));
         } else if selection.overlaps(tables) {
             return Err(Refusal::rejected(format!(
-                "The tables in {tables} are stale as a group. Acknowledge or repair all of them."
+                "The sink's tables in {tables} are stale as a group. Name the group, or leave out --tables."
             )));
         }
     }

@@ -17,6 +17,8 @@ pub struct Evidence<'a> {
     /// The sink's tables. `None` if there is no schema history.
     pub tables: Option<&'a [KnownTable]>,
     pub has_query_server: bool,
+    /// The tables and columns that its patterns name, but that do not exist.
+    pub unmatched: Vec<String>,
 }
 
 /// Returns warnings that include their remedies.
@@ -29,6 +31,11 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
              with binlog_row_metadata = FULL. Grant REFERENCES ON *.* to the replication account."
                 .to_owned(),
         ),
+    }
+    for name in evidence.unmatched.iter().take(NAMED_MAX) {
+        warnings.push(format!(
+            "{name} does not exist, so its pattern has no effect. Check its spelling."
+        ));
     }
     if config.policy.on_stale == OnStale::Resnapshot {
         if !evidence.has_query_server {
@@ -78,9 +85,14 @@ fn of_source(evidence: &Evidence<'_>) -> Vec<String> {
 fn of_tables(config: &Config, tables: &[KnownTable]) -> Vec<String> {
     let mut warnings = Vec::new();
     if let Some(names) = names(tables, |table| table.unlogged_cascades) {
-        warnings.push(format!(
-            "The source does not log foreign key cascades, so deleting a parent row or changing its key \
-             makes {names} stale. --on-stale resnapshot with --markers repairs that."
+        let remedy = match config.policy.on_stale {
+            OnStale::Resnapshot => " until the next automatic snapshot",
+            OnStale::Alert | OnStale::Ignore => {
+                ". --on-stale resnapshot with --markers repairs that"
+            }
+        };
+        warnings.push(format!("The source does not log foreign key cascades, so deleting a parent row or changing its key \
+             makes {names} stale{remedy}."
         ));
     }
     if let Some(names) = names(tables, |table| table.definition.is_none()) {
@@ -95,10 +107,10 @@ fn of_tables(config: &Config, tables: &[KnownTable]) -> Vec<String> {
             .as_ref()
             .is_some_and(|known| known.primary_key.is_empty())
     };
-    if let Some(names) = names(tables, lacks_key).filter(|_| !config.policy.has_markers) {
+    if let Some(names) = names(tables, lacks_key) {
         warnings.push(format!(
-            "The rows of {names} have no key, so a snapshot that restarts repeats them. Add or include a \
-             primary key, or use --markers."
+            "The rows of {names} have no key, so they cannot be upserted, and a snapshot that restarts \
+             repeats them. Add a primary key, or include all of its columns."
         ));
     }
     warnings

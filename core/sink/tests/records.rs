@@ -35,7 +35,7 @@ fn records(file: &str, settings: &Value) -> Vec<Record> {
     ]
     .concat();
     let mut node = Node::new(settings.clone());
-    let options = node.log.config.stream_at(&Default::default());
+    let options = node.log.config.stream_at(&node.log.stored());
     let mut changes = Changes::new(StreamOptions {
         history: Some(Arc::default()),
         ..options

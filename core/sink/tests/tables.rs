@@ -2,6 +2,7 @@
 
 use kingbus_api::refusal::Refusal;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
@@ -11,7 +12,7 @@ use kingbus_sink::requests;
 use kingbus_sink::worker::Input;
 use serde_json::json;
 
-use crate::support::{Node, boundary, row};
+use crate::support::{Node, boundary, checkpoint, row};
 
 fn webhook() -> Node {
     Node::new(json!({ "url": "http://destination" }))
@@ -173,4 +174,23 @@ fn wait_for_a_schema_read_is_reported_until_it_ends() {
             is_stalled
         );
     }
+}
+
+#[test]
+fn forward_reset_marks_only_the_sinks_tables_and_its_snapshot_replaces_earlier_requests() {
+    let mut node = Node::new(json!({ "url": "http://destination", "tables": "d.t,e.*" }));
+    node.log
+        .apply(CdcChange::RequestSnapshot(
+            "s".to_owned(),
+            Some(Job::default()),
+        ))
+        .expect("requested");
+    let position = StreamPosition {
+        progress: Some(Progress::initial()),
+        ..StreamPosition::after(Scn(5))
+    };
+    update(&mut node, Ok(requests::reset(checkpoint(position))));
+    node.wait(2_000);
+    assert_eq!(stale(&node), ["e.* skipped", "d.t skipped"]);
+    assert_eq!(node.log.stored().jobs().count(), 1);
 }

@@ -183,11 +183,11 @@ pub struct SinkDetails {
     pub settings: SinkSettings,
 }
 
-/// The stale tables of a sink that are to count as live again.
+/// The stale tables of a sink to repair or acknowledge.
 #[derive(Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub struct SinkAcknowledgement {
+pub struct StaleSelection {
     /// Table patterns; defaults to all.
     pub tables: Option<String>,
 }

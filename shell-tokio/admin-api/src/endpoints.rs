@@ -21,8 +21,8 @@ use crate::binlog::{
     Wanted, WantedPoint,
 };
 use crate::cdc::{
-    NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SinkAcknowledgement,
-    SinkDetails, SinkReset, WantedChanges, WantedTables,
+    NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SinkDetails, SinkReset,
+    StaleSelection, WantedChanges, WantedTables,
 };
 use crate::cluster::{
     Change, EventsQuery, LeaderTransfer, NewLeader, NewPassword, NewUser, NodeStatus, Operation,
@@ -125,7 +125,8 @@ pub const PAUSE_SINK: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/pau
 pub const RESUME_SINK: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/resume");
 pub const RESET_SINK: Endpoint<Id, (), SinkReset, Done> = at("POST /v1/sinks/{name}/reset");
 pub const SKIP_RECORD: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/skip");
-pub const ACKNOWLEDGE_STALE: Endpoint<Id, (), SinkAcknowledgement, Done> =
+pub const REPAIR_STALE: Endpoint<Id, (), StaleSelection, Done> = at("POST /v1/sinks/{name}/repair");
+pub const ACKNOWLEDGE_STALE: Endpoint<Id, (), StaleSelection, Done> =
     at("POST /v1/sinks/{name}/ack");
 
 // Inspection and undo

@@ -479,6 +479,11 @@ fn row_routes() -> Vec<Route> {
             "Skips the record that a sink is stuck at",
         ),
         declared(
+            endpoints::REPAIR_STALE,
+            sinks::repair,
+            "Reads stale tables of a sink again",
+        ),
+        declared(
             endpoints::ACKNOWLEDGE_STALE,
             sinks::acknowledge,
             "Acknowledges stale tables of a sink",

@@ -40,6 +40,7 @@ impl Consumer {
         command
             .arg(script)
             .arg(port.to_string())
+            .arg("s")
             .args([&database, &secret]);
         Consumer {
             _process: Process::start("consumer", command, &log),
@@ -85,9 +86,14 @@ fn stale(node: &Node) -> String {
 #[test]
 fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
     let mut stage = Stage::start("copy", 1, Versions::all(Version::V8_4), &[]);
-    stage.run(&["CREATE DATABASE d", "CREATE DATABASE other"]);
-    for table in
-        "d.altered d.child d.dropped d.partial d.quiet d.swapped other.parent other.new".split(' ')
+    stage.run(&[
+        "CREATE DATABASE d",
+        "CREATE DATABASE other",
+        "CREATE DATABASE staging",
+    ]);
+    for table in "d.altered d.child d.dropped d.partial d.quiet d.swapped other.parent \
+ staging.new"
+        .split(' ')
     {
         stage.source.run(&[
             &format!("CREATE TABLE {table} (id INT PRIMARY KEY, v INT)"),
@@ -99,6 +105,13 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
          ON DELETE CASCADE ON UPDATE CASCADE",
     ]);
     let consumer = Consumer::start(&stage);
+    stage.node().refuses(
+        &words(&format!(
+            "sink add s --mask-columns d.quiet.typo {}",
+            consumer.options
+        )),
+        "does not exist",
+    );
     let added = stage.node().succeeds(&words(&format!(
         "sink add s --tables d.* --snapshot {}",
         consumer.options
@@ -110,7 +123,7 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
         "ALTER TABLE d.quiet ADD INDEX (v)",
         "UPDATE d.quiet SET id = 3 WHERE id = 2",
         "SET binlog_format = STATEMENT",
-        "DELETE FROM other.new WHERE id = 1",
+        "DELETE FROM staging.new WHERE id = 1",
     ]);
     wait_delivered(stage.node(), "s");
     assert_eq!(stale(stage.node()), "");
@@ -121,7 +134,7 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
         "ALTER TABLE d.altered ADD w INT DEFAULT 7",
         "DELETE FROM other.parent WHERE id = 1",
         "DROP TABLE d.dropped",
-        "RENAME TABLE d.swapped TO other.old, other.new TO d.swapped",
+        "RENAME TABLE d.swapped TO other.old, staging.new TO d.swapped",
     ]);
     wait_delivered(stage.node(), "s");
     stage.cluster.nodes[0].stop();
@@ -137,9 +150,8 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
     assert!(metrics.contains(r#"sink_stale_tables{sink="s"} 5"#));
     node.wait_output(&words("sink show s"), "d.quiet: live");
 
-    node.succeeds(&words(
-        "consumers snapshot s --tables d.altered,d.child,d.partial",
-    ));
+    node.succeeds(&words("sink repair s --tables d.altered,d.child,d.partial"));
+    node.wait_output(&words("sink show s"), "d.partial: live");
     wait_delivered(node, "s");
     assert_eq!(
         stale(node),
@@ -204,4 +216,26 @@ fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes
         );
     }
     assert!(!Value::from(records).to_string().contains("private"));
+}
+
+#[test]
+fn cascade_that_passed_without_a_schema_history_is_reported_once_there_is_one() {
+    let stage = Stage::start(
+        "missed-cascade",
+        1,
+        Versions::all(Version::V8_0),
+        &["--binlog-row-metadata=FULL"],
+    );
+    let node = stage.node();
+    let consumer = Consumer::start(&stage);
+    node.succeeds(&words("schema remove"));
+    let added = node.succeeds(&words(&format!("sink add s {}", consumer.options)));
+    assert!(added.contains("cascades go unnoticed"), "{added}");
+    stage.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES t (id) ON DELETE CASCADE)", "INSERT INTO d.t VALUES (1, NULL), (2, 1)", "DELETE FROM d.t WHERE id = 1"]);
+    wait_delivered(node, "s");
+    node.succeeds(&words("sink set s --batch-size 5"));
+    node.succeeds(&words("schema snapshot"));
+    wait::until("the table is stale", || {
+        (stale(node) == "d.t cascade").then_some(())
+    });
 }

@@ -61,6 +61,8 @@ impl Lines {
     ) {
         if let Some(recorder) = &mut self.recorder {
             return recorder.push(match code {
+                // A sink reports the cascades themselves.
+                "unlogged_cascade" => return,
                 "snapshot_waiting" => Event::SnapshotWaiting(text.to_owned()),
                 _ => Event::Warning(text.to_owned()),
             });

@@ -45,6 +45,7 @@ impl Lines {
         let kind = match op {
             _ if self.is_reading => ChangeKind::Read,
             "d" | "delete" => ChangeKind::Delete,
+            "u" | "update" if table.key.is_empty() || row.changes_key() => ChangeKind::Delete,
             _ => ChangeKind::Upsert,
         };
         let defect = if table.known < MetadataLevel::History {

@@ -75,7 +75,8 @@ pub enum ReadError {
     #[error("the position has a malformed key")]
     MalformedKey,
     #[error(
-        "a column of the primary key of {table} is masked or hidden. Exclude the table with !{table}"
+        "a column of the primary key of {table} is masked, which only a sink can read, and only with a \
+         hash. Change the mask, or add '!{table}' to the table patterns"
     )]
     KeyHidden { table: String },
     #[error("{text:?} is not a value of the column {column}")]

@@ -7,7 +7,7 @@ use kingbus_binlog::event::{Checksum, GtidEvent, HEADER_LEN, Header, Query, cloc
 use kingbus_binlog::scn::Scn;
 use kingbus_rows::image::table_id;
 use kingbus_rows::table_map::{self, Table};
-use kingbus_schema::{Ddl, SchemaFollower, Statement, TableMap};
+use kingbus_schema::{SchemaFollower, TableMap};
 
 use super::memory::{EVENT_EXPANSION, Memory, SMALL_EVENT_BYTES};
 use super::rows::{PendingRows, is_rows};
@@ -19,7 +19,7 @@ use crate::error::DecodeError;
 use crate::line::{Lines, Op, Transaction};
 use crate::scanner::STATEMENT_BYTES_SHOWN;
 use crate::snapshot::Snapshot;
-use crate::statement::{StatementKind, accessed_databases, classify, statement};
+use crate::statement::statement;
 use crate::table_cache::{Mapping, Tables};
 
 /// Longest event that is decoded. Only an event with a single huge row is longer.
@@ -27,9 +27,6 @@ const EVENT_BYTES_MAX: usize = 64 << 20;
 
 /// Only this much of a statement is read. It may not concern the stream's tables at all.
 const STATEMENT_BYTES_MAX: usize = 4 << 20;
-
-/// How many of a transaction's most recent savepoints are tracked.
-const SAVEPOINTS_MAX: usize = 1_024;
 
 /// The table ID and the flags of a rows event.
 const ROWS_HEADER_BYTES: usize = 8;
@@ -57,8 +54,8 @@ pub(super) enum Pending {
 /// Decodes whole events.
 #[derive(Debug)]
 pub(super) struct Decoder {
-    purpose: Purpose,
-    folds_case: bool,
+    pub(super) purpose: Purpose,
+    pub(super) folds_case: bool,
     pub(super) memory: Memory,
     pub(super) tables: Tables,
     pub(super) schema: SchemaFollower,
@@ -76,9 +73,9 @@ pub(super) struct Decoder {
     /// Whether a transaction is open.
     is_inside: bool,
     /// Whether it started with BEGIN; otherwise it is a single statement.
-    is_block: bool,
+    pub(super) is_block: bool,
     /// Its savepoints, each with the number of lines before it.
-    savepoints: VecDeque<(String, u64)>,
+    pub(super) savepoints: VecDeque<(String, u64)>,
 }
 
 impl Decoder {
@@ -94,7 +91,7 @@ impl Decoder {
             unlogged: options
                 .snapshot
                 .as_ref()
-                .map(|_| Box::new(Unlogged::new(options.source.logs_cascades))),
+                .map(|_| Box::new(Unlogged::new(&options))),
             snapshot: options
                 .snapshot
                 .map(|options| Box::new(Snapshot::new(options))),
@@ -323,7 +320,7 @@ impl Decoder {
         self.report(&text, out)
     }
 
-    fn report(&mut self, text: &str, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+    pub(super) fn report(&mut self, text: &str, out: &mut Vec<u8>) -> Result<(), Unreadable> {
         self.lines.unreadable(out, None, text)?;
         self.end_unless_block(out);
         Ok(())
@@ -402,7 +399,7 @@ impl Decoder {
         });
     }
 
-    fn begin_block(&mut self, xid: Option<String>) {
+    pub(super) fn begin_block(&mut self, xid: Option<String>) {
         self.is_block = true;
         match xid {
             Some(id) if self.xa.is_at_commit() => self.xa.start(id, self.scn()),
@@ -453,7 +450,7 @@ impl Decoder {
         }
     }
 
-    fn end(&mut self, out: &mut Vec<u8>) {
+    pub(super) fn end(&mut self, out: &mut Vec<u8>) {
         (self.is_inside, self.is_block) = (false, false);
         self.savepoints.clear();
         self.xa.transaction_ended();
@@ -472,108 +469,10 @@ impl Decoder {
         self.schema.transaction_ended(self.scn().number());
     }
 
-    fn end_unless_block(&mut self, out: &mut Vec<u8>) {
+    pub(super) fn end_unless_block(&mut self, out: &mut Vec<u8>) {
         if !self.is_block {
             self.end(out);
         }
-    }
-
-    fn query(
-        &mut self,
-        query: &Query<'_>,
-        statement: Statement<'_>,
-        out: &mut Vec<u8>,
-    ) -> Result<(), Unreadable> {
-        match classify(&statement) {
-            StatementKind::Nothing => {}
-            StatementKind::Begin(id) => self.begin_block(id),
-            StatementKind::Commit => self.end(out),
-            StatementKind::Savepoint(name) => {
-                self.savepoints.truncate(SAVEPOINTS_MAX - 1);
-                self.savepoints.push_front((name, self.lines.count()));
-            }
-            StatementKind::Rollback(Some(name)) => {
-                match self.savepoints.iter().find(|(known, _)| *known == name) {
-                    Some((_, kept)) => self.roll_back(*kept, out),
-                    None if self.lines.count() == 0 => {}
-                    None => self.report("rollback to an unknown savepoint", out)?,
-                }
-            }
-            StatementKind::Rollback(None) => {
-                self.roll_back(0, out);
-                self.end(out);
-            }
-            StatementKind::EndXa(op, id) if !self.xa.is_at_commit() => {
-                self.lines.transaction.xa = Some(id);
-                self.lines.put(out, op, "", None);
-                self.end(out);
-            }
-            StatementKind::EndXa(Op::XaCommit, id) => {
-                self.is_block = true;
-                self.xa.commit(id, self.scn());
-            }
-            StatementKind::EndXa(_, id) => {
-                self.xa.roll_back(&id);
-                self.end(out);
-            }
-            StatementKind::Define => self.define(statement, out),
-            // It may change any table, whatever its default database is.
-            StatementKind::Change => {
-                self.report_statement(accessed_databases(query));
-                let scope = &self.tables.scope;
-                match scope.privileges.is_all() && !scope.filter.has_exclusions() {
-                    true => self.lines.put(
-                        out,
-                        Op::Statement,
-                        &statement.database,
-                        Some(&statement.text),
-                    ),
-                    false => self.lines.put(out, Op::Statement, "", None),
-                }
-                self.end_unless_block(out);
-            }
-        }
-        Ok(())
-    }
-
-    fn define(&mut self, statement: Statement<'_>, out: &mut Vec<u8>) {
-        // The rows of `CREATE TABLE .. SELECT` follow the statement.
-        self.is_block |= statement.text.trim_end().ends_with("START TRANSACTION");
-        let number = self.scn().number();
-        if self.purpose == Purpose::History {
-            self.schema.record(number, &statement);
-            return self.end_unless_block(out);
-        }
-        self.tables
-            .scope
-            .follow_schema(&self.schema, number.saturating_sub(1));
-        let tokens = statement.tokens();
-        let mut ddl = Ddl::parse(&tokens, &statement.database);
-        if self.folds_case {
-            ddl.fold_case();
-        }
-        self.report_ddl(&ddl, &statement);
-        if ddl.affects_schema() {
-            self.tables.scope.follow_ddl(&ddl, number);
-            self.schema.define(number, &statement);
-        }
-        if let Some(snapshot) = &mut self.snapshot {
-            if matches!(
-                ddl,
-                Ddl::Unreadable | Ddl::DropDatabase(_) | Ddl::Database { replaces: true, .. }
-            ) {
-                snapshot.abandon_reads();
-            }
-            for effect in ddl.effects() {
-                snapshot.table_changed(&effect, &self.tables, &mut self.lines);
-            }
-        }
-        let pending = ddl::PendingDdl::new(&statement, &ddl, &self.tables.scope, self.folds_case);
-        let adds_cascade = ddl.adds_cascade();
-        pending
-            .tables()
-            .for_each(|name| self.warnings.note_table(name, adds_cascade));
-        self.pending = Some(Pending::Ddl(pending));
     }
 
     fn xa_prepare(&mut self, is_one_phase: bool, out: &mut Vec<u8>) {

@@ -12,6 +12,7 @@ mod ddl;
 mod decoder;
 mod input;
 mod memory;
+mod queries;
 mod rows;
 mod snapshot;
 mod unlogged;
@@ -79,6 +80,8 @@ pub struct StreamOptions {
     pub scan: Option<Arc<dyn NewScanner>>,
     /// Set for a sink, which [turns the output into events](Changes::events).
     pub events: Option<Encoding>,
+    /// Whether the sink has passed row changes while no foreign keys were known.
+    pub misses_cascades: bool,
 }
 
 impl StreamOptions {
@@ -162,6 +165,7 @@ impl Changes {
     pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, Unreadable> {
         self.decoder.memory.shortage = None;
         self.decoder.schema.resolve(None);
+        self.decoder.report_missed_cascades();
         let mut rest = bytes;
         let result = self.run(&mut rest, out);
         self.decoder.memory.release(out.len());

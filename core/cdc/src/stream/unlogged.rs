@@ -8,6 +8,7 @@ use kingbus_rows::image::flags;
 use kingbus_rows::table_map::Table;
 use kingbus_schema::{Ddl, Name, Statement};
 
+use super::StreamOptions;
 use super::cascades::Cascades;
 use super::decoder::Decoder;
 use crate::event::Event;
@@ -20,6 +21,7 @@ const USE_SQL_FOREIGN_KEY: u16 = 0x10;
 pub(super) struct Unlogged {
     pub(super) cascades: Cascades,
     source_logs_cascades: bool,
+    misses_cascades: bool,
     /// The selected tables with row events in the current transaction.
     written: Vec<Name>,
     /// What the current transaction has made stale so far, with the name of the reason.
@@ -27,9 +29,10 @@ pub(super) struct Unlogged {
 }
 
 impl Unlogged {
-    pub(super) fn new(source_logs_cascades: bool) -> Unlogged {
+    pub(super) fn new(options: &StreamOptions) -> Unlogged {
         Unlogged {
-            source_logs_cascades,
+            source_logs_cascades: options.source.logs_cascades,
+            misses_cascades: options.misses_cascades,
             ..Unlogged::default()
         }
     }
@@ -75,12 +78,43 @@ impl Decoder {
         if !unlogged.lacks_cascades(body) {
             return;
         }
+        if self.schema.history().is_none() {
+            return self.set_misses_cascades(true);
+        }
         for cascade in unlogged.cascades.triggered_by(event_kind, body) {
             self.report_write(
                 TableSet::Table(cascade.table),
                 StaleReason::Cascade,
                 cascade.may_change_key,
             );
+        }
+    }
+
+    /// Once foreign keys are known, reports the tables that earlier cascades may have changed.
+    pub(super) fn report_missed_cascades(&mut self) {
+        let misses_cascades = self
+            .unlogged
+            .as_ref()
+            .is_some_and(|unlogged| unlogged.misses_cascades);
+        let Some(history) = self
+            .schema
+            .history()
+            .filter(|history| misses_cascades && history.is_read())
+        else {
+            return;
+        };
+        for child in Vec::from_iter(history.cascading_at(u64::MAX).cloned()) {
+            self.report_stale(TableSet::Table(child), StaleReason::Cascade);
+        }
+        self.set_misses_cascades(false);
+    }
+
+    fn set_misses_cascades(&mut self, misses: bool) {
+        if let (Some(unlogged), Some(recorder)) = (&mut self.unlogged, &mut self.lines.recorder)
+            && unlogged.misses_cascades != misses
+        {
+            unlogged.misses_cascades = misses;
+            recorder.push(Event::MissesCascades(misses));
         }
     }
 
@@ -150,13 +184,16 @@ impl Decoder {
             return;
         };
         let scope = &self.tables.scope;
-        let is_selected = scope.filter.overlaps(&tables) && scope.privileges.overlaps(&tables);
-        if is_selected && unlogged.reported.insert((tables.clone(), reason.as_str())) {
-            recorder.push(Event::Stale {
-                scn,
-                tables,
-                reason,
-            });
+        if scope.privileges.overlaps(&tables)
+            && unlogged.reported.insert((tables.clone(), reason.as_str()))
+        {
+            for tables in scope.filter.within(&tables) {
+                recorder.push(Event::Stale {
+                    scn,
+                    tables,
+                    reason,
+                });
+            }
         }
     }
 }

@@ -94,8 +94,9 @@ impl Warnings {
 
     pub(super) fn put_next(&mut self, lines: &mut Lines, out: &mut Vec<u8>) {
         if let Some(name) = self.unmatched.pop() {
-            let text =
-                format!("{name} is excluded, but does not exist; check its spelling and case");
+            let text = format!(
+                "{name} is named in a filter, but does not exist; check its spelling and case"
+            );
             return lines.warning(out, "unmatched_exclusion", None, &text);
         }
         let Some((name, warning)) = self.due.pop_first() else {

@@ -343,6 +343,10 @@ impl Cdc {
                 if position.progress.is_some() {
                     changes.push(DeliveryChange::AbandonReads);
                 }
+                // A full snapshot includes the requested ones, and an earlier cancellation must not end it.
+                if position.progress == Some(Progress::initial()) {
+                    state.requests.clear();
+                }
                 changes.push(DeliveryChange::SetObstacle(None));
             }
             Some(_) | None => {}

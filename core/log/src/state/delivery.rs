@@ -28,6 +28,8 @@ pub struct Delivery {
     pub skipped: VecDeque<u64>,
     /// Whether tables have been taken out of the sink. The destination may still have their rows.
     pub was_narrowed: bool,
+    /// Whether the sink has passed row changes while no foreign keys were known.
+    pub misses_cascades: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,11 +39,14 @@ pub enum DeliveryChange {
         reason: StaleReason,
         scn: Scn,
     },
-    /// Removes a mark, unless it has been renewed since it had this serial number.
-    Clear {
+    /// Reduces a mark to these sets or to none, unless it has been renewed since it had this serial number.
+    Reduce {
         tables: TableSet,
         serial: u64,
+        to: Vec<TableSet>,
     },
+    RequestRepair(TableSet),
+    SetMissesCascades(bool),
     StartRead {
         tables: TableSet,
         generation: Option<u64>,
@@ -69,7 +74,9 @@ impl Delivery {
                 reason,
                 scn,
             } => self.stale.mark(tables, reason, scn),
-            DeliveryChange::Clear { tables, serial } => self.stale.clear(&tables, serial),
+            DeliveryChange::Reduce { tables, serial, to } => self.stale.reduce(&tables, serial, to),
+            DeliveryChange::RequestRepair(tables) => self.stale.set_repair_requested(&tables, true),
+            DeliveryChange::SetMissesCascades(misses) => self.misses_cascades = misses,
             DeliveryChange::StartRead { tables, generation } => {
                 self.stale.start_read(tables, generation)
             }

@@ -32,6 +32,8 @@ pub struct Mark {
     /// Whether any of the reasons so far [leaves rows](StaleReason::leaves_rows).
     leaves_rows: bool,
     pub serial: u64,
+    /// Whether an operator has asked for a repair that has not started.
+    pub is_repair_requested: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,15 +70,15 @@ impl StaleTables {
                 scn,
                 leaves_rows,
                 serial,
+                is_repair_requested: false,
             },
         );
-        while self.marks.len() > 1 && self.bytes() > BYTES_MAX {
-            self.merge(self.largest_group());
-        }
+        self.limit_size();
     }
 
     pub(super) fn start_read(&mut self, tables: TableSet, generation: Option<u64>) {
         let serial = self.next_serial();
+        self.set_repair_requested(&tables, false);
         self.reads.retain(|outer, _| outer.contains(&tables));
         self.reads.insert(tables, Read { generation, serial });
     }
@@ -99,21 +101,44 @@ impl StaleTables {
 
     pub(super) fn abandon_reads(&mut self) {
         self.reads.clear();
+        self.set_repair_requested(&TableSet::All, false);
     }
 
-    /// Removes a mark, unless it has been renewed since it had this serial number.
-    pub(super) fn clear(&mut self, tables: &TableSet, serial: u64) {
-        self.marks
-            .retain(|marked, mark| marked != tables || mark.serial > serial);
+    pub(super) fn set_repair_requested(&mut self, tables: &TableSet, is_requested: bool) {
+        for (_, mark) in self
+            .marks
+            .iter_mut()
+            .filter(|(marked, _)| tables.contains(marked))
+        {
+            mark.is_repair_requested = is_requested;
+        }
+    }
+
+    /// Moves a mark to these sets, unless it has been renewed since it had this serial number.
+    pub(super) fn reduce(&mut self, tables: &TableSet, serial: u64, to: Vec<TableSet>) {
+        let Some(&mark) = self.marks.get(tables).filter(|mark| mark.serial <= serial) else {
+            return;
+        };
+        self.marks.remove(tables);
+        to.into_iter().for_each(|part| self.insert(part, mark));
+        self.limit_size();
+    }
+
+    fn limit_size(&mut self) {
+        while self.marks.len() > 1 && self.bytes() > BYTES_MAX {
+            self.merge(self.largest_group());
+        }
     }
 
     fn insert(&mut self, tables: TableSet, new: Mark) {
         let mark = self.marks.entry(tables).or_insert(new);
         let leaves_rows = mark.leaves_rows || new.leaves_rows;
+        let is_repair_requested = mark.is_repair_requested || new.is_repair_requested;
         if new.serial > mark.serial {
             *mark = new;
         }
         mark.leaves_rows = leaves_rows;
+        mark.is_repair_requested = is_repair_requested;
     }
 
     /// Returns the database with the most marks, unless each has only one.

@@ -202,6 +202,11 @@ fn cdc_change(change: &CdcChange) -> Option<(Verb, String)> {
                 format!("a record of the sink '{name}'"),
             )
         }
+        CdcChange::UpdateSink(name, update)
+            if matches!(update.delivery[..], [DeliveryChange::RequestRepair(_), ..]) =>
+        {
+            (START, format!("a repair of the sink '{name}'"))
+        }
         CdcChange::UpdateSink(name, SinkUpdate { change: None, .. }) => (
             ("acknowledge", "Acknowledged"),
             format!("stale tables of the sink '{name}'"),

@@ -40,6 +40,25 @@ impl Selection {
         smallest_sets(&self.inclusions())
     }
 
+    /// Returns the smallest sets that contain the selected tables among these.
+    pub fn within(&self, tables: &TableSet) -> Vec<TableSet> {
+        if !self.overlaps(tables) {
+            return Vec::new();
+        }
+        let group = TablePattern::of(tables);
+        let mut own = self.inclusions();
+        own.retain(|pattern| {
+            tables
+                .database()
+                .is_none_or(|database| pattern.matches_database(database))
+        });
+        if tables.table().is_none() && own.iter().all(|pattern| group.contains(pattern)) {
+            smallest_sets(&own)
+        } else {
+            vec![tables.clone()]
+        }
+    }
+
     /// Returns sets that contain every table that this selects and `old` does not.
     pub fn gained_over(&self, old: &Selection) -> Vec<TableSet> {
         let mut gained = Vec::new();
@@ -170,10 +189,26 @@ mod tests {
     fn pattern_of_a_set_selects_exactly_that_set() {
         let table = TableSet::Table(("a%".into(), "b.`".into()));
         for set in [TableSet::All, TableSet::Database("a*".into()), table] {
+            assert_eq!(select(&set.to_string()).as_set().as_ref(), Some(&set));
             assert_eq!(select(&pattern_of(&set)).as_set(), Some(set));
         }
         for patterns in ["a.b*", "a.*,!a.b", "a.b,a.c", "!a.*"] {
             assert_eq!(select(patterns).as_set(), None);
+        }
+    }
+
+    #[test]
+    fn group_is_reduced_to_the_selected_tables() {
+        for (patterns, expected) in [
+            ("a.b,a.c,x.y", "a.b,a.c"),
+            ("a.b,*.c", "a.*"),
+            ("", "a.*"),
+            ("x.*", ""),
+        ] {
+            assert_eq!(
+                text(select(patterns).within(&TableSet::Database("a".into()))),
+                expected
+            );
         }
     }
 

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use kingbus_api::input::named;
 use kingbus_api::sink_settings::SinkSettings;
-use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
 use kingbus_cdc::StreamOptions;
@@ -23,6 +22,7 @@ use serde_json::{Map, Value, json};
 pub use self::kafka::Topics;
 use self::kafka::{is_legal, producer};
 pub use self::policy::{OnReject, OnStale, Policy};
+use crate::worker::Assignment;
 use crate::{Partition, Route};
 
 const WEBHOOK_ONLY: [&str; 4] = ["url", "secret", "headers", "timeout"];
@@ -111,9 +111,11 @@ impl Config {
         })
     }
 
-    /// Returns the options of a stream that resumes at this position.
-    pub fn stream_at(&self, position: &StreamPosition) -> StreamOptions {
+    /// Returns the options of a stream that resumes where the sink is.
+    pub fn stream_at(&self, stored: &Assignment) -> StreamOptions {
+        let position = &stored.position;
         StreamOptions {
+            misses_cascades: stored.delivery.misses_cascades,
             after_line: LinePosition::of(position),
             snapshot: Some(SnapshotOptions {
                 progress: position.progress.clone(),

@@ -118,8 +118,7 @@ impl Epoch {
     ) {
         self.observe(observed);
         if let Phase::Open(pipeline) = &mut self.phase
-            && let Err(end) =
-                pipeline.advance(&self.claimed.delivery, &mut self.lease, now_ms, activity)
+            && let Err(end) = pipeline.advance(&self.claimed, &mut self.lease, now_ms, activity)
         {
             self.stop(end);
         }

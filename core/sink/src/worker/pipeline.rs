@@ -26,6 +26,8 @@ pub(super) struct Pipeline {
     opened_ms: u64,
     has_advanced: bool,
     awaits_schema: bool,
+    /// The serial number of the last stale mark that it has seen.
+    last_mark: u64,
     /// Takes effect once the records before it are acknowledged.
     end: Option<End>,
 }
@@ -45,6 +47,7 @@ impl Pipeline {
             opened_ms: now_ms,
             has_advanced: false,
             awaits_schema: false,
+            last_mark: 0,
             end: None,
         }
     }
@@ -55,12 +58,24 @@ impl Pipeline {
         if claimed.delivery.ignores_stale != ignores_stale {
             lease.add(DeliveryChange::IgnoreStale(ignores_stale));
         }
-        let selection = claimed.selection(&self.config);
-        for (tables, mark) in claimed.delivery.stale.marks() {
-            if !selection.overlaps(tables) {
-                lease.add(DeliveryChange::Clear {
+    }
+
+    /// Reduces each new mark to the sink's tables. The log makes marks without knowing those.
+    fn reduce_marks(&mut self, stored: &Assignment, lease: &mut Lease) {
+        let seen = self.last_mark;
+        for (tables, mark) in stored
+            .delivery
+            .stale
+            .marks()
+            .filter(|(_, mark)| mark.serial > seen)
+        {
+            self.last_mark = self.last_mark.max(mark.serial);
+            let to = stored.selection(&self.config).within(tables);
+            if !to.contains(tables) {
+                lease.add(DeliveryChange::Reduce {
                     tables: tables.clone(),
                     serial: mark.serial,
+                    to,
                 });
             }
         }
@@ -106,11 +121,12 @@ impl Pipeline {
     /// Passes what the destination has acknowledged on to the lease.
     pub(super) fn advance(
         &mut self,
-        stored: &Delivery,
+        stored: &Assignment,
         lease: &mut Lease,
         now_ms: u64,
         activity: &mut Activity,
     ) -> Result<(), End> {
+        self.reduce_marks(stored, lease);
         let before = lease.position().scn;
         while !lease.is_full()
             && let Some(advance) = self.outbox.pop_advance()
@@ -119,7 +135,7 @@ impl Pipeline {
         }
         if !self.has_advanced && lease.position().scn != before {
             self.has_advanced = true;
-            if stored.obstacle.is_some() {
+            if stored.delivery.obstacle.is_some() {
                 lease.add(DeliveryChange::SetObstacle(None));
             }
         }
@@ -178,7 +194,7 @@ impl Pipeline {
     ) {
         let policy = &self.config.policy;
         let has_snapshot = self.intake.has_snapshot() || stored.jobs().next().is_some();
-        if policy.on_stale != OnStale::Resnapshot || has_snapshot || self.outbox.is_retrying() {
+        if has_snapshot || self.outbox.is_retrying() {
             return;
         }
         let jobs = repairs.next_round(&stored.delivery.stale, policy, now_ms);

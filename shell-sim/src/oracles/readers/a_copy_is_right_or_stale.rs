@@ -31,7 +31,7 @@ impl CopyCheck {
             for name in NAMES {
                 let table = TableSet::Table(("d".to_owned(), name.to_owned()));
                 match (change, self.acknowledged.get_mut(name)) {
-                    (DeliveryChange::Clear { tables, .. }, _)
+                    (DeliveryChange::Reduce { tables, .. }, _)
                         if update.change.is_none() && tables.contains(&table) =>
                     {
                         self.acknowledged.insert(name, BTreeSet::new());

@@ -219,7 +219,7 @@ impl Sinks {
         env.probes
             .hit_if(position.lines > 0, "sink_resumed_inside_a_transaction");
         let config = config_of(claimed);
-        let mut options = config.stream_at(position);
+        let mut options = config.stream_at(claimed);
         options.history = self
             .outside
             .as_ref()

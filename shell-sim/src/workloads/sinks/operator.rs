@@ -129,7 +129,8 @@ impl Operator {
         } = *seen;
         let tables = *self.rng.pick(&TABLES[..5]);
         Some(match self.rng.below(12) {
-            0 | 1 => CdcChange::Sink(NAME.to_owned(), SinkChange::Pause),
+            0 => update(requests::repair(stored, Default::default()).ok()?),
+            1 => CdcChange::Sink(NAME.to_owned(), SinkChange::Pause),
             2 => CdcChange::RequestSnapshot(NAME.to_owned(), None),
             3 | 4 => requests::snapshot(
                 stored,
@@ -192,15 +193,8 @@ fn remedy(env: &mut Env<'_>, seen: &Seen<'_>) -> Option<CdcChange> {
         .stale
         .marks()
         .find(|(_, mark)| mark.reason == StaleReason::Rejected)?;
-    let job = Job {
-        tables: tables.to_string(),
-        ..Job::default()
-    };
-    stored
-        .jobs()
-        .next()
-        .is_none()
-        .then(|| requests::snapshot(stored, config, job))
+    let repair = requests::repair(stored, tables.to_string().parse().expect("a pattern")).ok()?;
+    stored.jobs().next().is_none().then(|| update(repair))
 }
 
 fn configure(env: &mut Env<'_>, seen: &Seen<'_>, settings: Value) -> CdcChange {

@@ -178,7 +178,7 @@ async fn open(link: Link, claimed: Box<Assignment>) -> Result<Opened, Refusal> {
     let client = format!("sink {name}");
     let options = StreamOptions {
         share: streams.budget.share(&client),
-        ..config.stream_at(&claimed.position)
+        ..config.stream_at(&claimed)
     };
     let reader = Reader {
         client,

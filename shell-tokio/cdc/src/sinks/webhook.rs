@@ -103,7 +103,10 @@ impl Webhook {
     }
 
     fn failure(&self, error: &WebhookError) -> Failure {
-        let text = format!("{}: {error}", self.origin());
+        let mut text = format!("{}: {error}", self.origin());
+        if matches!(error, WebhookError::Http(error) if error.is_timeout() && !error.is_connect()) {
+            text += ". Raise --timeout if single records take that long";
+        }
         match error {
             // A server or proxy may also close the connection of a request that takes too long.
             WebhookError::Http(error) if !error.is_connect() => Failure::TimedOut {

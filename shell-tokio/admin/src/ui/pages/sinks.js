@@ -79,7 +79,9 @@ function stateBadge(state) {
 /** @param {Schema<'SinkDetails'>} sink */
 function tableStates({ status: { name }, tables = [], warnings = [] }) {
   const sorted = ['stale', 'reading', 'live'].flatMap((state) => tables.filter((row) => row.state === state));
-  return panel('Tables', sorted[0]?.state === 'stale' ? button('Acknowledge', () => acknowledge(name)) : null,
+  const actions = h('div', { class: 'summary' },
+    button('Repair', () => repair(name)), button('Acknowledge', () => acknowledge(name)));
+  return panel('Tables', sorted[0]?.state === 'stale' ? actions : null,
     warnings.map((text) => banner('warning', text)),
     table(sorted.slice(0, TABLES_SHOWN_MAX), [
       ['Table', (row) => row.table, 'name'],
@@ -151,11 +153,18 @@ function skip(name) {
 }
 
 /** @param {string} name */
+function repair(name) {
+  const body = h('p', {}, 'They are read from the query server and delivered again.');
+  confirm(`Repair the stale tables of ${name}?`, 'Repair', body,
+    () => post(pathOf(name, '/repair'), {}).then(() => 'The tables will be read again.'));
+}
+
+/** @param {string} name */
 function acknowledge(name) {
   const tables = textInput('all');
   const warning = banner('warning', 'The tables count as live again. Nothing changes at the destination.');
   confirm(`Acknowledge stale tables of ${name}?`, 'Acknowledge', [warning, h('label', {}, 'Tables', tables)],
-    () => post(pathOf(name, '/ack'), { tables: tables.value }).then(() => 'Acknowledged the tables.'));
+    () => post(pathOf(name, '/ack'), { tables: tables.value.trim() || null }).then(() => 'Acknowledged the tables.'));
 }
 
 /** @param {string} name */

@@ -112,17 +112,7 @@ pub(crate) async fn snapshot(
         return Err(BELONGS_TO_SINK.into());
     }
     let (stored, config) = sink_details::load(&port, &name).await?;
-    // A table that is gone can still be repaired: its markers remove its rows.
-    let is_stale = selection.as_set().is_some_and(|tables| {
-        stored
-            .delivery
-            .stale
-            .marks()
-            .any(|(marked, _)| *marked == tables)
-    });
-    if !is_stale || !config.policy.has_markers {
-        streams.check_snapshot(&job, config.stream.clone()).await?;
-    }
+    streams.check_snapshot(&job, config.stream.clone()).await?;
     port.change_cdc(requests::snapshot(&stored, &config, job))
         .await
 }

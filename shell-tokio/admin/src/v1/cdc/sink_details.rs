@@ -7,7 +7,7 @@ use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::version::Version;
 use kingbus_cdc_runtime::sinks::config_of;
 use kingbus_failover::mysql::Observation;
-use kingbus_schema::SourceTraits;
+use kingbus_schema::{Selection, SourceTraits};
 use kingbus_sink::risks::{self, Evidence};
 use kingbus_sink::worker::Assignment;
 use kingbus_sink::{Config, tables};
@@ -41,6 +41,9 @@ pub(crate) async fn describe(
     let variables = catalog.identity.unwrap_or_default().variables;
     let selection = stored.selection(&config);
     let history = port.tracker.current(&node).await.unwrap_or_default();
+    let unmatched = history
+        .as_ref()
+        .map(|history| selection.unmatched_exclusions(history, &Selection::default()));
     let known = history
         .map(|history| history.list(selection.clone(), selection, SourceTraits::of(&variables)));
     let evidence = Evidence {
@@ -49,6 +52,7 @@ pub(crate) async fn describe(
             .and_then(|seen| seen.binlog_filters.as_deref())
             .unwrap_or_default(),
         tables: known.as_deref(),
+        unmatched: unmatched.unwrap_or_default(),
         has_query_server: catalog.cdc.query_server.is_some(),
     };
     let warnings = risks::assess(&config, &evidence);

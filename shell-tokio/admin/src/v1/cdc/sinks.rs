@@ -1,10 +1,12 @@
 //! Manages sinks.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::Path;
 use axum::response::Response;
 use kingbus_admin_api::Done;
-use kingbus_admin_api::cdc::{NewSink, SinkAcknowledgement, SinkDetails, SinkReset};
+use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection};
 use kingbus_api::cdc::SinkStatus;
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -14,7 +16,9 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::sinks;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition};
+use kingbus_mysql_port::query::not_configured;
 use kingbus_platform::os;
+use kingbus_schema::{History, Selection};
 use kingbus_sink::{Config, check_name, merge, requests, required_version};
 
 use super::sink_details::{describe, load};
@@ -43,6 +47,7 @@ pub(crate) async fn add(port: Port, body: JsonBody<NewSink>) -> Result<Json<Sink
         settings,
     } = body.parse_redacted()?;
     check_name(&name)?;
+    checked_history(&port, &settings).await?;
     let mut settings = merge(&SinkSettings::default(), &settings)?;
     let generates = settings.url.is_some() && settings.secret.is_none();
     let generated = generates.then(|| settings.secret.insert(random_key()).clone());
@@ -68,11 +73,7 @@ pub(crate) async fn patch(
     let changed = body.parse_redacted()?;
     let (stored, old) = load(&port, &name).await?;
     let (definition, new) = define(&port, &name, merge(&old.settings, &changed)?).await?;
-    let history = port
-        .tracker
-        .current(&*port.node().await?)
-        .await
-        .unwrap_or_default();
+    let history = checked_history(&port, &changed).await?;
     let update = requests::configure(
         &stored,
         &old,
@@ -112,12 +113,32 @@ pub(crate) async fn skip(port: Port, Path(name): Path<String>) -> Result<Json<Do
         .await
 }
 
+pub(crate) async fn repair(
+    port: Port,
+    Path(name): Path<String>,
+    body: JsonBody<StaleSelection>,
+) -> Result<Json<Done>, Failure> {
+    let tables = stale_selection(&body)?;
+    let (stored, _) = load(&port, &name).await?;
+    port.node()
+        .await?
+        .applied_catalog()
+        .await?
+        .query_server()
+        .ok_or_else(not_configured)?;
+    port.change_cdc(CdcChange::UpdateSink(
+        name,
+        requests::repair(&stored, tables)?,
+    ))
+    .await
+}
+
 pub(crate) async fn acknowledge(
     port: Port,
     Path(name): Path<String>,
-    body: JsonBody<SinkAcknowledgement>,
+    body: JsonBody<StaleSelection>,
 ) -> Result<Json<Done>, Failure> {
-    let tables = inspection::tables(body.parse()?.tables.as_deref())?;
+    let tables = stale_selection(&body)?;
     let (stored, _) = load(&port, &name).await?;
     port.change_cdc(CdcChange::UpdateSink(
         name,
@@ -155,6 +176,31 @@ async fn define(
         return Err(Refusal::new(ErrorCode::UpgradeRequired, text).into());
     }
     Ok(sinks::define(name, settings, &port.keys).await?)
+}
+
+/// Returns the schema history, once the names in new column rules have been checked against it.
+async fn checked_history(
+    port: &Port,
+    changed: &SinkSettings,
+) -> Result<Option<Arc<History>>, Failure> {
+    let history = port
+        .tracker
+        .current(&*port.node().await?)
+        .await
+        .unwrap_or_default();
+    if let Some(history) = &history {
+        requests::check_column_names(changed, history)?;
+    }
+    Ok(history)
+}
+
+fn stale_selection(body: &JsonBody<StaleSelection>) -> Result<Selection, Failure> {
+    let patterns = body.parse()?.tables;
+    let selection = inspection::tables(patterns.as_deref())?;
+    if patterns.is_some() && selection.is_all() {
+        return Err("tables: is empty. Leave it out for all stale tables".into());
+    }
+    Ok(selection)
 }
 
 fn random_key() -> String {

@@ -5,9 +5,10 @@ mod text;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args, Subcommand};
-use kingbus_admin_api::cdc::{NewSink, SinkAcknowledgement, SinkDetails, SinkReset};
+use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection};
 use kingbus_admin_api::request::{Endpoint, Id};
 use kingbus_admin_api::{Done, endpoints};
+use kingbus_api::sink_tables::TableState;
 use kingbus_base::text::printable;
 use serde::Deserialize;
 use serde_json::Value;
@@ -59,15 +60,11 @@ pub enum SinkCommand {
     },
     /// Skip the rejected or unreadable record that a sink is stuck at. Its table becomes stale
     Skip(Named),
+    /// Read stale tables again. Removing old rows at the destination needs --markers
+    Repair(StaleArgs),
     /// Acknowledge stale tables, after you have repaired the destination or accepted the difference
     #[command(alias = "acknowledge")]
-    Ack {
-        #[command(flatten)]
-        sink: Named,
-        /// Tables, such as 'shop.orders' [default: all]
-        #[arg(long, value_name = "PATTERNS")]
-        tables: Option<String>,
-    },
+    Ack(StaleArgs),
     /// Remove a sink and its position. Topics are kept
     Remove {
         #[command(flatten)]
@@ -93,6 +90,15 @@ pub struct StartArgs {
     /// Also deliver the existing rows, from the query server
     #[arg(long)]
     snapshot: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct StaleArgs {
+    #[command(flatten)]
+    sink: Named,
+    /// Tables, such as 'shop.orders' [default: all stale ones]
+    #[arg(long, value_name = "PATTERNS")]
+    tables: Option<String>,
 }
 
 impl SinkCommand {
@@ -160,10 +166,10 @@ impl SinkCommand {
             SinkCommand::Skip(sink) => {
                 sink.change(endpoints::SKIP_RECORD, "Skipping the record, and resuming")
             }
-            SinkCommand::Ack { sink, tables } => sink.change(
-                endpoints::ACKNOWLEDGE_STALE.body(&SinkAcknowledgement { tables }),
-                "Acknowledged the stale tables of",
-            ),
+            SinkCommand::Repair(stale) => {
+                stale.change(endpoints::REPAIR_STALE, "Requested a repair of")
+            }
+            SinkCommand::Ack(stale) => stale.change(endpoints::ACKNOWLEDGE_STALE, "Acknowledged"),
             SinkCommand::Remove { sink, confirm } => match confirm
                 .proceed("Remove it?", || sink.standing("Its position will be lost."))?
             {
@@ -171,6 +177,32 @@ impl SinkCommand {
                 false => Ok(()),
             },
         }
+    }
+}
+
+impl StaleArgs {
+    fn change(self, endpoint: Endpoint<Id, (), StaleSelection, Done>, verb: &str) -> Result<()> {
+        let Named { node, name } = &self.sink;
+        let tables = self.sink.details()?.parse()?.status.tables;
+        let stale = tables
+            .into_iter()
+            .filter(|row| row.state == TableState::Stale)
+            .map(|row| row.table);
+        let shown = self
+            .tables
+            .clone()
+            .unwrap_or_else(|| Vec::from_iter(stale).join(", "));
+        if self.tables.is_none() && shown.is_empty() {
+            return message(&format!("Sink '{name}' has no stale tables."));
+        }
+        node.client()?.call(
+            &endpoint
+                .body(&StaleSelection {
+                    tables: self.tables,
+                })
+                .of(name),
+        )?;
+        message(&format!("{verb} {} in sink '{name}'.", printable(&shown)))
     }
 }
 

@@ -1,8 +1,9 @@
 //! Defines the options for a sink's settings, and reads the files that they name.
 
 use std::path::PathBuf;
+use std::str::FromStr;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use kingbus_api::sink_settings::SinkSettings;
 
@@ -22,7 +23,7 @@ pub struct SettingsArgs {
     /// Columns to leave out, such as 'shop.users.email'
     #[arg(long, value_name = "PATTERNS")]
     exclude_columns: Option<String>,
-    /// The only columns to deliver of the tables that they name, such as 'shop.users.id,shop.users.name'
+    /// Deliver only these columns, such as 'shop.users.id,shop.users.name'. Other tables are unaffected
     #[arg(long, value_name = "PATTERNS")]
     include_columns: Option<String>,
     /// Columns to replace by a keyed hash, or by a constant: 'shop.users.email,shop.users.phone=hidden'
@@ -41,7 +42,7 @@ pub struct SettingsArgs {
     #[arg(long, value_name = "MODE")]
     decimals: Option<String>,
     /// Maximum rows per second of a snapshot [default: 0, no limit]
-    #[arg(long, value_name = "ROWS")]
+    #[arg(long, value_name = "ROWS", value_parser = limit::<u64>)]
     snapshot_rate: Option<u64>,
     /// When a table becomes stale: alert, resnapshot or ignore [default: alert]
     #[arg(long, value_name = "ACTION")]
@@ -56,7 +57,7 @@ pub struct SettingsArgs {
     #[arg(long, value_name = "ACTION")]
     on_reject: Option<String>,
     /// Maximum records in one request [default: 0, as many as fit in 512 KiB]
-    #[arg(long, value_name = "RECORDS")]
+    #[arg(long, value_name = "RECORDS", value_parser = limit::<u32>)]
     batch_size: Option<u32>,
     /// File with the CA certificates of the destination [default: the system's]
     #[arg(long, value_name = "FILE")]
@@ -130,6 +131,10 @@ struct KafkaArgs {
 impl SettingsArgs {
     pub(super) fn body(self) -> Result<SinkSettings> {
         let kafka = self.of_kafka;
+        let mask_key = credential("mask-key", self.mask_key_file, self.mask_columns.as_deref())?;
+        if mask_key.as_deref() == Some("") && self.mask_columns.as_deref() != Some("") {
+            bail!("The mask key is empty. Leave it out to have one generated.");
+        }
         Ok(SinkSettings {
             ssl_ca: optional_text(&self.ssl_ca, "--ssl-ca")?,
             ssl_cert: optional_text(&self.ssl_cert, "--ssl-cert")?,
@@ -157,7 +162,7 @@ impl SettingsArgs {
             tls: kafka.tls,
             sasl_mechanism: kafka.sasl_mechanism,
             user: kafka.user,
-            mask_key: credential("mask-key", self.mask_key_file, self.mask_columns.as_deref())?,
+            mask_key,
             include_columns: self.include_columns,
             mask_columns: self.mask_columns,
             on_stale: self.on_stale,
@@ -171,11 +176,21 @@ impl SettingsArgs {
     }
 }
 
+/// Parses a number. An empty value is 0, for no limit.
+fn limit<T: FromStr + Default>(text: &str) -> Result<T, T::Err> {
+    if text.is_empty() {
+        Ok(T::default())
+    } else {
+        text.parse()
+    }
+}
+
 /// Replaces each `@FILE` by its lines.
 fn read_headers(given: Vec<String>) -> Result<Vec<String>> {
     let mut headers = Vec::new();
     for header in given {
         match optional_text(&header.strip_prefix('@').map(PathBuf::from), "--header")? {
+            Some(text) if text.trim().is_empty() => bail!("--header {header}: the file is empty"),
             Some(text) => headers.extend(text.lines().map(str::to_owned)),
             None => headers.push(header),
         }

@@ -48,7 +48,7 @@ pub(super) fn list(all: Vec<SinkStatus>) -> String {
                 node.map(|id| id.to_string()).unwrap_or_default(),
                 span(report.lag_ms / 1_000),
                 report.records_per_s.to_string(),
-                summarize(&tables),
+                summarize(&tables).to_owned(),
                 report.error.or(snapshot_error).unwrap_or_default(),
             ]
         },
@@ -150,16 +150,13 @@ pub(super) fn consequences(changed: &SinkSettings, details: SinkDetails) -> Vec<
 }
 
 /// Summarizes the tables that are not live.
-fn summarize(tables: &[SinkTable]) -> String {
-    let stale = tables
-        .iter()
-        .filter(|table| table.state == TableState::Stale)
-        .count();
-    match (stale, tables.len() > stale) {
-        (0, false) => "live".to_owned(),
-        (0, true) => "reading".to_owned(),
-        (_, false) => format!("stale ({stale})"),
-        (_, true) => format!("stale ({stale}), reading"),
+fn summarize(tables: &[SinkTable]) -> &'static str {
+    let has = |state| tables.iter().any(|table| table.state == state);
+    match (has(TableState::Stale), has(TableState::Reading)) {
+        (false, false) => "live",
+        (false, true) => "reading",
+        (true, false) => "stale",
+        (true, true) => "stale, reading",
     }
 }
 
@@ -181,23 +178,22 @@ fn table_states(mut tables: Vec<SinkTable>) -> String {
         }
         text += "\n";
     }
-    if tables.len() > TABLES_SHOWN_MAX {
+    if let Some(rest @ [_, ..]) = tables.get(TABLES_SHOWN_MAX..) {
         text += &format!(
-            "  and {} more, which --json shows\n",
-            tables.len() - TABLES_SHOWN_MAX
+            "  and {} more ({}), which --json shows\n",
+            rest.len(),
+            summarize(rest)
         );
     }
     text
 }
 
 fn repair_advice(sink: &str, has_markers: bool) -> String {
-    let read = format!(
-        "To read a stale table again, run `kingbus consumers snapshot {sink} --tables TABLE`.\n"
-    );
-    let acknowledge = if has_markers {
-        "To accept it as it is"
-    } else {
-        "That deletes no rows without --markers. Once the destination is right"
-    };
-    format!("{read}{acknowledge}, run `kingbus sink ack {sink}`.\n")
+    let mut text = format!("To read the stale tables again, run `kingbus sink repair {sink}`.\n");
+    if !has_markers {
+        text += "Without --markers, that deletes no rows at the destination.\n";
+    }
+    text + &format!(
+        "To accept them as they are, run `kingbus sink ack {sink}`. Both take --tables.\n"
+    )
 }

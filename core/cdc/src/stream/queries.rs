@@ -1,0 +1,112 @@
+//! Handles query events: transaction control, DDL and statement-format writes.
+
+use kingbus_binlog::event::Query;
+use kingbus_schema::{Ddl, Statement};
+
+use super::decoder::{Decoder, Pending, Purpose};
+use super::{Unreadable, ddl};
+use crate::line::Op;
+use crate::statement::{StatementKind, accessed_databases, classify};
+
+/// How many of a transaction's most recent savepoints are tracked.
+const SAVEPOINTS_MAX: usize = 1_024;
+
+impl Decoder {
+    pub(super) fn query(
+        &mut self,
+        query: &Query<'_>,
+        statement: Statement<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Unreadable> {
+        match classify(&statement) {
+            StatementKind::Nothing => {}
+            StatementKind::Begin(id) => self.begin_block(id),
+            StatementKind::Commit => self.end(out),
+            StatementKind::Savepoint(name) => {
+                self.savepoints.truncate(SAVEPOINTS_MAX - 1);
+                self.savepoints.push_front((name, self.lines.count()));
+            }
+            StatementKind::Rollback(Some(name)) => {
+                match self.savepoints.iter().find(|(known, _)| *known == name) {
+                    Some((_, kept)) => self.roll_back(*kept, out),
+                    None if self.lines.count() == 0 => {}
+                    None => self.report("rollback to an unknown savepoint", out)?,
+                }
+            }
+            StatementKind::Rollback(None) => {
+                self.roll_back(0, out);
+                self.end(out);
+            }
+            StatementKind::EndXa(op, id) if !self.xa.is_at_commit() => {
+                self.lines.transaction.xa = Some(id);
+                self.lines.put(out, op, "", None);
+                self.end(out);
+            }
+            StatementKind::EndXa(Op::XaCommit, id) => {
+                self.is_block = true;
+                self.xa.commit(id, self.scn());
+            }
+            StatementKind::EndXa(_, id) => {
+                self.xa.roll_back(&id);
+                self.end(out);
+            }
+            StatementKind::Define => self.define(statement, out),
+            // It may change any table, whatever its default database is.
+            StatementKind::Change => {
+                self.report_statement(accessed_databases(query));
+                let scope = &self.tables.scope;
+                match scope.privileges.is_all() && !scope.filter.has_exclusions() {
+                    true => self.lines.put(
+                        out,
+                        Op::Statement,
+                        &statement.database,
+                        Some(&statement.text),
+                    ),
+                    false => self.lines.put(out, Op::Statement, "", None),
+                }
+                self.end_unless_block(out);
+            }
+        }
+        Ok(())
+    }
+
+    fn define(&mut self, statement: Statement<'_>, out: &mut Vec<u8>) {
+        // The rows of `CREATE TABLE .. SELECT` follow the statement.
+        self.is_block |= statement.text.trim_end().ends_with("START TRANSACTION");
+        let number = self.scn().number();
+        if self.purpose == Purpose::History {
+            self.schema.record(number, &statement);
+            return self.end_unless_block(out);
+        }
+        self.tables
+            .scope
+            .follow_schema(&self.schema, number.saturating_sub(1));
+        let tokens = statement.tokens();
+        let mut ddl = Ddl::parse(&tokens, &statement.database);
+        if self.folds_case {
+            ddl.fold_case();
+        }
+        self.report_ddl(&ddl, &statement);
+        if ddl.affects_schema() {
+            self.tables.follow_ddl(&ddl, number);
+            self.schema.define(number, &statement);
+        }
+        if let Some(snapshot) = &mut self.snapshot {
+            if matches!(
+                ddl,
+                Ddl::Unreadable | Ddl::DropDatabase(_) | Ddl::Database { replaces: true, .. }
+            ) {
+                snapshot.abandon_reads();
+            }
+            for effect in ddl.effects() {
+                snapshot.table_changed(&effect, &self.tables, &mut self.lines);
+            }
+        }
+        let pending = ddl::PendingDdl::new(&statement, &ddl, &self.tables.scope, self.folds_case);
+        let adds_cascade = ddl.adds_cascade();
+        pending
+            .tables()
+            .for_each(|name| self.warnings.note_table(name, adds_cascade));
+        self.pending = Some(Pending::Ddl(pending));
+    }
+}
