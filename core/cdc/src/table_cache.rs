@@ -33,6 +33,7 @@ pub(crate) struct Scope {
     pub(crate) privileges: Selection,
     /// Whether the stream can have a snapshot, as that of a sink or a named consumer can.
     pub(crate) is_unattended: bool,
+    pub(crate) is_sink: bool,
     pub(crate) seen: SeenRenames,
 }
 
@@ -44,6 +45,7 @@ impl Scope {
             privileges: options.privileges.clone().for_source(folds_case),
             folds_case,
             is_unattended: options.snapshot.is_some(),
+            is_sink: options.events.is_some(),
             seen: SeenRenames::default(),
         }
     }

@@ -20,6 +20,8 @@ use crate::snapshot::error::ReadError;
 
 /// The last key is part of the position.
 pub(super) const KEY_BYTES_MAX: usize = 8 << 10;
+/// The place of `COLUMN_KEY` in the description of a column.
+const COLUMN_KEY_AT: usize = 5;
 
 /// The selected columns of a table.
 #[derive(Debug)]
@@ -68,7 +70,18 @@ impl Layout {
         let all = all.ok_or_else(|| ReadError::UnsupportedType {
             table: shown.clone(),
         })?;
-        let (index, mut key) = first_index(indexes, &all).unwrap_or_default();
+        let mut candidates = indexes
+            .chunk_by(|one, other| one.get(2) == other.get(2))
+            .map(|rows| unique_index(rows, &all));
+        // A sink's consumer finds a row by its key, so a read must have the same key as a change.
+        let chosen = if target.scope.is_sink {
+            candidates
+                .flatten()
+                .find(|(index, key)| *index == "PRIMARY" || is_promoted(key, described))
+        } else {
+            candidates.next().flatten()
+        };
+        let (index, mut key) = chosen.unwrap_or_default();
         target.scope.check_columns(name, &all)?;
         let kept: Vec<usize> = (0..all.len())
             .filter(|at| target.scope.wants_column(name, &all[*at].name))
@@ -127,7 +140,7 @@ impl Layout {
         let order = key.iter().map(|part| {
             format!(
                 "{} {}",
-                described[part.ordinal].join(" "),
+                described[part.ordinal][..COLUMN_KEY_AT].join(" "),
                 part.is_descending
             )
         });
@@ -337,53 +350,60 @@ fn range(table: &Table, bound: &RowKey, operator: char) -> Result<String, ReadEr
     )
 }
 
-/// Returns the name and the parts of the primary key, or of the unique key that stands in for it. The server
-/// lists that first.
-fn first_index<'a>(indexes: &'a Rows, columns: &[Column]) -> Option<(&'a str, Vec<KeyPart>)> {
-    let index = indexes.first()?.get(2)?;
-    let parts = indexes
-        .iter()
-        .take_while(|row| row.get(2) == Some(index))
-        .map(|row| {
-            let [
-                _,
-                non_unique,
-                _,
-                _,
-                name,
-                order,
-                _,
-                prefix,
-                _,
-                nullable,
-                rest @ ..,
-            ] = &row[..]
-            else {
-                return None;
-            };
-            let ordinal = columns.iter().position(|column| column.name == *name)?;
-            let is_set = matches!(columns[ordinal].kind, Kind::Set(_));
-            let name = sql::identifier(name);
-            (non_unique == "0" && nullable != "YES").then(|| KeyPart {
-                ordinal,
-                // The 64th member would make it negative.
-                name: if is_set {
-                    format!("CAST({name} AS UNSIGNED)")
-                } else {
-                    name
-                },
-                is_descending: order == "D",
-                is_ordered: prefix.is_empty()
-                    && rest.first().is_none_or(|kind| kind != "HASH")
-                    && !is_set,
-                stored: columns[ordinal].clone(),
-            })
-        });
+/// Whether the server uses this unique key as the primary key. A prefix or a hash can prevent that.
+fn is_promoted(key: &[KeyPart], described: &Rows) -> bool {
+    described.iter().enumerate().all(|(at, row)| {
+        let is_primary = row.get(COLUMN_KEY_AT).is_some_and(|kind| kind == "PRI");
+        is_primary == key.iter().any(|part| part.ordinal == at)
+    })
+}
+
+/// Returns the name and the parts of an index, if it identifies every row. The server lists those first.
+fn unique_index<'a>(
+    rows: &'a [Vec<String>],
+    columns: &[Column],
+) -> Option<(&'a str, Vec<KeyPart>)> {
+    let index = rows.first()?.get(2)?;
+    let parts = rows.iter().map(|row| {
+        let [
+            _,
+            non_unique,
+            _,
+            _,
+            name,
+            order,
+            _,
+            prefix,
+            _,
+            nullable,
+            rest @ ..,
+        ] = &row[..]
+        else {
+            return None;
+        };
+        let ordinal = columns.iter().position(|column| column.name == *name)?;
+        let is_set = matches!(columns[ordinal].kind, Kind::Set(_));
+        let name = sql::identifier(name);
+        (non_unique == "0" && nullable != "YES").then(|| KeyPart {
+            ordinal,
+            // The 64th member would make it negative.
+            name: if is_set {
+                format!("CAST({name} AS UNSIGNED)")
+            } else {
+                name
+            },
+            is_descending: order == "D",
+            is_ordered: prefix.is_empty()
+                && rest.first().is_none_or(|kind| kind != "HASH")
+                && !is_set,
+            stored: columns[ordinal].clone(),
+        })
+    });
     Some((index, parts.collect::<Option<_>>()?))
 }
 
 fn column(row: &[String]) -> Option<Column> {
-    let [name, data_type, column_type, charset, _collation] = row else {
+    let [name, data_type, column_type, charset, _collation, ..] = row else {
         return None;
     };
     let mut sizes = column_type
@@ -438,4 +458,36 @@ fn column(row: &[String]) -> Option<Column> {
         values: string_literals(column_type).map(Some).collect(),
         ..Column::new(kind, name.clone())
     })
+}
+
+#[test]
+fn sink_reads_by_a_unique_key_only_if_its_changes_have_that_key() {
+    use kingbus_api::stream_position::Job;
+
+    use crate::StreamOptions;
+    use crate::event::Encoding;
+
+    let rows = |text: &str| vec![text.split(',').map(str::to_owned).collect()];
+    let job = Job {
+        tables: "d.t".to_owned(),
+        ..Job::default()
+    };
+    for (events, column_key, has_key) in [
+        (Some(Encoding::Line), "PRI", true),
+        (Some(Encoding::Line), "UNI", false),
+        (None, "UNI", true),
+    ] {
+        let options = StreamOptions {
+            events,
+            ..StreamOptions::default()
+        };
+        let layout = Layout::parse(
+            &("d".to_owned(), "t".to_owned()),
+            &Target::of(&job, &options).expect("valid"),
+            &rows(&format!("a,int,int,,,{column_key}")),
+            &rows("t,0,k,1,a,A,,,,"),
+            &["InnoDB".to_owned()],
+        );
+        assert_eq!(layout.expect("readable").has_key(), has_key);
+    }
 }

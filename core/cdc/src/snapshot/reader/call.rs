@@ -95,7 +95,7 @@ pub enum Query {
     Rollback,
     /// Holds off DDL until `Rollback`. Fails if the table is gone (1146), or a column is denied.
     Open(Name),
-    /// Name, data type, column type, character set and collation.
+    /// Name, data type, column type, character set, collation and `COLUMN_KEY`.
     Columns(Name),
     /// The columns of `SHOW INDEX`.
     Indexes(Name),
@@ -132,7 +132,7 @@ impl Query {
                 sql::table(name)
             ),
             Query::Columns(name) => format!(
-                "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, CHARACTER_SET_NAME, COLLATION_NAME \
+                "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, CHARACTER_SET_NAME, COLLATION_NAME, COLUMN_KEY \
                  FROM information_schema.COLUMNS {} ORDER BY ORDINAL_POSITION",
                 of_table(name)
             ),
