@@ -1,10 +1,12 @@
 //! Decides which tables DDL makes stale for a consumer that only upserts and deletes rows, and that
 //! reads a missing column as NULL. Whatever is not known to be harmless makes a table stale.
 
+use std::collections::BTreeSet;
+
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::sql::Token;
 
-use super::charsets::is_same_name;
+use super::charsets::{fold_case, is_same_name};
 use super::column::{StringType, position};
 use super::definition::Scope;
 use super::grammar::{Alteration, ColumnClause};
@@ -286,7 +288,9 @@ fn holds_all_values(old: &Column, new: &Column) -> bool {
     match (old.family, new.family, old.string_type.zip(new.string_type)) {
         (Family::Int(from), Family::Int(to), _) => from <= to && old.unsigned == new.unsigned,
         (Family::Enum, Family::Enum, _) | (Family::Set, Family::Set, _) => {
-            new.values.starts_with(&old.values)
+            // Another collation may merge members that differ only in case.
+            let distinct: BTreeSet<_> = old.values.iter().map(|member| fold_case(member)).collect();
+            new.values.starts_with(&old.values) && distinct.len() == old.values.len()
         }
         (_, _, Some((StringType::Varchar(from), StringType::Varchar(to)))) => from <= to,
         (_, _, Some((StringType::Text(from), StringType::Text(to)))) => from <= to,

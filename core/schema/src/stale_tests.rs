@@ -64,6 +64,19 @@ fn cascades_are_transitive_and_follow_renames() {
 }
 
 #[test]
+fn parent_is_unknown_after_an_older_server_has_altered_and_renamed_it() {
+    let mut history = tracked(&FAMILY);
+    let statement = Statement {
+        text: "ALTER TABLE d.p ADD v INT, RENAME d.q".into(),
+        server_version: Some(0),
+        ..Statement::default()
+    };
+    history.follow(12, &statement);
+    assert!(cascades(&history, "p", 13).starts_with("c true"));
+    assert_eq!(history.unresolved_children(), [name("c")].into());
+}
+
+#[test]
 fn older_history_lists_its_children_for_any_parent_until_they_are_read() {
     let mut history = reloaded(&tracked(&FAMILY), Version::FOURTH);
     assert_eq!(cascades(&history, "other", 11), FROM_UNKNOWN);
@@ -95,6 +108,7 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
         ),
         ("u", "a INT NOT NULL, UNIQUE k (a)"),
         ("unknown", "a NOVELTY"),
+        ("e", "a ENUM('a', 'A') COLLATE latin1_bin"),
         ("g", "hidden INT, a INT AS (hidden) STORED"),
     ]);
     let before = reloaded(&before, Version::FIFTH);
@@ -147,6 +161,10 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
         ("ALTER TABLE g MODIFY hidden TINYINT", "d.g key-changed"),
         ("ALTER TABLE g ADD x INT", ""),
         ("CREATE TABLE n AS VALUES (1)", "d.n statement"),
+        (
+            "ALTER TABLE e MODIFY a ENUM('a', 'A') CHARSET latin1",
+            "d.e altered",
+        ),
         ("TRUNCATE t", "d.t truncated"),
         ("CREATE OR REPLACE TABLE t (a INT)", "d.t dropped"),
         ("DROP DATABASE d", "d.* dropped"),

@@ -26,6 +26,7 @@ pub(super) struct SchemaWait {
 impl RetentionHandler<'_> {
     /// Purges everything before `file`.
     pub(super) fn purge_before(&mut self, request: PurgeRequest, file: BinlogFile) {
+        self.retention.consumers_needed = self.consumers_need();
         self.retention.stage = Stage::SchemaWait(Box::new(SchemaWait {
             request,
             file,

@@ -252,6 +252,10 @@ impl History {
             } => {
                 self.alter(number, table, *clauses, statement);
                 if let Some(to) = renamed {
+                    // If such a server copies the table, its children keep referring to the old name.
+                    if statement.is_before(80_016) {
+                        self.update_references(number, table, |_| None);
+                    }
                     self.rename(number, table, to);
                 }
             }
