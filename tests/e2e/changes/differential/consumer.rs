@@ -271,7 +271,7 @@ impl Consumer<'_> {
 }
 
 /// Removes a row that agrees with the image in all that both have.
-fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
+pub fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
     let difference = |row: &Row| {
         image.iter().find_map(|(name, cell)| {
             let other = row.get(name)?;
@@ -331,20 +331,20 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, told: T, actual: T) -> Resul
     }
 }
 
-fn name_of(object: &Value) -> Name {
+pub fn name_of(object: &Value) -> Name {
     ["database", "table"]
         .map(|field| text(&object[field]).to_owned())
         .into()
 }
 
-fn text(value: &Value) -> &str {
+pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn items(value: &Value) -> &[Value] {
+pub fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+pub fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
 }

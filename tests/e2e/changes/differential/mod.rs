@@ -4,6 +4,7 @@
 //! `KINGBUS_DIFFERENTIAL_SEEDS=100..200` plays those seeds instead of the gate's.
 
 mod consumer;
+mod copy;
 mod generator;
 mod source;
 mod workload;

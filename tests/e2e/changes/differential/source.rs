@@ -14,7 +14,7 @@ pub type Row = BTreeMap<String, Cell>;
 #[derive(Clone, Debug, Default)]
 pub struct Table {
     /// Its `SHOW CREATE TABLE`.
-    definition: Option<String>,
+    pub definition: Option<String>,
     pub columns: Vec<Column>,
     pub key: Vec<String>,
     pub indexes: Vec<String>,

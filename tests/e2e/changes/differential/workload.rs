@@ -8,10 +8,10 @@ use super::generator::Generator;
 use super::source::{Class, Column, Name, Tables, quote, quote_table, read_tables};
 
 /// How often a rejected statement is replaced by another from the same rule.
-const ATTEMPTS_MAX: usize = 30;
+pub const ATTEMPTS_MAX: usize = 30;
 const TABLES_MAX: usize = 3;
 
-const RULES: &str = "create create copy alter alter alter alter_many alter_many alter_many alter_keys \
+pub const RULES: &str = "create create copy alter alter alter alter_many alter_many alter_many alter_keys \
                      alter_keys alter_keys partition rename remove other";
 const SQL_MODES: [&str; 6] = [
     "ANSI_QUOTES",
@@ -39,14 +39,14 @@ pub struct Checkpoint {
 }
 
 pub struct Workload {
-    generator: Generator,
+    pub generator: Generator,
     version: Version,
     /// Runs DDL under changing session settings.
-    ddl: Conn,
-    dml: Conn,
+    pub ddl: Conn,
+    pub dml: Conn,
     tables: Tables,
     /// Those that succeeded since the last checkpoint.
-    statements: Vec<String>,
+    pub statements: Vec<String>,
     checkpoints: Vec<Checkpoint>,
     /// The seed ends at the last checkpoint.
     has_broken_table: bool,
@@ -148,7 +148,7 @@ impl Workload {
     }
 
     /// Chooses the settings for DDL. Returns the character set to send it in, if not UTF-8.
-    fn vary_session(&mut self) -> Option<&'static str> {
+    pub fn vary_session(&mut self) -> Option<&'static str> {
         let g = &mut self.generator;
         let mode = if g.one_in(3) { g.pick(&SQL_MODES) } else { "" };
         let mode = if mode == "MAXDB" && self.version > Version::V5_7 {
@@ -225,7 +225,7 @@ impl Workload {
         }
     }
 
-    fn insert(&mut self, table: &str, columns: &[&Column]) -> String {
+    pub fn insert(&mut self, table: &str, columns: &[&Column]) -> String {
         let names: Vec<_> = columns.iter().map(|column| quote(&column.name)).collect();
         let values: Vec<_> = columns.iter().map(|column| self.value(column)).collect();
         let verb = self.generator.pick(&["INSERT", "INSERT IGNORE", "REPLACE"]);
@@ -236,7 +236,7 @@ impl Workload {
         )
     }
 
-    fn change(&mut self, table: &str, columns: &[&Column]) -> String {
+    pub fn change(&mut self, table: &str, columns: &[&Column]) -> String {
         let g = &mut self.generator;
         if g.one_in(5) {
             return format!("DELETE FROM {table} LIMIT 1");
@@ -298,20 +298,20 @@ impl Workload {
         }
     }
 
-    fn run_ddl(&mut self, statement: String) -> bool {
+    pub fn run_ddl(&mut self, statement: String) -> bool {
         is_accepted(&mut self.ddl, &statement)
             .then(|| self.statements.push(statement))
             .is_some()
     }
 
-    fn run_dml(&mut self, statement: String) -> bool {
+    pub fn run_dml(&mut self, statement: String) -> bool {
         is_accepted(&mut self.dml, &statement)
             .then(|| self.statements.push(statement))
             .is_some()
     }
 
     /// The client library sends only UTF-8, so the server converts the statement.
-    fn run_encoded(&mut self, statement: String, charset: &str) -> bool {
+    pub fn run_encoded(&mut self, statement: String, charset: &str) -> bool {
         let pieces = statement.split('\\').map(|piece| {
             let hex: String = piece.bytes().map(|byte| format!("{byte:02x}")).collect();
             format!(", CONVERT(_utf8mb4 x'{hex}' USING {charset})")

@@ -1,0 +1,356 @@
+//! Runs a sink that reads from a replica, compares its copy with the source, and has it repaired.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use kingbus_harness::check::wait_same_executed;
+use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::replica_set::{Layout, ReplicaSet};
+use kingbus_harness::{cdc, wait};
+use mysql::prelude::Queryable;
+
+use super::super::consumer::{items, text};
+use super::super::source::{Class, Name, Table, Tables, quote_table, read_tables};
+use super::super::workload::Workload;
+use super::cases::Cases;
+use super::destination::Destination;
+use super::writes::{FULL_IMAGES, log_settings};
+use crate::sinks::words;
+use crate::snapshot::fail_over;
+
+/// The names of the selected databases start with these.
+const PREFIXES: [&str; 4] = ["control", "inside", "one", "two"];
+/// It gets only ordinary writes.
+const CONTROL: &str = "control.t";
+/// Writes during a repair can make a table stale again, so there are only this many passes of them.
+const REPAIR_WRITES: usize = 3;
+const REPAIR_WRITES_PAUSE: Duration = Duration::from_millis(100);
+
+pub struct Trial {
+    set: ReplicaSet,
+    destination: Arc<Mutex<Destination>>,
+    cases: Cases,
+    repairs_automatically: bool,
+    is_throttled: bool,
+    /// The source's selected tables, as last read.
+    tables: Tables,
+    /// Those with rows that have just had random DDL.
+    altered: Vec<Name>,
+    /// How many of those were live without a repair.
+    live_altered: usize,
+    wrong: BTreeSet<Name>,
+}
+
+/// The tables and groups that are not live, each with its reason, or an empty one if it is being read.
+type Excused = BTreeMap<String, String>;
+
+impl Trial {
+    pub fn start(version: Version) -> Trial {
+        let layout = Layout {
+            versions: Versions::all(version),
+            semi_sync: false,
+            ..Layout::PAIR
+        };
+        let set = ReplicaSet::start("differential-copy", layout);
+        let source = &set.servers[0];
+        cdc::create_accounts(source);
+        if source.version() == Version::V5_7 {
+            // Its workers apply databases independently, even if foreign keys connect them.
+            set.servers[1].run(&[
+                "STOP SLAVE",
+                "SET GLOBAL slave_parallel_workers = 0",
+                "START SLAVE",
+            ]);
+        }
+        if version.is_mariadb() {
+            source.run(&["GRANT SLAVE MONITOR ON *.* TO reader"]);
+        }
+        source.run(&[
+            "CREATE DATABASE control",
+            "CREATE TABLE control.t (id INT KEY, v TEXT)",
+            // The server does not use this index as the key.
+            "CREATE TABLE control.prefixed (a VARCHAR(9) NOT NULL, v INT, UNIQUE (a(3)))",
+            "INSERT INTO control.prefixed VALUES ('first', 1), ('second', 2)",
+            "INSERT INTO control.t VALUES (11, 'a'), (12, 'b'), (13, NULL)",
+        ]);
+        wait_same_executed(source, &set.servers[1]);
+        cdc::set_query_server(
+            set.follower(),
+            &["--host", "127.0.0.1", "--port", &set.port(1).to_string()],
+        );
+        for prefix in &PREFIXES[1..] {
+            // Each pattern must match a table.
+            source.run(&[
+                &format!("CREATE DATABASE {prefix}"),
+                &format!("CREATE TABLE {prefix}.t (id INT KEY)"),
+            ]);
+        }
+        set.cluster.wait_executed(&source.executed());
+        let (address, destination) = Destination::listen();
+        let trial = Trial {
+            set,
+            destination,
+            cases: Cases::default(),
+            repairs_automatically: false,
+            is_throttled: false,
+            tables: Tables::new(),
+            altered: Vec::new(),
+            live_altered: 0,
+            wrong: BTreeSet::new(),
+        };
+        trial.command(&format!(
+            "sink add s --url http://{address}/ --tables {}*.* --snapshot --markers --resnapshot-interval 1s",
+            PREFIXES.join("*.*,")
+        ));
+        trial
+    }
+
+    pub fn source(&self) -> &Server {
+        self.set
+            .servers
+            .iter()
+            .find(|server| server.is_running())
+            .expect("a source")
+    }
+
+    pub fn set_automatic_repair(&mut self, is_on: bool) {
+        self.repairs_automatically = is_on;
+        let policy = if is_on { "resnapshot" } else { "alert" };
+        self.command(&format!("sink set s --on-stale {policy}"));
+    }
+
+    /// Promotes the query server. The snapshot lasts into the next round.
+    pub fn fail_over_during_snapshot(&mut self) {
+        self.command("sink set s --snapshot-rate 5");
+        self.command("sink reset s --snapshot");
+        fail_over(&mut self.set);
+        self.is_throttled = true;
+    }
+
+    /// Returns false if DDL has left a table that the source cannot open.
+    pub fn play_round(&mut self, workload: &mut Workload) -> bool {
+        if !self.change_random_tables(workload) {
+            return false;
+        }
+        let source = &self.set.servers[self.set.source_index()];
+        self.cases.play_round(source, &mut workload.generator);
+        if std::mem::take(&mut self.is_throttled) {
+            self.command("sink set s --snapshot-rate 1000000");
+        }
+        let excused = self.compare(workload);
+        if !self.repairs_automatically {
+            self.live_altered += self
+                .altered
+                .iter()
+                .filter(|name| !covers(&excused, name))
+                .count();
+        }
+        self.request_repair(&excused);
+        for _ in 0..REPAIR_WRITES {
+            thread::sleep(REPAIR_WRITES_PAUSE);
+            for (name, table) in &self.tables {
+                // The actions of the cases rely on their rows.
+                if name.0 == "control" || workload.owns(name) {
+                    workload.write(name, table, FULL_IMAGES.to_owned());
+                }
+            }
+        }
+        self.catch_up();
+        self.wait_repaired();
+        assert_eq!(self.compare(workload), Excused::new());
+        true
+    }
+
+    /// Returns false if DDL has left a table that the source cannot open.
+    pub fn change_random_tables(&mut self, workload: &mut Workload) -> bool {
+        self.altered = workload.alter_each(&self.tables);
+        if !self.read_tables(workload) {
+            return false;
+        }
+        self.altered.retain(|name| {
+            self.tables
+                .get(name)
+                .is_some_and(|table| !table.rows.is_empty())
+        });
+        for (name, table) in &self.tables {
+            if !can_be_copied(table) {
+                assert!(workload.run_dml(format!("DROP TABLE {}", quote_table(name))));
+            } else if name.0 == "control" || workload.owns(name) && table.rows.is_empty() {
+                workload.write(name, table, FULL_IMAGES.to_owned());
+            } else if workload.owns(name) {
+                let settings = log_settings(&mut workload.generator, self.source().version());
+                workload.write(name, table, settings);
+            }
+        }
+        true
+    }
+
+    pub fn finish(self, live_altered_min: usize) {
+        eprintln!("{} tables were live after random DDL", self.live_altered);
+        assert!(self.wrong.is_empty(), "wrong copies: {:?}", self.wrong);
+        assert!(
+            self.live_altered >= live_altered_min,
+            "too many tables were stale"
+        );
+    }
+
+    /// Compares all tables that the sink does not excuse, including those that the source has dropped.
+    fn compare(&mut self, workload: &mut Workload) -> Excused {
+        assert!(self.read_tables(workload));
+        self.catch_up();
+        let (excused, mut copies) = wait::until("the sink has stored its position", || {
+            let excused = self.excused()?;
+            let copies = self.destination.lock().expect("no panic").tables.clone();
+            (self.excused()? == excused).then_some((excused, copies))
+        });
+        eprintln!("not live: {excused:?}");
+        if let Some(reason) = excused.get(CONTROL).filter(|reason| !reason.is_empty()) {
+            assert_eq!(Some(reason), excused.get("*.*"), "{CONTROL} is stale");
+        }
+        for name in self.tables.keys() {
+            copies.entry(name.clone()).or_default();
+        }
+        for (name, copy) in copies.iter().filter(|(name, _)| !covers(&excused, name)) {
+            let table = self.tables.get(name).cloned().unwrap_or_default();
+            let Some(difference) = copy.difference(&table) else {
+                continue;
+            };
+            if self.wrong.insert(name.clone()) {
+                eprintln!(
+                    "wrong copy of {name:?}: {difference}\n{:?}",
+                    table.definition
+                );
+            }
+        }
+        excused
+    }
+
+    fn wait_repaired(&self) {
+        let repaired = wait::poll(|| {
+            let status = self.set.status()?;
+            if status["consumers"][0]["snapshot"] != "complete" {
+                return None;
+            }
+            let excused = self.excused()?;
+            self.drop_irreparable_tables();
+            self.request_repair(&excused);
+            excused.is_empty().then_some(())
+        });
+        assert!(
+            repaired.is_some(),
+            "not repaired: {}",
+            self.command("sink show s")
+        );
+    }
+
+    /// `CONVERT TO` can corrupt the members of a column, whose table then rightly stays stale.
+    fn drop_irreparable_tables(&self) {
+        let copies = self.destination.lock().expect("no panic").tables.clone();
+        for (name, _) in copies.iter().filter(|(_, copy)| copy.has_invalid_member()) {
+            let table = quote_table(name);
+            if self
+                .source()
+                .connect()
+                .query_drop(format!("DROP TABLE {table}"))
+                .is_ok()
+            {
+                eprintln!("dropped {table}, which has an invalid member");
+                self.catch_up();
+            }
+        }
+    }
+
+    fn request_repair(&self, excused: &Excused) {
+        if self.repairs_automatically {
+            return;
+        }
+        if excused.contains_key("*.*") {
+            self.command("sink reset s --snapshot");
+            return;
+        }
+        let stale = excused.iter().filter(|(_, reason)| !reason.is_empty());
+        let databases: BTreeSet<_> = stale
+            .filter_map(|(table, _)| table.split('.').next())
+            .collect();
+        for database in databases {
+            self.command(&format!("consumers snapshot s --tables {database}.*"));
+        }
+    }
+
+    /// Returns `None` unless the stored position has caught up.
+    fn excused(&self) -> Option<Excused> {
+        if self.set.status()?["sinks"][0]["lag_transactions"] != 0 {
+            return None;
+        }
+        let sink = self.set.follower().call("GET", "/v1/sinks/s", "").json();
+        let tables = items(&sink["tables"]);
+        assert!(sink["tables"].is_array(), "{sink}");
+        let excused = tables.iter().filter(|row| row["state"] != "live");
+        Some(
+            excused
+                .map(|row| {
+                    (
+                        text(&row["table"]).to_owned(),
+                        text(&row["reason"]).to_owned(),
+                    )
+                })
+                .collect(),
+        )
+    }
+
+    fn catch_up(&self) {
+        self.set.cluster.wait_executed(&self.source().executed());
+        if self.set.servers[0].is_running() {
+            wait_same_executed(self.source(), &self.set.servers[1]);
+        }
+    }
+
+    fn read_tables(&mut self, workload: &mut Workload) -> bool {
+        let mut databases: Vec<String> = self.source().rows("SHOW DATABASES");
+        databases.retain(|name| PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
+        let Some(tables) = read_tables(&mut workload.dml, &databases, &self.tables) else {
+            return false;
+        };
+        self.tables = tables;
+        true
+    }
+
+    fn command(&self, line: &str) -> String {
+        self.set.follower().succeeds(&words(line))
+    }
+}
+
+/// A snapshot needs a key or InnoDB. With equal or empty members, different keys have the same text.
+fn can_be_copied(table: &Table) -> bool {
+    if table.key.is_empty() {
+        return table
+            .definition
+            .iter()
+            .any(|text| text.contains("ENGINE=InnoDB"));
+    }
+    let key = table
+        .columns
+        .iter()
+        .filter(|column| table.key.contains(&column.name));
+    key.filter(|column| column.class == Class::Member)
+        .all(|column| {
+            let mut seen = BTreeSet::from(["''"]);
+            column
+                .column_type
+                .split(['(', ',', ')'])
+                .all(|member| seen.insert(member))
+        })
+}
+
+fn covers(excused: &Excused, (database, table): &Name) -> bool {
+    [
+        "*.*",
+        &format!("{database}.*"),
+        &format!("{database}.{table}"),
+    ]
+    .iter()
+    .any(|name| excused.contains_key(*name))
+}
