@@ -84,7 +84,14 @@ impl History {
                 if self.changed_at(&key) <= began
                     && !self.is_disproved(&key, &State::Absent, &snapshot.scope)
                 {
-                    self.replace(began + 1, &key, State::Absent);
+                    // While it is unknown, a former child is the target of every possible cascade.
+                    let from = if self.now(&key) == State::Unknown && self.cascading.contains(&key)
+                    {
+                        self.unchanged_from(&key)
+                    } else {
+                        began + 1
+                    };
+                    self.replace(from, &key, State::Absent);
                 }
             }
             self.is_complete = listed.iter().all(|key| self.tables.contains_key(key));

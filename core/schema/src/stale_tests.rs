@@ -86,6 +86,15 @@ fn older_history_lists_its_children_for_any_parent_until_they_are_read() {
 }
 
 #[test]
+fn dropped_child_gets_no_cascades_between_a_failover_and_the_read() {
+    let mut history = tracked(&FAMILY);
+    ddl(&mut history, 11, "DROP TABLE g, c");
+    history.continue_after(11, Scn(20));
+    read(&mut history, 25, &FAMILY[..1]);
+    assert_eq!(cascades(&history, "p", 22), "");
+}
+
+#[test]
 fn unknown_children_are_listed_and_awaited() {
     let mut history = tracked(&FAMILY);
     history.continue_after(10, Scn(20));
