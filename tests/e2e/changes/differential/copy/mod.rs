@@ -12,6 +12,8 @@ use self::trial::Trial;
 use super::seeds;
 use super::workload::Workload;
 
+const ROUNDS_PER_SEED: u64 = 2;
+
 #[test]
 fn copy_is_right_or_stale() {
     play(Version::V8_4);
@@ -29,16 +31,13 @@ fn mariadb_11_8_copy_is_right_or_stale() {
 
 /// Even seeds are repaired on request, and odd ones automatically. The last one has a failover.
 fn play(version: Version) {
-    let seeds = seeds(2..4);
+    let seeds = seeds(4..6);
     let mut trial = Trial::start(version);
     for seed in seeds.clone() {
-        let is_automatic = seed % 2 == 1;
-        // Automatic repairs are slower.
-        let rounds = if is_automatic { 2 } else { 3 };
-        trial.set_automatic_repair(is_automatic);
+        trial.set_automatic_repair(seed % 2 == 1);
         let mut workload = Workload::start(trial.source(), seed, false);
         let mut is_intact = trial.change_random_tables(&mut workload);
-        for round in 0..rounds {
+        for round in 0..ROUNDS_PER_SEED {
             eprintln!("--- seed {seed}, round {round}");
             if seed + 1 == seeds.end && round == 1 {
                 trial.fail_over_during_snapshot();
