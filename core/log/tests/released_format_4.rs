@@ -289,7 +289,7 @@ fn addresses() -> Addresses {
 fn version_5_adds_deliveries_to_this_state_and_to_its_base() {
     let raise = |applied: &mut Applied, scn| {
         applied.cluster_version = Version::FIFTH;
-        applied.catalog.cdc.note_gap(Scn(scn));
+        applied.catalog.cdc.note_gap(Scn(scn), Index(40));
     };
     let mut applied = state();
     raise(&mut applied, 1);

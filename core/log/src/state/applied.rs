@@ -364,7 +364,7 @@ impl Applied {
                 }
                 if !lacking.is_empty() && self.cluster_version >= Version::FIFTH {
                     let scn = self.scn();
-                    self.catalog.cdc.note_gap(scn);
+                    self.catalog.cdc.note_gap(scn, self.index);
                 }
             }
         }

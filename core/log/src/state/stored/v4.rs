@@ -14,7 +14,7 @@ use super::{v2, v3};
 use crate::state::applied::Applied;
 use crate::state::base::Base;
 use crate::state::catalog;
-use crate::state::cdc::{Cdc, CdcChange};
+use crate::state::cdc::{self, CdcChange, ConsumerState, QueryServer, Rejection, Sink};
 use crate::state::schemas::Tracking;
 use crate::state::streams::{Placement, Registry, RegistryChange};
 
@@ -24,6 +24,15 @@ pub struct Extension {
     cdc: Cdc,
     registry: Registry,
     placement: Placement,
+}
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub struct Cdc {
+    query_server: Option<QueryServer>,
+    consumers: BTreeMap<String, ConsumerState>,
+    sinks: BTreeMap<String, Sink>,
+    indexed_tables: Option<String>,
+    rejection: Option<Rejection>,
 }
 
 /// The extensions of a state and of its base: those of version 3, then those of version 4.
@@ -58,10 +67,7 @@ impl Extensions {
         let base = applied.base.as_ref().map(|base| &base.applied);
         let all = [applied].into_iter().chain(base).map(|applied| Extension {
             schema_tracking: applied.schema_tracking,
-            cdc: Cdc {
-                deliveries: BTreeMap::new(),
-                ..applied.catalog.cdc.clone()
-            },
+            cdc: (&applied.catalog.cdc).into(),
             registry: applied.catalog.registry.clone(),
             placement: applied.catalog.placement.clone(),
         });
@@ -87,7 +93,7 @@ impl Extensions {
 impl Extension {
     fn restore(self, applied: &mut Applied) {
         applied.schema_tracking = self.schema_tracking;
-        applied.catalog.cdc = self.cdc;
+        applied.catalog.cdc = self.cdc.into();
         applied.catalog.registry = self.registry;
         applied.catalog.placement = self.placement;
     }
@@ -118,6 +124,31 @@ pub fn decode<T: DeserializeOwned>(
         Ok((value, extensions)) => Ok((value, Extensions(extensions, Vec::new()))),
         Err(_) if version >= Version::FOURTH => super::decode(body),
         Err(error) => Err(error),
+    }
+}
+
+impl From<&cdc::Cdc> for Cdc {
+    fn from(cdc: &cdc::Cdc) -> Cdc {
+        Cdc {
+            query_server: cdc.query_server.clone(),
+            consumers: cdc.consumers.clone(),
+            sinks: cdc.sinks.clone(),
+            indexed_tables: cdc.indexed_tables.clone(),
+            rejection: cdc.rejection,
+        }
+    }
+}
+
+impl From<Cdc> for cdc::Cdc {
+    fn from(cdc: Cdc) -> cdc::Cdc {
+        cdc::Cdc {
+            query_server: cdc.query_server,
+            consumers: cdc.consumers,
+            sinks: cdc.sinks,
+            indexed_tables: cdc.indexed_tables,
+            rejection: cdc.rejection,
+            deliveries: BTreeMap::new(),
+        }
     }
 }
 
