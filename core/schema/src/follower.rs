@@ -36,6 +36,8 @@ pub struct SchemaFollower {
     is_outdated: bool,
     /// A table without column names that the stream has stopped at, and its transaction.
     missing: Option<(u64, Name)>,
+    /// Whether only its foreign keys are needed.
+    misses_only_cascades: bool,
     /// The tables that have been missing since the schema last changed.
     asked: BTreeSet<Name>,
     /// The table maps that a scan has checked since then, by table ID, and their size.
@@ -58,6 +60,7 @@ impl SchemaFollower {
             replaced_after: history.as_ref().and_then(|history| history.replaced_after),
             is_outdated: false,
             missing: None,
+            misses_only_cascades: false,
             asked: BTreeSet::new(),
             checked: BTreeMap::new(),
             checked_bytes: 0,
@@ -167,6 +170,7 @@ impl SchemaFollower {
         };
         if may_help && self.asked.len() < ASKED_MAX && self.asked.insert(name.clone()) {
             self.missing = Some((number, name.clone()));
+            self.misses_only_cascades = false;
         }
     }
 
@@ -180,7 +184,13 @@ impl SchemaFollower {
             && self.missing.is_none()
         {
             self.request(number, &name);
+            self.misses_only_cascades = true;
         }
+    }
+
+    /// Whether the stream can go on without the requested table, at the cost of stale marks.
+    pub fn misses_only_cascades(&self) -> bool {
+        self.misses_only_cascades
     }
 
     /// Whether the requested table still has to be read from the source, given the node's history.

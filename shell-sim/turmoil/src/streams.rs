@@ -93,6 +93,8 @@ pub(crate) async fn operate(stream: World, mut plan: StreamPlan) {
         sleep(PAUSE / 2).await;
         poll_status(&stream, node, &format!("GET {path}/unversioned/status")).await;
         if let Some(scheme) = plan.sink_scheme {
+            // The model source has no definitions, for which the sink would wait instead of sending.
+            let _ = ask(node, &format!("DELETE {path}/schema"), "").await;
             // They last until the node has validated the settings.
             kingbus_platform::os::HAS_CA_CERTIFICATES.set(true);
             let settings = json!({ "url": format!("{scheme}://webhook.invalid") });

@@ -23,11 +23,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::status::Status;
 use kingbus_base::budget::{Exhausted, Share};
 use kingbus_binlog::event::Checksum;
 use kingbus_binlog::scn::Scn;
 use kingbus_rows::{Decimals, Format};
-use kingbus_schema::{History, Selection, SourceTraits};
+use kingbus_schema::{History, ReadOutlook, Selection, SourceTraits};
 
 use self::decoder::{Decoder, Purpose};
 use self::input::Input;
@@ -257,6 +258,20 @@ impl Changes {
     /// Whether the stream has stopped at a table that the node's history has yet to get from the source.
     pub fn awaits_definition(&self, history: Option<&History>) -> bool {
         self.decoder.schema.awaits_definition(history)
+    }
+
+    /// Says whether that definition is worth waiting for. Foreign keys alone are not, once a read has failed.
+    pub fn read_outlook(&self, status: &Status, has_history: bool) -> ReadOutlook {
+        let has_failed = status
+            .schema
+            .as_ref()
+            .is_some_and(|schema| schema.report.error.is_some());
+        match ReadOutlook::of(status, has_history) {
+            ReadOutlook::Pending if has_failed && self.decoder.schema.misses_only_cascades() => {
+                ReadOutlook::Impossible
+            }
+            outlook => outlook,
+        }
     }
 
     /// Continues with the node's current history, which all consumers share.

@@ -49,7 +49,7 @@ const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS * 9 / 10);
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
 /// A sink that waits this long for a schema read counts as stalled.
-const SCHEMA_PATIENCE: Duration = Duration::from_secs(15);
+const SCHEMA_STALL: Duration = Duration::from_secs(15);
 
 /// A stream that has to wait this long releases its read window.
 const HOLD_MAX: Duration = Duration::from_millis(10);
@@ -298,7 +298,7 @@ impl Stream {
             events.release();
             self.flush_if_due(true).await?;
             if let Outlet::Events(to) = self.to.clone()
-                && reported.elapsed() >= SCHEMA_PATIENCE
+                && reported.elapsed() >= SCHEMA_STALL
             {
                 reported = Instant::now();
                 let schema = self.streams.node.current_status().await?.schema;

@@ -7,7 +7,7 @@ use kingbus_api::refusal::Refusal;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::Changes;
 use kingbus_node::io::Event;
-use kingbus_schema::{DefinitionWait, ReadOutlook};
+use kingbus_schema::DefinitionWait;
 use kingbus_store::node::handle::NodeHandle;
 use tokio::time::Instant;
 
@@ -56,7 +56,7 @@ impl SchemaSubscriber {
     pub async fn update(&mut self, changes: &mut Changes) -> Result<bool, Refusal> {
         let node = &*self.node;
         if !self.is_outdated(changes) {
-            let outlook = ReadOutlook::of(&*node.current_status().await?, false);
+            let outlook = changes.read_outlook(&*node.current_status().await?, false);
             if !self.wait.recheck(self.now_ms(), outlook) {
                 return Ok(true);
             }
@@ -77,7 +77,7 @@ impl SchemaSubscriber {
             Err(_) => None,
         };
         if changes.awaits_definition(history.as_deref()) {
-            let outlook = ReadOutlook::of(&*node.current_status().await?, history.is_some());
+            let outlook = changes.read_outlook(&*node.current_status().await?, history.is_some());
             if self.wait.continues(self.now_ms(), outlook) {
                 stored.wait_until(Instant::now() + STATUS_INTERVAL).await;
                 return Ok(false);
