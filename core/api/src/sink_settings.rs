@@ -69,7 +69,7 @@ pub struct SinkSettings {
     /// The key of that hash. Generated if it is omitted. Never shown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mask_key: Option<String>,
-    /// What follows when a table becomes stale: `alert` (the default), `resnapshot` or `ignore`.
+    /// What to do when a table becomes stale: `alert` (the default), `resnapshot` or `ignore`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_stale: Option<String>,
     /// The shortest pause between two automatic snapshots of a table; defaults to `1m`.
@@ -78,7 +78,7 @@ pub struct SinkSettings {
     /// Whether records mark the start and the end of each table's snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub markers: Option<bool>,
-    /// What follows when the destination rejects a record: `stop` (the default) or `skip`.
+    /// What to do when the destination rejects a record: `stop` (the default) or `skip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_reject: Option<String>,
     /// A webhook's additional headers, each as `NAME:VALUE`. Only their names are shown.

@@ -43,6 +43,8 @@ pub enum Event {
         scn: Scn,
         tables: TableSet,
         text: String,
+        /// Whether it is a row of a snapshot, which has another SCN each time.
+        is_read: bool,
     },
     Warning(String),
     /// The new value for [`StreamOptions::misses_cascades`](crate::StreamOptions::misses_cascades).

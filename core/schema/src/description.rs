@@ -24,6 +24,13 @@ impl History {
         }
     }
 
+    /// Returns the listed tables of a database that may exist at a transaction.
+    pub fn tables_in(&self, database: &str, number: u64) -> impl Iterator<Item = &Name> {
+        self.tables
+            .keys()
+            .filter(move |name| name.0 == database && *self.state_at(name, number) != State::Absent)
+    }
+
     /// Returns the tables that have a cascading foreign key at a transaction.
     pub fn cascading_at(&self, number: u64) -> impl Iterator<Item = &Name> {
         self.tables

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::{Progress, StreamPosition};
 use kingbus_base::fingerprint::Fingerprint;
+use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
@@ -32,6 +33,7 @@ pub(crate) struct Intake {
     /// The stream's latest warning.
     warning: Option<String>,
     snapshot_delay: Option<String>,
+    last_mark: Option<(TableSet, StaleReason)>,
 }
 
 impl Intake {
@@ -48,6 +50,7 @@ impl Intake {
                 .is_some_and(|progress| !progress.jobs.is_empty()),
             warning: None,
             snapshot_delay: None,
+            last_mark: None,
         }
     }
 
@@ -55,8 +58,14 @@ impl Intake {
         self.has_snapshot
     }
 
-    pub(crate) fn warning(&self) -> Option<&str> {
-        self.snapshot_delay.as_deref().or(self.warning.as_deref())
+    /// Until marks can be stored, the latest one is a warning.
+    pub(crate) fn warning(&self, cluster_version: Version) -> Option<String> {
+        match &self.last_mark {
+            Some((tables, reason)) if cluster_version < Version::FIFTH => {
+                Some(format!("{tables} is stale because {}", reason.text()))
+            }
+            Some(_) | None => self.snapshot_delay.clone().or_else(|| self.warning.clone()),
+        }
     }
 
     /// Fails if the stream has ended, or the sink must not pass this event.
@@ -90,8 +99,17 @@ impl Intake {
                 tables,
                 reason,
             } => self.mark(tables, reason, scn, outbox),
-            Event::Lost { scn, tables, text } => {
-                let obstacle = Fingerprint::of(&scn);
+            Event::Lost {
+                scn,
+                tables,
+                text,
+                is_read,
+            } => {
+                let obstacle = if is_read {
+                    Fingerprint::of(&tables)
+                } else {
+                    Fingerprint::of(&scn)
+                };
                 if !stored.skipped.contains(&obstacle)
                     && self.config.policy.on_stale != OnStale::Resnapshot
                 {
@@ -198,15 +216,13 @@ impl Intake {
                 self.config.route(table, Partition::First),
             ),
         };
-        let id = if kind != RecordKind::Read {
-            format!("{scn}/{line}")
-        } else if key.is_empty() {
-            format!("{scn}/read/{:016x}", self.reads.next_row_id())
+        if key.is_empty() {
+            self.reads.note_keyless_row(&route.table);
+        }
+        let id = if kind == RecordKind::Read {
+            format!("{scn}/read/{:016x}", self.reads.row_hash(&route, &key))
         } else {
-            format!(
-                "{scn}/read/{:016x}",
-                Fingerprint::of(&(route.table_text(), &key[..]))
-            )
+            format!("{scn}/{line}")
         };
         let record = Record {
             route,
@@ -244,7 +260,8 @@ impl Intake {
         route.clone()
     }
 
-    fn mark(&self, tables: TableSet, reason: StaleReason, scn: Scn, outbox: &mut Outbox) {
+    fn mark(&mut self, tables: TableSet, reason: StaleReason, scn: Scn, outbox: &mut Outbox) {
+        self.last_mark = Some((tables.clone(), reason));
         self.advance(
             None,
             vec![DeliveryChange::Stale {

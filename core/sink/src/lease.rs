@@ -70,7 +70,7 @@ impl Lease {
         self.is_sending
     }
 
-    /// Takes note that the request has ended, whatever its result.
+    /// Records that the request has ended, whatever its result.
     pub(crate) fn sent(&mut self, now_ms: u64) {
         assert!(self.is_sending, "a request was in flight");
         self.is_sending = false;
@@ -148,7 +148,7 @@ impl Lease {
         Some(renewal)
     }
 
-    /// Takes note that the log has accepted the renewal.
+    /// Records that the log has accepted the renewal.
     pub(crate) fn renewed(&mut self) {
         let (proposed_ms, renewal) = self.proposed.take().expect("one was proposed");
         self.renewed_ms = Some(proposed_ms);
@@ -156,7 +156,7 @@ impl Lease {
         self.overran_ms.take_if(|ms| *ms < proposed_ms + LEASE_MS);
     }
 
-    /// Takes note that the renewal has had no effect, and never will.
+    /// Records that the renewal has had no effect, and never will.
     pub(crate) fn rejected(&mut self) {
         let (_, renewal) = self.proposed.take().expect("one was proposed");
         self.acknowledged.changes.splice(..0, renewal.changes);

@@ -3,6 +3,7 @@
 //! Each start marker has a higher generation than all before it. The destination stamps rows with the highest
 //! that it has seen, and deletes those with a lower one at the end marker. A repeated marker is harmless.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
@@ -11,13 +12,17 @@ use kingbus_base::fingerprint::Fingerprint;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::snapshot::Milestone;
 use kingbus_log::state::delivery::{Delivery, DeliveryChange, SEQUENCE_STEP};
+use kingbus_log::state::stale_tables::Sweep;
 use kingbus_rows::Format;
+use kingbus_schema::{Name, Selection};
 use serde_json::json;
 
 use crate::outbox::Outbox;
 use crate::tables::selection_of;
-use crate::worker::{End, shortened};
-use crate::{Config, Partition, Record, RecordKind};
+use crate::worker::{Assignment, End, shortened};
+use crate::{Config, Partition, Record, RecordKind, Route};
+
+const KEYLESS_TABLES_MAX: usize = 4_096;
 
 #[derive(Debug)]
 pub(crate) struct Reads {
@@ -29,8 +34,9 @@ pub(crate) struct Reads {
     markers: Vec<Marker>,
     generations_used: u64,
     keyless_rows: u64,
-    /// During a new sink's first job, the tables after this one have never been read.
-    unread_after: Option<TableSet>,
+    /// The tables that rows without a key have been sent for. `None` if that may be true of any table.
+    keyless_tables: Option<BTreeSet<Arc<Name>>>,
+    folds_case: Option<bool>,
     /// The table, if the current job is for only one. The job's read then stands for the table's.
     only_table: Option<TableSet>,
 }
@@ -44,15 +50,17 @@ struct Marker {
 
 impl Reads {
     /// `is_new` says that the sink has never sent anything.
-    pub(crate) fn new(config: Arc<Config>, claimed: Delivery, is_new: bool) -> Reads {
+    pub(crate) fn new(config: Arc<Config>, claimed: &Assignment, is_new: bool) -> Reads {
         Reads {
             config,
-            projected: claimed,
+            projected: claimed.delivery.clone(),
             changes: Vec::new(),
             markers: Vec::new(),
             generations_used: 0,
             keyless_rows: 0,
-            unread_after: is_new.then_some(TableSet::All),
+            // Without a snapshot, the destination already has the rows.
+            keyless_tables: (is_new && claimed.position.progress.is_some()).then(BTreeSet::new),
+            folds_case: claimed.folds_case,
             only_table: None,
         }
     }
@@ -77,30 +85,45 @@ impl Reads {
         Ok(std::mem::take(&mut self.changes))
     }
 
-    /// Returns a unique number for a row without a key.
-    pub(crate) fn next_row_id(&mut self) -> u64 {
+    pub(crate) fn note_keyless_row(&mut self, table: &Arc<Name>) {
         self.keyless_rows += 1;
-        Fingerprint::of(&(self.projected.sequence, self.keyless_rows))
+        if let Some(tables) = &mut self.keyless_tables {
+            tables.insert(table.clone());
+        }
+        self.keyless_tables
+            .take_if(|tables| tables.len() > KEYLESS_TABLES_MAX);
+    }
+
+    /// Returns the hash in a snapshot row's ID. After a new start marker, a row must not look repeated.
+    pub(crate) fn row_hash(&self, route: &Route, key: &[u8]) -> u64 {
+        let sequence = self.projected.sequence;
+        if key.is_empty() {
+            Fingerprint::of(&(sequence, self.keyless_rows))
+        } else if self.config.policy.has_markers {
+            Fingerprint::of(&(sequence + self.generations_used, &route.table, key))
+        } else {
+            Fingerprint::of(&(route.table_text(), key))
+        }
+    }
+
+    fn selection(&self, job: &Job) -> Selection {
+        selection_of(&job.tables).for_source(self.folds_case)
     }
 
     fn take_one(&mut self, milestone: Milestone, scn: Scn, stored: &Delivery) {
         match milestone {
             Milestone::JobStarted(job) => self.start_job(&job, stored),
-            Milestone::TableStarted { table, has_key } => {
-                self.start_table(TableSet::Table(table), has_key, scn)
-            }
+            Milestone::TableStarted { table, has_key } => self.start_table(table, has_key, scn),
             Milestone::TableEnded(table) => self.end(TableSet::Table(table)),
             Milestone::JobEnded(job) => {
-                if let Some(tables) = selection_of(&job.tables).as_set() {
+                if let Some(tables) = self.selection(&job).as_set() {
                     self.end(tables);
                 }
-                self.unread_after = None;
             }
             Milestone::Cancelled(jobs) => {
                 self.store(DeliveryChange::AbandonReads);
-                for tables in jobs
-                    .iter()
-                    .flat_map(|job| selection_of(&job.tables).table_sets())
+                for tables in
+                    Vec::from_iter(jobs.iter().flat_map(|job| self.selection(job).table_sets()))
                 {
                     self.store(DeliveryChange::Stale {
                         tables,
@@ -117,7 +140,7 @@ impl Reads {
     /// A job has a read of its own, which repairs marks for many tables and for tables that are gone.
     fn start_job(&mut self, job: &Job, stored: &Delivery) {
         self.only_table = None;
-        let Some(tables) = selection_of(&job.tables).as_set() else {
+        let Some(tables) = self.selection(job).as_set() else {
             return;
         };
         if tables.table().is_some() {
@@ -132,15 +155,17 @@ impl Reads {
         }
     }
 
-    fn start_table(&mut self, table: TableSet, has_key: bool, scn: Scn) {
+    fn start_table(&mut self, name: Name, has_key: bool, scn: Scn) {
+        let has_sent_rows = self
+            .keyless_tables
+            .as_ref()
+            .is_none_or(|tables| tables.contains(&name));
+        let table = TableSet::Table(name);
         let has_started = self.only_table.take().as_ref() == Some(&table);
         if !has_started || !has_key {
             self.start(table.clone());
         }
-        let is_first_read = self.unread_after.as_ref().is_some_and(|last| *last < table);
-        if is_first_read {
-            self.unread_after = Some(table);
-        } else if !has_key && !self.config.policy.has_markers {
+        if has_sent_rows && !has_key && !self.config.policy.has_markers {
             self.store(DeliveryChange::Stale {
                 tables: table,
                 reason: StaleReason::Repeated,
@@ -175,10 +200,15 @@ impl Reads {
                 generation,
             });
         }
-        self.store(DeliveryChange::EndRead {
-            tables,
-            is_swept: generation.is_some(),
-        });
+        let sweep = match generation {
+            None => Sweep::Nothing,
+            // A group's marker is not in its tables' topics.
+            Some(_) if self.config.topics.is_some() && tables.table().is_none() => {
+                Sweep::ReadTables
+            }
+            Some(_) => Sweep::All,
+        };
+        self.store(DeliveryChange::EndRead { tables, sweep });
     }
 
     fn set_error(&mut self, error: Option<String>) {
@@ -205,10 +235,16 @@ impl Marker {
             Format::Kingbus => "op",
             Format::Debezium | Format::Maxwell => "type",
         };
-        let key = json!({ field: op, "database": tables.database(), "table": tables.table() });
+        // Compaction must not remove a start and keep its end.
+        let key = json!({
+            field: op,
+            "database": tables.database(),
+            "table": tables.table(),
+            "generation": generation,
+        });
         let mut value = key.clone();
         value["scn"] = scn.0.into();
-        value["generation"] = (*generation).into();
+
         let [key, value] = [key, value].map(|mut payload| {
             if config.stream.with_schema {
                 payload = json!({ "schema": null, "payload": payload });

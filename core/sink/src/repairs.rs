@@ -1,6 +1,6 @@
 //! Decides when stale tables are read again.
 //!
-//! Repairs run in rounds, while the sink has no other snapshot. After a round, its tables rest for the
+//! Repairs run in rounds, while the sink has no other snapshot. After a round, its tables wait for the
 //! configured interval, or for as long as the round took if that is longer.
 //! A repair that an operator requests does not wait for that.
 
@@ -22,11 +22,11 @@ const ROUND_MS_MIN: u64 = 1_000;
 pub(crate) struct Repairs {
     round: Vec<TableSet>,
     round_started_ms: u64,
-    resting: BTreeMap<TableSet, Rest>,
+    cooldowns: BTreeMap<TableSet, Cooldown>,
 }
 
 #[derive(Debug)]
-struct Rest {
+struct Cooldown {
     started_ms: u64,
     round_ms: u64,
 }
@@ -43,28 +43,36 @@ impl Repairs {
         if round_ms < ROUND_MS_MIN {
             return Vec::new();
         }
+        let last = self.round.last().cloned();
         for tables in self.round.drain(..) {
-            self.resting.insert(
+            self.cooldowns.insert(
                 tables,
-                Rest {
+                Cooldown {
                     started_ms: now_ms,
                     round_ms,
                 },
             );
         }
-        self.resting.retain(|_, rest| {
-            now_ms - rest.started_ms < policy.resnapshot_interval_ms.max(rest.round_ms)
+        self.cooldowns.retain(|_, cooldown| {
+            now_ms - cooldown.started_ms < policy.resnapshot_interval_ms.max(cooldown.round_ms)
         });
-        // Larger sets come first.
+        let mut due: Vec<(&TableSet, bool)> = Vec::new();
+        // A group comes before its tables.
         for (tables, mark) in stale.marks() {
-            let is_resting = self.resting.keys().any(|read| read.contains(tables));
+            let is_cooling_down = self.cooldowns.keys().any(|read| read.contains(tables));
             let is_wanted =
-                mark.is_repair_requested || !is_resting && is_automatic(mark.reason, policy);
-            let is_due = is_wanted && !self.round.iter().any(|read| read.contains(tables));
-            if is_due && self.round.len() < ROUND_JOBS_MAX {
-                self.round.push(tables.clone());
+                mark.is_repair_requested || !is_cooling_down && is_automatic(mark.reason, policy);
+            if is_wanted && !due.iter().any(|(group, _)| group.contains(tables)) {
+                due.push((tables, mark.is_repair_requested));
             }
         }
+        // Requested ones go first, and the others take turns.
+        due.sort_by_key(|&(tables, is_requested)| (!is_requested, Some(tables) <= last.as_ref()));
+        self.round.extend(
+            due.into_iter()
+                .take(ROUND_JOBS_MAX)
+                .map(|(tables, _)| tables.clone()),
+        );
         self.round_started_ms = now_ms;
         self.round
             .iter()

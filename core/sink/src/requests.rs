@@ -3,7 +3,7 @@
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
-use kingbus_api::stream_position::Job;
+use kingbus_api::stream_position::{Job, Progress};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
@@ -77,8 +77,20 @@ pub fn snapshot(stored: &Assignment, config: &Config, job: Job) -> CdcChange {
     CdcChange::UpdateSink(config.name.clone(), update)
 }
 
-pub fn reset(to: Checkpoint) -> SinkUpdate {
+/// A position with snapshot progress replaces the unfinished snapshots.
+pub fn reset(stored: &Assignment, to: Checkpoint) -> SinkUpdate {
+    let drops_jobs = to
+        .position
+        .progress
+        .as_ref()
+        .is_some_and(|progress| *progress != Progress::initial());
+    let dropped = stored.jobs().filter(|_| drops_jobs).flat_map(|job| {
+        selection_of(&job.tables)
+            .for_source(stored.folds_case)
+            .table_sets()
+    });
     SinkUpdate {
+        delivery: mark(stored, dropped.collect(), StaleReason::NotRead),
         change: Some(SinkChange::Reset(to)),
         ..SinkUpdate::default()
     }

@@ -91,7 +91,8 @@ fn of_tables(config: &Config, tables: &[KnownTable]) -> Vec<String> {
                 ". --on-stale resnapshot with --markers repairs that"
             }
         };
-        warnings.push(format!("The source does not log foreign key cascades, so deleting a parent row or changing its key \
+        warnings.push(format!(
+            "The source does not log foreign key cascades, so deleting a parent row or changing its key \
              makes {names} stale{remedy}."
         ));
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kingbus_api::refusal::Refusal;
-use kingbus_api::stream_position::StreamPosition;
+use kingbus_api::stream_position::{Progress, StreamPosition};
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Index, NodeId};
 use kingbus_base::version::Version;
@@ -32,7 +32,7 @@ pub struct Node {
 }
 
 impl Log {
-    pub fn new(settings: Value) -> Log {
+    pub fn new(settings: Value, progress: Option<Progress>) -> Log {
         let config =
             Config::new("s", serde_json::from_value(settings).expect("settings")).expect("valid");
         let mut log = Log {
@@ -48,7 +48,10 @@ impl Log {
         log.apply(CdcChange::AddSink(
             "s".to_owned(),
             definition,
-            checkpoint(StreamPosition::default()),
+            checkpoint(StreamPosition {
+                progress,
+                ..StreamPosition::default()
+            }),
         ))
         .expect("added");
         log
@@ -77,11 +80,18 @@ impl Log {
 impl Node {
     pub fn new(settings: Value) -> Node {
         Node {
-            log: Log::new(settings),
+            log: Log::new(settings, None),
             worker: Worker::new("s", NodeId(1)),
             rejected_key: None,
             delivered: Vec::new(),
             now_ms: 0,
+        }
+    }
+
+    pub fn with_snapshot(settings: Value) -> Node {
+        Node {
+            log: Log::new(settings.clone(), Some(Progress::initial())),
+            ..Node::new(settings)
         }
     }
 

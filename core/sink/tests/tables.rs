@@ -67,6 +67,7 @@ fn every_kind_of_obstacle_can_be_skipped_and_leaves_a_mark() {
                 scn: Scn(1),
                 tables: TableSet::All,
                 text: String::new(),
+                is_read: false,
             },
             "*.* skipped",
         ),
@@ -111,7 +112,7 @@ fn acknowledgement_does_not_cover_a_later_change_or_part_of_a_group() {
 
 #[test]
 fn table_without_a_key_is_stale_once_it_is_read_twice_without_markers() {
-    let mut node = webhook();
+    let mut node = Node::with_snapshot(json!({ "url": "http://destination" }));
     let milestones = vec![Milestone::TableStarted {
         table: ("d".to_owned(), "t".to_owned()),
         has_key: false,
@@ -189,8 +190,48 @@ fn forward_reset_marks_only_the_sinks_tables_and_its_snapshot_replaces_earlier_r
         progress: Some(Progress::initial()),
         ..StreamPosition::after(Scn(5))
     };
-    update(&mut node, Ok(requests::reset(checkpoint(position))));
+    let reset = requests::reset(&node.log.stored(), checkpoint(position));
+    update(&mut node, Ok(reset));
     node.wait(2_000);
     assert_eq!(stale(&node), ["e.* skipped", "d.t skipped"]);
     assert_eq!(node.log.stored().jobs().count(), 1);
+}
+
+#[test]
+fn kafka_group_repair_leaves_a_dropped_table_stale_and_each_read_has_new_ids() {
+    let mut node = Node::new(json!({ "kafka": "broker", "markers": true }));
+    let dropped = TableSet::Table(("d".to_owned(), "gone".to_owned()));
+    node.feed(statement(1));
+    node.feed(vec![Event::Stale {
+        scn: Scn(1),
+        tables: dropped,
+        reason: StaleReason::Dropped,
+    }]);
+    let reach = |milestone| Event::Boundary {
+        scn: Scn(1),
+        progress: None,
+        milestones: vec![milestone],
+    };
+    for _ in 0..2 {
+        node.feed(vec![
+            reach(Milestone::JobStarted(Job::default())),
+            Event::Change(row(ChangeKind::Read, 1, "key")),
+            reach(Milestone::JobEnded(Job::default())),
+        ]);
+    }
+    assert_eq!(stale(&node), ["d.gone dropped"]);
+    assert_ne!(node.delivered[0].key, node.delivered[3].key);
+    assert_ne!(node.delivered[1].id, node.delivered[4].id);
+}
+
+#[test]
+fn reset_that_drops_an_unfinished_snapshot_marks_its_tables() {
+    let mut node = Node::with_snapshot(json!({ "url": "http://destination" }));
+    let position = StreamPosition {
+        progress: Some(Progress::default()),
+        ..StreamPosition::default()
+    };
+    let reset = requests::reset(&node.log.stored(), checkpoint(position));
+    update(&mut node, Ok(reset));
+    assert_eq!(stale(&node), ["*.* not-read"]);
 }

@@ -112,7 +112,7 @@ impl Node {
 fn simulate(steps: &[(u16, u64)]) {
     let mut world = World {
         now_ms: 0,
-        log: Log::new(json!({ "kafka": "broker" })),
+        log: Log::new(json!({ "kafka": "broker" }), None),
         committed: 0,
         network: Vec::new(),
         received: Vec::new(),

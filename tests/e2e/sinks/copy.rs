@@ -231,7 +231,13 @@ fn cascade_that_passed_without_a_schema_history_is_reported_once_there_is_one() 
     node.succeeds(&words("schema remove"));
     let added = node.succeeds(&words(&format!("sink add s {}", consumer.options)));
     assert!(added.contains("cascades go unnoticed"), "{added}");
-    stage.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES t (id) ON DELETE CASCADE)", "INSERT INTO d.t VALUES (1, NULL), (2, 1)", "DELETE FROM d.t WHERE id = 1"]);
+    stage.run(&[
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, p INT, \
+         FOREIGN KEY (p) REFERENCES t (id) ON DELETE CASCADE)",
+        "INSERT INTO d.t VALUES (1, NULL), (2, 1)",
+        "DELETE FROM d.t WHERE id = 1",
+    ]);
     wait_delivered(node, "s");
     node.succeeds(&words("sink set s --batch-size 5"));
     node.succeeds(&words("schema snapshot"));

@@ -73,6 +73,7 @@ impl Lines {
                     TableSet::Table((database.to_owned(), table.to_owned()))
                 }),
                 text: notice.text.unwrap_or_default().to_owned(),
+                is_read: self.is_reading,
             }
         } else {
             let key = if self.is_debezium_record {

@@ -9,7 +9,7 @@ const PAUSE_MS_MAX: u64 = 30_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Failures {
-    are_outlasted: bool,
+    are_retried: bool,
     /// It has yet to end the stream or to become a milestone.
     unreported: Option<Refusal>,
     /// True in a new stream, because its predecessor may have been suspended.
@@ -20,16 +20,16 @@ pub(super) struct Failures {
 }
 
 impl Failures {
-    pub(super) fn new(are_outlasted: bool) -> Failures {
+    pub(super) fn new(are_retried: bool) -> Failures {
         Failures {
-            are_outlasted,
-            may_be_suspended: are_outlasted,
+            are_retried,
+            may_be_suspended: are_retried,
             ..Failures::default()
         }
     }
 
-    pub(super) fn are_outlasted(&self) -> bool {
-        self.are_outlasted
+    pub(super) fn are_retried(&self) -> bool {
+        self.are_retried
     }
 
     pub(super) fn add(&mut self, refusal: Refusal) {
@@ -41,7 +41,7 @@ impl Failures {
     /// Fails if the stream must end.
     pub(super) fn check(&self) -> Result<(), Refusal> {
         match &self.unreported {
-            Some(refusal) if !self.are_outlasted => Err(refusal.clone()),
+            Some(refusal) if !self.are_retried => Err(refusal.clone()),
             Some(_) | None => Ok(()),
         }
     }
@@ -52,7 +52,7 @@ impl Failures {
     }
 
     pub(super) fn is_suspension_due(&self) -> bool {
-        self.are_outlasted && self.unreported.is_some()
+        self.are_retried && self.unreported.is_some()
     }
 
     /// Returns `None` if the reason has not changed.

@@ -66,7 +66,7 @@ pub struct SnapshotOptions {
     /// Continue past `until` while there are rows to read.
     pub extends_until: bool,
     /// A failure suspends the snapshot instead of ending the stream.
-    pub outlasts_failures: bool,
+    pub retries_failures: bool,
     /// Refuse tables without a key, because the consumer is not told where they start.
     pub needs_keys: bool,
 }
@@ -129,7 +129,7 @@ impl Snapshot {
                 ..options.progress.unwrap_or_default()
             },
             window: Window::new(options.executed),
-            failures: Failures::new(options.outlasts_failures),
+            failures: Failures::new(options.retries_failures),
             limit_max: paced_rows.or(options.chunk_rows_max).unwrap_or(u64::MAX),
             is_rate_limited: paced_rows.is_some(),
             needs_keys: options.needs_keys,
@@ -193,7 +193,7 @@ impl Snapshot {
         if self.target.is_none() {
             match Target::new(job, &tables.scope).and_then(Target::unless_excluded) {
                 Ok(target) => self.target = Some(Arc::new(target.needing_keys(self.needs_keys))),
-                Err(_) if self.failures.are_outlasted() => self.skips_job = true,
+                Err(_) if self.failures.are_retried() => self.skips_job = true,
                 Err(error) => self.failures.add(failure(error)),
             }
         }
@@ -230,7 +230,7 @@ impl Snapshot {
         }
     }
 
-    /// Takes note that a read is being retried. Returns whether the consumer should be told now.
+    /// Records that a read is being retried. Returns whether the consumer should be told now.
     pub(crate) fn delay(&mut self, reader: usize, delay: &Delay) -> bool {
         let is_wanted = self.readers[reader].is_some_and(|read| read.is_wanted);
         if self.written_bytes > 0 || reader > 0 && !is_wanted {

@@ -20,7 +20,7 @@ impl Snapshot {
         self.window.begin(gtid);
     }
 
-    /// Takes note that the consumer's rows do not simply follow from the row images so far.
+    /// Records that the consumer's rows do not simply follow from the row images so far.
     pub(crate) fn distrust_images(&mut self) {
         self.row_floors.raise_all(self.window.delivered());
         self.window.raise_floor();
@@ -82,7 +82,7 @@ impl Snapshot {
         }
     }
 
-    /// Takes note that the current transaction may have changed rows of these tables without row events.
+    /// Records that the current transaction may have changed rows of these tables without row events.
     pub(crate) fn changed_without_rows(
         &mut self,
         tables: &TableSet,

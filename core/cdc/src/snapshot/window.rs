@@ -56,7 +56,7 @@ impl Window {
         self.current = Some(gtid);
     }
 
-    /// Takes note that the current transaction has changed the row with this key.
+    /// Records that the current transaction has changed the row with this key.
     pub(super) fn change(&mut self, key: Vec<u8>) {
         let bytes = key.len() + KEY_OVERHEAD_BYTES;
         if self

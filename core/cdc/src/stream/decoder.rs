@@ -209,9 +209,11 @@ impl Decoder {
                 Ok(Some(len))
             }
             Ok(false) => Ok(None),
-            Err(error) if is_rows(head.kind) => self
-                .report_rows(body, &error.to_string(), out)
-                .map(|()| Some(0)),
+            Err(error) if is_rows(head.kind) => {
+                self.report_cascades(head.kind, &body[..ROWS_HEADER_BYTES]);
+                self.report_rows(body, &error.to_string(), out)
+                    .map(|()| Some(0))
+            }
             Err(error) => self.report(&error.to_string(), out).map(|()| Some(0)),
         }
     }

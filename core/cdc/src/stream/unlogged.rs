@@ -151,6 +151,17 @@ impl Decoder {
             self.scn().number(),
             is_visible,
         ) {
+            // In Kafka, only a table's own markers can remove the rows of a dropped database.
+            if let (TableSet::Database(database), Some(history)) = (&tables, self.schema.history())
+            {
+                for name in Vec::from_iter(
+                    history
+                        .tables_in(database, self.scn().number() - 1)
+                        .cloned(),
+                ) {
+                    self.report_stale(TableSet::Table(name), reason);
+                }
+            }
             self.report_stale(tables, reason);
         }
     }

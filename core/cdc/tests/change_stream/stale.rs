@@ -57,7 +57,7 @@ fn statement_cascades_into_a_database_that_it_does_not_list() {
 fn analyzed_statement_is_a_write() {
     assert_eq!(
         stale(query("ANALYZE FORMAT=JSON DELETE FROM p"), false),
-        "*.* statement"
+        "other.* statement"
     );
     assert_eq!(stale(query("ANALYZE TABLE p"), false), "");
 }

@@ -1,5 +1,5 @@
 //! Defines the replicated state of change data capture: the query server, snapshots, sinks and the
-//! tables of the row index. These types are stored as they are, from cluster version 4 on.
+//! tables of the row index. The types within [`Cdc`] are stored as they are, from cluster version 4 on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{Catalog, SourceDefinition};
 use super::consumers::{Consumer, ConsumerChange, Consumers};
 use super::delivery::{Delivery, DeliveryChange};
-use super::stored;
+use super::stored::{self, v4};
 
 pub const SINKS_MAX: usize = 32;
 
@@ -34,8 +34,7 @@ pub struct Cdc {
     pub indexed_tables: Option<String>,
     /// Why the last change had no effect.
     pub rejection: Option<Rejection>,
-    /// By sink. Version 5 stores them separately.
-    #[serde(skip)]
+    /// By sink.
     pub deliveries: BTreeMap<String, Delivery>,
 }
 
@@ -212,7 +211,7 @@ impl Catalog {
             .cdc
             .apply(&mut self.consumers, change.clone(), index)
             .err();
-        let is_too_large = stored::encode(&[], &self.cdc).len() > bytes_max;
+        let is_too_large = stored::encode(&[], &v4::Cdc::from(&self.cdc)).len() > bytes_max;
         let rejection = rejection.or(is_too_large.then_some(Rejection::LimitReached));
         if rejection.is_some() {
             (self.cdc, self.consumers) = before;
@@ -348,6 +347,8 @@ impl Cdc {
                     state.requests.clear();
                 }
                 changes.push(DeliveryChange::SetObstacle(None));
+                // It is no longer new, even if it was last claimed before version 5.
+                changes.push(DeliveryChange::AdvanceSequence { unix_us: 0 });
             }
             Some(_) | None => {}
         }
@@ -368,9 +369,11 @@ impl Cdc {
         }
     }
 
-    /// Takes note that the source has transactions that the cluster will never have.
-    pub fn note_gap(&mut self, scn: Scn) {
-        for name in self.sinks.keys() {
+    /// Records that the source has transactions that the cluster will never have. It ends the epochs, so
+    /// that rows which were read earlier cannot repair the gap.
+    pub fn note_gap(&mut self, scn: Scn, index: Index) {
+        for (name, sink) in &mut self.sinks {
+            sink.epoch = index;
             self.deliveries
                 .entry(name.clone())
                 .or_default()

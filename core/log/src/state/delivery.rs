@@ -7,7 +7,7 @@ use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
-use super::stale_tables::StaleTables;
+use super::stale_tables::{StaleTables, Sweep};
 
 /// Each epoch has this many numbers to itself, starting at its [`Delivery::sequence`].
 pub const SEQUENCE_STEP: u64 = 1_000_000;
@@ -53,7 +53,7 @@ pub enum DeliveryChange {
     },
     EndRead {
         tables: TableSet,
-        is_swept: bool,
+        sweep: Sweep,
     },
     AbandonReads,
     IgnoreStale(bool),
@@ -80,7 +80,7 @@ impl Delivery {
             DeliveryChange::StartRead { tables, generation } => {
                 self.stale.start_read(tables, generation)
             }
-            DeliveryChange::EndRead { tables, is_swept } => self.stale.end_read(&tables, is_swept),
+            DeliveryChange::EndRead { tables, sweep } => self.stale.end_read(&tables, sweep),
             DeliveryChange::AbandonReads => {
                 self.stale.abandon_reads();
                 self.snapshot_error = None;

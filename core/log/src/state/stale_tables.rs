@@ -43,6 +43,15 @@ pub struct Read {
     serial: u64,
 }
 
+/// Where a read's markers have deleted the rows that were not sent again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Sweep {
+    Nothing,
+    /// Only in those tables of a group that existed when it was read.
+    ReadTables,
+    All,
+}
+
 impl StaleTables {
     pub fn marks(&self) -> impl Iterator<Item = (&TableSet, &Mark)> {
         self.marks.iter()
@@ -83,19 +92,19 @@ impl StaleTables {
         self.reads.insert(tables, Read { generation, serial });
     }
 
-    /// `is_swept` says that the destination was told to delete the rows that it was not sent again.
-    pub(super) fn end_read(&mut self, tables: &TableSet, is_swept: bool) {
+    pub(super) fn end_read(&mut self, tables: &TableSet, sweep: Sweep) {
         let Some(read) = self.read_of(tables) else {
             return;
         };
         self.reads.retain(|inner, _| !tables.contains(inner));
         self.marks.retain(|marked, mark| {
             let is_later = mark.serial > read.serial && !injected(Bug::LateMarkRepaired);
-            if is_later || !tables.contains(marked) {
+            let is_out_of_reach = sweep == Sweep::ReadTables && marked.table().is_some();
+            if is_later || is_out_of_reach || !tables.contains(marked) {
                 return true;
             }
             mark.reason = StaleReason::LeftoverRows;
-            mark.leaves_rows && !is_swept && !injected(Bug::LeftoverRowsRepaired)
+            mark.leaves_rows && sweep == Sweep::Nothing && !injected(Bug::LeftoverRowsRepaired)
         });
     }
 
@@ -211,7 +220,7 @@ mod tests {
         }
         stale.start_read(database.clone(), Some(1));
         stale.mark(all[1].clone(), StaleReason::Cascade, Scn(1));
-        stale.end_read(&database, true);
+        stale.end_read(&database, Sweep::All);
         assert_eq!(
             all.map(|tables| reason(&stale, &tables).is_some()),
             [false, true, true]
@@ -227,7 +236,7 @@ mod tests {
             stale.mark(tables.clone(), StaleReason::Altered, Scn(2));
         }
         stale.start_read(TableSet::All, None);
-        stale.end_read(&TableSet::All, false);
+        stale.end_read(&TableSet::All, Sweep::Nothing);
         assert_eq!(
             all.map(|tables| reason(&stale, &tables)),
             [Some(StaleReason::LeftoverRows), None]

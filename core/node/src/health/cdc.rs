@@ -7,6 +7,7 @@ use kingbus_api::cdc::{
     CdcReport, QueryServerHealth, QueryServerStatus, SinkReport, SinkState, SinkStatus,
 };
 use kingbus_api::sink_tables::{SinkTable, TableSet, TableState};
+use kingbus_base::version::Version;
 use kingbus_log::state::applied::Applied;
 use kingbus_log::state::cdc::QueryServer;
 use kingbus_log::state::delivery::Delivery;
@@ -86,6 +87,7 @@ impl CdcHealth {
                 lag_transactions: applied.transactions().saturating_sub(stored),
                 report,
                 tables,
+                tracks_tables: applied.cluster_version >= Version::FIFTH,
                 snapshot_error: delivery.and_then(|delivery| delivery.snapshot_error.clone()),
             }
         });

@@ -1,4 +1,4 @@
-//! Validates a sink's settings, and derives the options of its stream .
+//! Validates a sink's settings, and derives the options of its stream.
 
 mod kafka;
 mod policy;
@@ -120,7 +120,7 @@ impl Config {
             snapshot: Some(SnapshotOptions {
                 progress: position.progress.clone(),
                 rows_per_s_max: self.settings.snapshot_rate.filter(|rate| *rate > 0),
-                outlasts_failures: true,
+                retries_failures: true,
                 ..SnapshotOptions::default()
             }),
             ..self.stream.clone()

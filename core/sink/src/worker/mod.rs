@@ -1,4 +1,4 @@
-//! Runs one sink on one node: claims it, holds it for an epoch, hands it back, and starts again.
+//! Runs one sink on one node: claims it, holds it for an epoch, releases it, and starts again.
 //!
 //! ```text
 //! Idle ──> Claiming ──> Claimed ──> Holding ──> Releasing ──> Idle
@@ -126,7 +126,7 @@ impl Worker {
         matches!(&self.state, State::Holding(epoch) if epoch.wants_events())
     }
 
-    /// Whether it has nothing to do or to hand back, and can be dropped.
+    /// Whether it has nothing to do or to release, and can be dropped.
     pub fn is_finished(&self) -> bool {
         self.observed.is_none() && matches!(self.state, State::Idle)
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use kingbus_base::version::Version;
 use kingbus_cdc::event::Event;
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
 
@@ -39,7 +38,7 @@ impl Pipeline {
         is_new: bool,
         now_ms: u64,
     ) -> Pipeline {
-        let reads = Reads::new(config.clone(), claimed.delivery.clone(), is_new);
+        let reads = Reads::new(config.clone(), claimed, is_new);
         Pipeline {
             intake: Intake::new(config.clone(), &claimed.position, reads),
             outbox: Outbox::new(config.policy.batch_records_max),
@@ -96,7 +95,7 @@ impl Pipeline {
         activity: &mut Activity,
     ) {
         assert!(self.wants_events());
-        for mut event in events {
+        for event in events {
             self.awaits_schema = matches!(event, Event::AwaitingSchema(_));
             if let Event::AwaitingSchema(error) = &event {
                 let cause = error.as_deref().unwrap_or("the read has not finished");
@@ -104,18 +103,17 @@ impl Pipeline {
                     "it is waiting for table definitions from the source: {cause}"
                 ));
             }
-            // The mark cannot be stored yet.
-            if let Event::Stale { tables, reason, .. } = &event
-                && stored.cluster_version < Version::FIFTH
-            {
-                event = Event::Warning(format!("{tables} is stale because {}", reason.text()));
-            }
+
             if let Err(end) = self.intake.take(event, &stored.delivery, &mut self.outbox) {
                 self.end = Some(end);
                 break;
             }
         }
-        activity.report.warning = self.intake.warning().map(shortened);
+        activity.report.warning = self
+            .intake
+            .warning(stored.cluster_version)
+            .as_deref()
+            .map(shortened);
     }
 
     /// Passes what the destination has acknowledged on to the lease.

@@ -126,7 +126,7 @@ impl Commands {
             }
             Command::Skip(gtids) if !self.skipped.contains_set(gtids) => {
                 self.skipped.union(gtids);
-                self.sinks.cdc.note_gap(Scn(0));
+                self.sinks.cdc.note_gap(Scn(0), entry);
             }
             _ => {}
         }

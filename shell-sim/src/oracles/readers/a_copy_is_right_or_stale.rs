@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kingbus_api::sink_tables::{TableSet, TableState};
 use kingbus_log::state::cdc::SinkUpdate;
 use kingbus_log::state::delivery::DeliveryChange;
+use kingbus_log::state::stale_tables::Sweep;
 use kingbus_sink::worker::Assignment;
 use kingbus_sink::{Config, tables};
 use serde_json::Value;
@@ -44,7 +45,7 @@ impl CopyCheck {
                     (
                         DeliveryChange::EndRead {
                             tables,
-                            is_swept: true,
+                            sweep: Sweep::All,
                         },
                         Some(reads),
                     ) if reads.contains(tables) => {

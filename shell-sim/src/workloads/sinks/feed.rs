@@ -166,7 +166,7 @@ impl Sinks {
             .expect("it is open");
         let changes = feed.changes.as_mut().expect("it has started");
         loop {
-            while let Some(request) = changes.next_read().expect("a sink outlasts failures") {
+            while let Some(request) = changes.next_read().expect("a sink retries failures") {
                 let reader = request.reader;
                 let step = feed.readers[reader].0.start(request, env.clock_ms(node));
                 schedule_read(env, feed.id, reader, step, 1);

@@ -141,17 +141,16 @@ impl Operator {
                 },
             ),
             5 => update(requests::acknowledge(stored, tables.parse().expect("patterns")).ok()?),
-            6 => update(requests::reset(checkpoint(
-                env,
-                node,
-                with_snapshot(stored.position.scn),
-            ))),
+            6 => update(requests::reset(
+                stored,
+                checkpoint(env, node, with_snapshot(stored.position.scn)),
+            )),
             7 => {
                 let number = self
                     .rng
                     .range(status.first_scn.number() - 1, status.scn.number());
                 let position = StreamPosition::after(Scn::new(status.scn.generation(), number));
-                update(requests::reset(checkpoint(env, node, position)))
+                update(requests::reset(stored, checkpoint(env, node, position)))
             }
             _ => {
                 let settings = self.settings();
@@ -176,7 +175,8 @@ fn remedy(env: &mut Env<'_>, seen: &Seen<'_>) -> Option<CdcChange> {
         return Some(CdcChange::Sink(NAME.to_owned(), SinkChange::Resume));
     }
     if sink.failure.is_some() {
-        let start_over = |_| requests::reset(checkpoint(env, node, with_snapshot(status.scn)));
+        let start_over =
+            |_| requests::reset(stored, checkpoint(env, node, with_snapshot(status.scn)));
         return Some(update(requests::skip(stored).unwrap_or_else(start_over)));
     }
     if !env.timeline.is_healed() || delivery.stale.marks().next().is_none() {

@@ -100,7 +100,7 @@ impl Headers {
             .fixed
             .iter()
             .filter(|(name, _)| name != DEFAULTS[0].0)
-            .filter_map(|(_, value)| value.split(' ').next_back());
+            .flat_map(|(_, value)| value.split([' ', ';', ',', '=']));
         for secret in words.filter(|word| word.len() >= SECRET_BYTES_MIN) {
             text = text.replace(secret, "(hidden)");
         }

@@ -99,7 +99,7 @@ impl Slot {
             report: watch::Sender::default(),
         };
         let report = link.report.subscribe();
-        // It outlives the slot, to hand the sink back.
+        // It outlives the slot, to release the sink.
         streams.node.tasks.spawn(runner::run(link, node));
         Slot {
             observed,

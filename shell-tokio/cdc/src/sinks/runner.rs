@@ -49,7 +49,7 @@ struct Runner {
     stalls: watch::Receiver<String>,
 }
 
-/// Runs a sink until its supervisor has dropped it, and it has been handed back.
+/// Runs a sink until its supervisor has dropped it, and it has been released.
 pub(super) async fn run(link: Link, node: NodeId) {
     let mut restarts = Restarts::new("sink");
     // As after a crash, the next worker waits for the lease to expire.

@@ -75,7 +75,7 @@ impl World {
                 executed: gtids(self.received),
                 progress: position.progress.clone(),
                 chunk_rows_max: Some(4),
-                outlasts_failures: self.is_sink,
+                retries_failures: self.is_sink,
                 ..SnapshotOptions::default()
             }),
             events: self.is_sink.then_some(Encoding::Line),

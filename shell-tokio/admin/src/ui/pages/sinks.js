@@ -44,7 +44,8 @@ function sinkTable(sinks) {
     ['State', ({ state, report, snapshot_error: snapshotError }) => [
       stateBadge(state), ' ', message(report.error ?? snapshotError ?? report.warning ?? ''),
     ], 'wide'],
-    ['Tables', ({ tables = [] }) => stateBadge(tables.at(-1)?.state ?? 'live')],
+    ['Tables', (sink) =>
+      stateBadge(sink.tables?.at(-1)?.state ?? (sink.tracks_tables ? 'live' : 'not tracked'))],
     ['Lag', (sink) =>
       `${count(sink.lag_transactions, 'transaction')}, ${duration(sink.report.lag_ms / 1000)}`],
     ['Records/s', ({ report }) => number(report.records_per_s)],
@@ -164,7 +165,8 @@ function acknowledge(name) {
   const tables = textInput('all');
   const warning = banner('warning', 'The tables count as live again. Nothing changes at the destination.');
   confirm(`Acknowledge stale tables of ${name}?`, 'Acknowledge', [warning, h('label', {}, 'Tables', tables)],
-    () => post(pathOf(name, '/ack'), { tables: tables.value.trim() || null }).then(() => 'Acknowledged the tables.'));
+    () => post(pathOf(name, '/ack'), { tables: tables.value.trim() || null })
+      .then(() => 'Acknowledged the tables.'));
 }
 
 /** @param {string} name */

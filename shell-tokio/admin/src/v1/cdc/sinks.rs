@@ -95,13 +95,13 @@ pub(crate) async fn reset(
     let (stored, config) = load(&port, &name).await?;
     let position = match after {
         Some(after) => resolve(&streams, &after).await?,
-        None if snapshot => stored.position,
+        None if snapshot => stored.position.clone(),
         None => return Err("give after, snapshot, or both".into()),
     };
     let start = checkpoint(&streams, position, snapshot.then_some(config)).await?;
     port.change_cdc(CdcChange::of_sink(
         &name,
-        requests::reset(start),
+        requests::reset(&stored, start),
         stored.cluster_version,
     ))
     .await

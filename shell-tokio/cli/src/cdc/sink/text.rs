@@ -25,7 +25,7 @@ pub(crate) fn describe(sink: &SinkStatus) -> String {
         sink.state,
         span(sink.report.lag_ms / 1_000),
         sink.report.records_per_s,
-        summarize(&sink.tables)
+        summarize(&sink.tables, sink.tracks_tables)
     )
 }
 
@@ -39,6 +39,7 @@ pub(super) fn list(all: Vec<SinkStatus>) -> String {
              report,
              tables,
              snapshot_error,
+             tracks_tables,
              ..
          }| {
             [
@@ -48,7 +49,7 @@ pub(super) fn list(all: Vec<SinkStatus>) -> String {
                 node.map(|id| id.to_string()).unwrap_or_default(),
                 span(report.lag_ms / 1_000),
                 report.records_per_s.to_string(),
-                summarize(&tables).to_owned(),
+                summarize(&tables, tracks_tables).to_owned(),
                 report.error.or(snapshot_error).unwrap_or_default(),
             ]
         },
@@ -150,9 +151,10 @@ pub(super) fn consequences(changed: &SinkSettings, details: SinkDetails) -> Vec<
 }
 
 /// Summarizes the tables that are not live.
-fn summarize(tables: &[SinkTable]) -> &'static str {
+fn summarize(tables: &[SinkTable], is_tracked: bool) -> &'static str {
     let has = |state| tables.iter().any(|table| table.state == state);
     match (has(TableState::Stale), has(TableState::Reading)) {
+        (false, false) if !is_tracked => "not tracked",
         (false, false) => "live",
         (false, true) => "reading",
         (true, false) => "stale",
@@ -182,7 +184,7 @@ fn table_states(mut tables: Vec<SinkTable>) -> String {
         text += &format!(
             "  and {} more ({}), which --json shows\n",
             rest.len(),
-            summarize(rest)
+            summarize(rest, true)
         );
     }
     text
