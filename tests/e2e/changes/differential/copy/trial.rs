@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use kingbus_api::sink_tables::TableSet;
 use kingbus_harness::check::wait_same_executed;
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::{Server, Version};
@@ -39,7 +40,7 @@ pub struct Trial {
     tables: Tables,
     /// Those with rows that have just had random DDL.
     altered: Vec<Name>,
-    /// How many of those were live without a repair.
+    /// How many of those needed no repair.
     live_altered: usize,
     wrong: BTreeSet<Name>,
 }
@@ -57,14 +58,12 @@ impl Trial {
         let set = ReplicaSet::start("differential-copy", layout);
         let source = &set.servers[0];
         cdc::create_accounts(source);
-        if source.version() == Version::V5_7 {
-            // Its workers apply databases independently, even if foreign keys connect them.
-            set.servers[1].run(&[
-                "STOP SLAVE",
-                "SET GLOBAL slave_parallel_workers = 0",
-                "START SLAVE",
-            ]);
-        }
+        // Parallel workers fail at a reused XID, and in 5.7 at foreign keys between databases.
+        set.servers[1].run_translated(&[
+            "STOP REPLICA",
+            "SET GLOBAL replica_parallel_workers = 1",
+            "START REPLICA",
+        ]);
         if version.is_mariadb() {
             source.run(&["GRANT SLAVE MONITOR ON *.* TO reader"]);
         }
@@ -142,10 +141,13 @@ impl Trial {
         }
         let excused = self.compare(workload);
         if !self.repairs_automatically {
+            // On a slow machine, the first snapshot is still running.
+            let mut stale = excused.clone();
+            stale.retain(|_, reason| !reason.is_empty());
             self.live_altered += self
                 .altered
                 .iter()
-                .filter(|name| !covers(&excused, name))
+                .filter(|name| !covers(&stale, name))
                 .count();
         }
         self.request_repair(&excused);
@@ -264,19 +266,8 @@ impl Trial {
     }
 
     fn request_repair(&self, excused: &Excused) {
-        if self.repairs_automatically {
-            return;
-        }
-        if excused.contains_key("*.*") {
-            self.command("sink reset s --snapshot");
-            return;
-        }
-        let stale = excused.iter().filter(|(_, reason)| !reason.is_empty());
-        let databases: BTreeSet<_> = stale
-            .filter_map(|(table, _)| table.split('.').next())
-            .collect();
-        for database in databases {
-            self.command(&format!("consumers snapshot s --tables {database}.*"));
+        if !self.repairs_automatically && !excused.is_empty() {
+            self.command("sink repair s");
         }
     }
 
@@ -345,12 +336,12 @@ fn can_be_copied(table: &Table) -> bool {
         })
 }
 
-fn covers(excused: &Excused, (database, table): &Name) -> bool {
+fn covers(excused: &Excused, name: &Name) -> bool {
     [
-        "*.*",
-        &format!("{database}.*"),
-        &format!("{database}.{table}"),
+        TableSet::All,
+        TableSet::Database(name.0.clone()),
+        TableSet::Table(name.clone()),
     ]
     .iter()
-    .any(|name| excused.contains_key(*name))
+    .any(|tables| excused.contains_key(&tables.to_string()))
 }
