@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::charsets::{char_bytes_max, is_same_name};
+use super::charsets::{char_bytes_max, char_bytes_min, is_same_name};
 use super::grammar::{ColumnClause, Shape};
 use super::members;
-use super::statement::Statement;
+use super::statement::{Author, Statement};
 use crate::Encoding;
 
 /// A longer VARCHAR becomes a TEXT type.
@@ -85,7 +85,10 @@ impl Column {
             Shape::String(declared) => column.set_string_type(Some(*declared)),
             Shape::TextFor(chars) => column.set_string_type(column.text_for(*chars)),
             Shape::Members(literals) => {
-                if let Some(members) = members::stored(literals, charset, statement) {
+                let may_be_cut = statement.author != Author::Client && column.may_hide_bytes();
+                if let Some(members) = members::stored(literals, charset, statement)
+                    && !(may_be_cut && members.iter().any(String::is_empty))
+                {
                     column.set_members(members);
                 }
             }
@@ -117,8 +120,23 @@ impl Column {
                 self.set_string_type(self.string_type)
             }
             None if old.as_deref().zip(charset).is_some_and(keeps_members) => {}
-            None => (self.values, self.column_type) = (Vec::new(), None),
+            None => self.forget_members(),
         }
+    }
+
+    pub(crate) fn forget_members(&mut self) {
+        self.values.clear();
+        self.column_type = None;
+    }
+
+    /// Whether `CONVERT TO` can have left an incomplete character at the end of a member. The server does
+    /// not print it, although it shifts the later members of a value.
+    pub(crate) fn may_hide_bytes(&self) -> bool {
+        self.family == Family::Set
+            && self
+                .charset
+                .as_deref()
+                .is_some_and(|name| char_bytes_min(name) > 1)
     }
 
     /// Returns the number of characters that always fit in a string column.

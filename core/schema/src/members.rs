@@ -53,6 +53,16 @@ pub(crate) fn survive_conversion(members: &[String], from: &str, to: &str) -> bo
         }
 }
 
+/// Whether these members can have become `shown` when the server printed them.
+pub(crate) fn are_shown_as(members: &[String], shown: &[String]) -> bool {
+    let is_lost = |c| c == '?' || !is_in_bmp(c);
+    members.len() == shown.len()
+        && members
+            .iter()
+            .zip(shown)
+            .all(|(member, shown)| member == shown || member.replace(is_lost, "\u{fffd}") == *shown)
+}
+
 /// Reads members that the server has printed. It prints `?` for what utf8mb3 cannot represent.
 fn shown(
     literals: &[&Token<'_>],

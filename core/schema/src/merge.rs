@@ -16,6 +16,7 @@ use kingbus_binlog::scn::Scn;
 
 use super::coverage::Coverage;
 use super::history::State;
+use super::members::are_shown_as;
 use super::{Definition, History, Name, Scope, Snapshot};
 
 impl Snapshot {
@@ -204,7 +205,7 @@ pub(crate) fn agrees(tracked: &Definition, shown: &Definition) -> bool {
                     && (one.charset.is_none() || charset(&one.charset) == charset(&other.charset))
                     && (one.values.is_empty()
                         || other.values.is_empty()
-                        || one.values == other.values)
+                        || are_shown_as(&one.values, &other.values))
             })
 }
 
@@ -212,9 +213,11 @@ pub(crate) fn agrees(tracked: &Definition, shown: &Definition) -> bool {
 fn refined(tracked: &Definition, shown: &Definition) -> Definition {
     let mut refined = shown.clone();
     for (column, tracked) in refined.columns.iter_mut().zip(&tracked.columns) {
-        if column.values.is_empty() {
+        if !tracked.values.is_empty() {
             column.values.clone_from(&tracked.values);
             column.column_type = column.column_type.take().or(tracked.column_type.clone());
+        } else if tracked.may_hide_bytes() {
+            column.forget_members();
         }
     }
     refined
@@ -276,6 +279,26 @@ pub(crate) mod tests {
                 .map(|column| &*column.name)
                 .collect()
         })
+    }
+
+    #[test]
+    fn members_that_the_server_prints_inexactly_are_not_adopted() {
+        for (clause, shown, expected) in [
+            (
+                "MODIFY a SET('🐢', 'b') CHARSET utf8mb4",
+                "a SET('?', 'b') CHARSET utf8mb4",
+                "🐢b",
+            ),
+            ("CONVERT TO CHARSET utf16", "a SET('扣') CHARSET utf16", ""),
+            ("MODIFY a INT", "a SET('', '扣') CHARSET utf16", ""),
+            ("MODIFY a INT", "a SET('扣') CHARSET utf16", "扣"),
+        ] {
+            let mut history = tracked(&[("t", "a SET('bcd') CHARSET latin1")]);
+            ddl(&mut history, 11, &format!("ALTER TABLE t {clause}"));
+            read(&mut history, 12, &[("t", shown)]);
+            let definition = history.at(&name("t"), 13).0.expect("it is known");
+            assert_eq!(definition.columns[0].values.concat(), expected, "{shown}");
+        }
     }
 
     #[test]
