@@ -10,7 +10,7 @@ use super::column::{Column, Family, StringType, position};
 use super::foreign_keys::ForeignKeys;
 use super::grammar::{Alteration, ColumnClause, Position, ROW_END};
 use super::indexes::{Indexes, Rebuild};
-use super::statement::sql_mode::ANSI;
+use super::statement::sql_mode::{ANSI, NO_ENGINE_SUBSTITUTION};
 use super::statement::{Author, Statement};
 
 /// MySQL's limit on columns per table.
@@ -172,8 +172,8 @@ impl Definition {
         let rebuild = is_mariadb.then(|| self.rebuild(alteration, &origins, &new, scope));
         new.indexes
             .alter(alteration, &origins, &mut new.columns, rebuild)?;
-        // Other engines parse foreign keys and ignore them.
-        if !new.has_other_engine {
+        // Other engines parse foreign keys and ignore them, but the server may have substituted InnoDB.
+        if !new.has_other_engine || scope.statement.sql_mode & NO_ENGINE_SUBSTITUTION == 0 {
             new.foreign_keys.alter(alteration, scope)?;
         }
         new.known_key()?;

@@ -19,6 +19,7 @@ pub mod sql_mode {
     pub(crate) const MAXDB: u64 = 1 << 12;
     pub(crate) const ANSI: u64 = 1 << 18;
     pub const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
+    pub(crate) const NO_ENGINE_SUBSTITUTION: u64 = 1 << 30;
 }
 
 /// A statement, and the session that ran it.

@@ -4,6 +4,7 @@ use kingbus_base::version::Version;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::Uuid;
 
+use super::statement::sql_mode::NO_ENGINE_SUBSTITUTION;
 use super::{Author, Ddl, Definition, History, Name, Scope, Statement};
 
 fn statement(text: &str) -> Statement<'_> {
@@ -261,6 +262,23 @@ fn results_depend_on_the_server_version() {
         assert_eq!(table.columns[0].column_type.as_deref(), Some(column_type));
         assert_eq!(table.columns[0].nullable, Some(nullable));
         assert_eq!(table.has_cascade(), cascades);
+    }
+}
+
+#[test]
+fn foreign_key_of_another_engine_counts_if_innodb_may_have_been_substituted() {
+    let text =
+        "CREATE TABLE t (a INT, FOREIGN KEY (a) REFERENCES p (a) ON DELETE CASCADE) ENGINE x";
+    for (sql_mode, cascades) in [(0, true), (NO_ENGINE_SUBSTITUTION, false)] {
+        let mut history = History::default();
+        history.follow(
+            1,
+            &Statement {
+                sql_mode,
+                ..statement(text)
+            },
+        );
+        assert_eq!(table(&history).expect("known").has_cascade(), cascades);
     }
 }
 
