@@ -48,6 +48,7 @@ string_enum! {
         Cascade = "cascade",
         PartialImage = "partial-image",
         UnknownColumns = "unknown-columns",
+        InexactValue = "inexact-value",
         Rollback = "rollback",
         Rejected = "rejected",
         Skipped = "skipped",
@@ -99,7 +100,12 @@ impl StaleReason {
             StaleReason::PartialImage => {
                 "a row image was incomplete (binlog_row_image is not FULL)"
             }
-            StaleReason::UnknownColumns => "rows were written while its definition was unknown",
+            StaleReason::UnknownColumns => {
+                "a row was logged whose column names or values could not be decoded"
+            }
+            StaleReason::InexactValue => {
+                "it has a value without a valid or unique text, such as a duplicate ENUM member in its key"
+            }
             StaleReason::Rollback => "logged rows were rolled back",
             StaleReason::Rejected => "the destination rejected a row",
             StaleReason::Skipped => "changes were skipped",

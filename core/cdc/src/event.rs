@@ -88,5 +88,7 @@ pub enum Defect {
     UnknownNames,
     /// An `ENUM` or `SET` value is given as a number, or text as base64 that other records have as text.
     RawValue,
+    /// Another row may have a key with the same text.
+    AmbiguousKey,
     PartialImage,
 }

@@ -154,6 +154,9 @@ impl Intake {
         }
         if let Some(defect) = defect {
             let reason = match defect {
+                Defect::AmbiguousKey => StaleReason::InexactValue,
+                // A snapshot has the definition, so the value itself is at fault.
+                Defect::RawValue if kind == ChangeKind::Read => StaleReason::InexactValue,
                 Defect::UnknownNames | Defect::RawValue => StaleReason::UnknownColumns,
                 Defect::PartialImage => StaleReason::PartialImage,
             };

@@ -88,8 +88,8 @@ fn is_automatic(reason: StaleReason, policy: &Policy) -> bool {
     match reason {
         _ if policy.on_stale != OnStale::Resnapshot => false,
 
-        // The destination would reject the row again.
-        StaleReason::Rejected => false,
+        // The same row would make it stale again.
+        StaleReason::Rejected | StaleReason::InexactValue => false,
         StaleReason::LeftoverRows | StaleReason::Repeated => policy.has_markers,
         _ => true,
     }

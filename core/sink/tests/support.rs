@@ -28,6 +28,8 @@ pub struct Node {
     /// The destination rejects the records with this key.
     pub rejected_key: Option<&'static str>,
     pub delivered: Vec<Record>,
+    /// The table patterns of its repairs.
+    pub rereads: Vec<String>,
     now_ms: u64,
 }
 
@@ -84,6 +86,7 @@ impl Node {
             worker: Worker::new("s", NodeId(1)),
             rejected_key: None,
             delivered: Vec::new(),
+            rereads: Vec::new(),
             now_ms: 0,
         }
     }
@@ -125,7 +128,11 @@ impl Node {
                     Input::Sent(Ok(()))
                 }
                 Output::Close => Input::Closed,
-                Output::Reread(_) | Output::Warning(_) => continue,
+                Output::Reread(jobs) => {
+                    self.rereads.extend(jobs.into_iter().map(|job| job.tables));
+                    continue;
+                }
+                Output::Warning(_) => continue,
             };
             self.worker.step(input, self.now_ms);
         }

@@ -235,3 +235,31 @@ fn reset_that_drops_an_unfinished_snapshot_marks_its_tables() {
     update(&mut node, Ok(reset));
     assert_eq!(stale(&node), ["*.* not-read"]);
 }
+
+#[test]
+fn table_is_not_read_again_for_a_value_that_would_be_the_same() {
+    for (kind, defect, mark, rereads) in [
+        (
+            ChangeKind::Upsert,
+            Defect::RawValue,
+            "d.t unknown-columns",
+            1,
+        ),
+        (ChangeKind::Read, Defect::RawValue, "d.t inexact-value", 0),
+        (
+            ChangeKind::Upsert,
+            Defect::AmbiguousKey,
+            "d.t inexact-value",
+            0,
+        ),
+    ] {
+        let mut node = Node::new(json!({ "url": "http://destination", "on_stale": "resnapshot" }));
+        let change = Change {
+            defect: Some(defect),
+            ..row(kind, 1, "key")
+        };
+        node.feed(vec![Event::Change(change), boundary(1)]);
+        assert_eq!(stale(&node), [mark]);
+        assert_eq!(node.rereads.len(), rereads, "{mark}");
+    }
+}

@@ -50,6 +50,8 @@ impl Lines {
         };
         let defect = if table.known < MetadataLevel::History {
             Some(Defect::UnknownNames)
+        } else if written.has_ambiguous_key {
+            Some(Defect::AmbiguousKey)
         } else if written.has_raw_value {
             Some(Defect::RawValue)
         } else {

@@ -6,6 +6,7 @@ use super::{Notes, Row};
 use crate::Format;
 use crate::error::RowError;
 use crate::text::{put_string, put_text};
+use crate::value::is_alias;
 
 /// What a record has besides its value.
 pub struct WrittenRecord {
@@ -13,6 +14,8 @@ pub struct WrittenRecord {
     pub key: Vec<u8>,
     /// A value is not in the form that other records of this row may have.
     pub has_raw_value: bool,
+    /// Another row may have a key with the same text.
+    pub has_ambiguous_key: bool,
 }
 
 impl Row<'_> {
@@ -63,7 +66,16 @@ impl Row<'_> {
             key,
             has_raw_value: notes.has_unknown_member
                 || notes.unconverted.iter().any(|at| self.has_other_forms(*at)),
+            has_ambiguous_key: self.table.key.iter().any(|at| self.has_alias(*at)),
         })
+    }
+
+    fn has_alias(&self, at: usize) -> bool {
+        let cells = [self.before.get(at), self.after.get(at)];
+        cells
+            .into_iter()
+            .filter_map(|cell| cell?.value())
+            .any(|bytes| is_alias(&self.table.columns[at], bytes))
     }
 
     /// Whether a column that is base64 here may be text in other records, so that a copy goes wrong. An

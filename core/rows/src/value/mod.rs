@@ -190,6 +190,36 @@ fn put_set(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Option<()> {
     Some(())
 }
 
+/// Whether an ENUM or SET value is not the one that its text stands for, because a member is empty or a
+/// duplicate.
+pub(crate) fn is_alias(column: &Column, bytes: &[u8]) -> bool {
+    let number = || {
+        if column.is_textual {
+            selected::choice(bytes).map_or(0, |(number, _)| number)
+        } else {
+            little_endian(bytes)
+        }
+    };
+    let is_empty = |at: usize| matches!(column.values.get(at), Some(Some(text)) if text.is_empty());
+    let is_duplicate = |at: usize| match column.values.get(at) {
+        // The query server describes all four-byte characters as question marks.
+        Some(Some(text)) if column.is_textual && text.contains('?') => false,
+        Some(member @ Some(_)) => column.values[..at].contains(member),
+        Some(None) | None => false,
+    };
+    match column.kind {
+        Kind::Enum(_) => match number() as usize {
+            0 => (0..column.values.len()).any(is_empty),
+            number => is_duplicate(number - 1),
+        },
+        Kind::Set(_) => {
+            let bits = number();
+            (0..64).any(|at| bits >> at & 1 != 0 && (is_empty(at) || is_duplicate(at)))
+        }
+        _ => false,
+    }
+}
+
 /// Returns the members of a SET value, if all of them are known.
 pub(crate) fn set_members<'a>(
     column: &'a Column,
@@ -208,6 +238,21 @@ pub(crate) fn set_members<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn value_with_a_duplicate_or_empty_member_is_an_alias() {
+        for (kind, aliases) in [
+            (Kind::Enum(1), &[0, 3][..]),
+            (Kind::Set(1), &[4, 5, 6, 7, 8]),
+        ] {
+            let column = Column {
+                values: ["a", "b", "a", ""].map(|text| Some(text.to_owned())).into(),
+                ..Column::new(kind, String::new())
+            };
+            let found = (0..=8).filter(|number| is_alias(&column, &[*number]));
+            assert_eq!(Vec::from_iter(found), aliases);
+        }
+    }
 
     /// The corpus files cover the other types.
     #[test]

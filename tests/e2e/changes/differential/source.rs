@@ -1,6 +1,6 @@
 //! Reads the source's own view of its tables, which is what the stream has to reproduce.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mysql::Conn;
 use mysql::prelude::Queryable;
@@ -94,6 +94,22 @@ pub fn read_tables(sql: &mut Conn, databases: &[String], before: &Tables) -> Opt
 }
 
 impl Table {
+    /// Whether different keys can have the same text, because members are equal or empty.
+    pub fn has_ambiguous_key(&self) -> bool {
+        let key = self
+            .columns
+            .iter()
+            .filter(|column| self.key.contains(&column.name));
+        key.filter(|column| column.class == Class::Member)
+            .any(|column| {
+                let mut seen = BTreeSet::from(["''"]);
+                !column
+                    .column_type
+                    .split(['(', ',', ')'])
+                    .all(|member| seen.insert(member))
+            })
+    }
+
     fn read_columns(&mut self, sql: &mut Conn, (database, table): &Name) {
         let query = format!(
             "SELECT column_name, data_type, column_type, is_nullable, column_key, generation_expression \

@@ -14,7 +14,7 @@ use kingbus_harness::{cdc, wait};
 use mysql::prelude::Queryable;
 
 use super::super::consumer::{items, text};
-use super::super::source::{Class, Name, Table, Tables, quote_table, read_tables};
+use super::super::source::{Name, Table, Tables, quote_table, read_tables};
 use super::super::workload::Workload;
 use super::cases::Cases;
 use super::destination::Destination;
@@ -237,7 +237,7 @@ impl Trial {
                 return None;
             }
             let excused = self.excused()?;
-            self.drop_irreparable_tables();
+            self.drop_irreparable_tables(&excused);
             self.request_repair(&excused);
             excused.is_empty().then_some(())
         });
@@ -248,10 +248,16 @@ impl Trial {
         );
     }
 
-    /// `CONVERT TO` can corrupt the members of a column, whose table then rightly stays stale.
-    fn drop_irreparable_tables(&self) {
+    /// A table with corrupt members, or with equal ones in its key, rightly stays stale.
+    fn drop_irreparable_tables(&self, excused: &Excused) {
         let copies = self.destination.lock().expect("no panic").tables.clone();
-        for (name, _) in copies.iter().filter(|(_, copy)| copy.has_invalid_member()) {
+        let is_irreparable = |name: &&Name| {
+            let reason = excused.get(&TableSet::Table(Name::clone(name)).to_string());
+            reason.is_some_and(|reason| reason == "inexact-value")
+                && (copies[*name].has_invalid_member()
+                    || self.tables.get(*name).is_some_and(Table::has_ambiguous_key))
+        };
+        for name in copies.keys().filter(is_irreparable) {
             let table = quote_table(name);
             if self
                 .source()
@@ -259,7 +265,7 @@ impl Trial {
                 .query_drop(format!("DROP TABLE {table}"))
                 .is_ok()
             {
-                eprintln!("dropped {table}, which has an invalid member");
+                eprintln!("dropped {table}, which cannot be repaired");
                 self.catch_up();
             }
         }
@@ -314,26 +320,13 @@ impl Trial {
     }
 }
 
-/// A snapshot needs a key or InnoDB. With equal or empty members, different keys have the same text.
+/// A snapshot needs a key or InnoDB.
 fn can_be_copied(table: &Table) -> bool {
-    if table.key.is_empty() {
-        return table
+    !table.key.is_empty()
+        || table
             .definition
             .iter()
-            .any(|text| text.contains("ENGINE=InnoDB"));
-    }
-    let key = table
-        .columns
-        .iter()
-        .filter(|column| table.key.contains(&column.name));
-    key.filter(|column| column.class == Class::Member)
-        .all(|column| {
-            let mut seen = BTreeSet::from(["''"]);
-            column
-                .column_type
-                .split(['(', ',', ')'])
-                .all(|member| seen.insert(member))
-        })
+            .any(|text| text.contains("ENGINE=InnoDB"))
 }
 
 fn covers(excused: &Excused, name: &Name) -> bool {
