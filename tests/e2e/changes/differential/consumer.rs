@@ -275,17 +275,8 @@ pub fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
     let difference = |row: &Row| {
         image.iter().find_map(|(name, cell)| {
             let other = row.get(name)?;
-            let forms = [
-                (&cell.plain, &other.plain),
-                (&cell.base64, &other.base64),
-                (&cell.number, &other.number),
-            ];
-            let mut forms = forms
-                .into_iter()
-                .filter_map(|(one, other)| one.as_ref().zip(other.as_ref()));
-            forms
-                .find(|(one, other)| one != other)
-                .map(|(one, other)| format!("{name} is {one}, not {other}"))
+            let (one, other) = comparable(cell, other)?;
+            (one != other).then(|| format!("{name} is {one}, not {other}"))
         })
     };
     match rows.iter().position(|row| difference(row).is_none()) {
@@ -295,6 +286,24 @@ pub fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
             Vec::from_iter(rows.iter().filter_map(difference)).join("; ")
         )),
     }
+}
+
+/// Returns two values in the most exact form that both have. Equal members have different numbers.
+fn comparable<'a>(one: &'a Cell, other: &'a Cell) -> Option<(&'a Value, &'a Value)> {
+    let bytes = one.base64.as_ref().zip(other.base64.as_ref());
+    let pairs = [
+        (&one.plain, &other.plain),
+        (&one.base64, &other.base64),
+        (&one.number, &other.number),
+        // A value with an unknown member differs from all that have none.
+        (&one.number, &other.plain),
+        (&one.plain, &other.number),
+    ];
+    bytes.filter(|(one, other)| one != other).or_else(|| {
+        pairs
+            .into_iter()
+            .find_map(|(one, other)| one.as_ref().zip(other.as_ref()))
+    })
 }
 
 /// Applies a partial JSON update with one of the grammar's paths.

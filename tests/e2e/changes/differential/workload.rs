@@ -5,7 +5,7 @@ use mysql::Conn;
 use mysql::prelude::Queryable;
 
 use super::generator::Generator;
-use super::source::{Class, Column, Name, Tables, quote, quote_table, read_tables};
+use super::source::{Class, Column, Name, Table, Tables, quote, quote_table, read_tables};
 
 /// How often a rejected statement is replaced by another from the same rule.
 pub const ATTEMPTS_MAX: usize = 30;
@@ -131,7 +131,7 @@ impl Workload {
                 .get(name)
                 .is_some_and(|old| old.columns == table.columns && old.key == table.key);
             if !is_same || self.generator.one_in(4) {
-                self.change_rows(name, &table.columns);
+                self.change_rows(name, table);
             }
         }
     }
@@ -177,12 +177,16 @@ impl Workload {
         encoding
     }
 
-    fn change_rows(&mut self, name: &Name, columns: &[Column]) {
+    fn change_rows(&mut self, name: &Name, definition: &Table) {
         let (g, table) = (&mut self.generator, quote_table(name));
+        let mut image = g.pick(&["'FULL'", "MINIMAL", "NOBLOB"]);
+        // Only the other columns can tell its rows apart.
+        if definition.has_ambiguous_key() {
+            image = "'FULL'";
+        }
         let settings = format!(
-            "SET binlog_row_image = {} /*!80020 , binlog_row_value_options = '{}', \
+            "SET binlog_row_image = {image} /*!80020 , binlog_row_value_options = '{}', \
              binlog_transaction_compression = {}, GLOBAL binlog_row_metadata = {} */",
-            g.pick(&["'FULL'", "MINIMAL", "NOBLOB"]),
             g.pick(&["", "PARTIAL_JSON", "PARTIAL_JSON"]),
             g.one_in(4),
             g.pick(&["'FULL'", "MINIMAL", "MINIMAL"]),
@@ -205,7 +209,8 @@ impl Workload {
             assert!(self.run_dml(settings));
         }
         assert!(self.run_dml(settings));
-        let columns: Vec<_> = columns
+        let columns: Vec<_> = definition
+            .columns
             .iter()
             .filter(|column| !column.is_generated)
             .collect();
@@ -272,7 +277,7 @@ impl Workload {
         if column.nullable && self.generator.one_in(8) {
             return "NULL".to_owned();
         }
-        let value = self.generator.derive(match column.class {
+        self.generator.derive(match column.class {
             Class::Integer | Class::Float | Class::Double | Class::Decimal => "number_value",
             Class::Date => "date_value",
             Class::Time => "time_value",
@@ -283,19 +288,7 @@ impl Workload {
             Class::Json => "json_value",
             Class::Vector => "vector_value",
             Class::Geometry => return format!("ST_GeomFromText('{}')", shape(&column.column_type)),
-        });
-        // An empty member has the same text as the value 0, so a consumer could not tell such rows apart.
-        let has_empty_member = column
-            .column_type
-            .split(['(', ',', ')'])
-            .any(|member| member == "''");
-        match column.class {
-            Class::Member if has_empty_member && column.column_type.starts_with("set") => {
-                "7".to_owned()
-            }
-            Class::Member if has_empty_member => "''".to_owned(),
-            _ => value,
-        }
+        })
     }
 
     pub fn run_ddl(&mut self, statement: String) -> bool {
