@@ -280,8 +280,8 @@ pub struct ConsumerStatus {
     pub behind: u64,
     /// Seconds since it last reported its position, by this node's clock.
     pub silent_s: Option<u64>,
-    /// Progress of its snapshot: `pending`, the table that is being read, or `complete`. Null if it has
-    /// had none.
+    /// Progress of its snapshot: `pending`, the table that is being read, `complete` or `cancelled`.
+    /// Null if it has had none.
     #[serde(default)]
     pub snapshot: Option<String>,
 }

@@ -34,6 +34,7 @@ pub struct Progress {
     pub last_request: u64,
     pub jobs: VecDeque<Job>,
     /// How far the first job has come. It reads its tables in the order of their names.
+    /// Without a job, an empty one records a cancellation.
     pub cursor: Option<Cursor>,
     /// The XA mode of the stream that wrote the position. It is a last byte of the text, which
     /// older nodes ignore. Their positions and the stored ones do not have it.
@@ -128,6 +129,11 @@ impl Progress {
         }
     }
 
+    /// Returns how far the first job has come.
+    pub fn job_cursor(&self) -> Option<&Cursor> {
+        self.jobs.front().and(self.cursor.as_ref())
+    }
+
     /// Decides whether a stream that resumes here delivers XA transactions at their commit.
     ///
     /// A change to that mode can repeat a transaction, but a change from it would lose those that
@@ -166,7 +172,8 @@ impl Progress {
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.cursor {
-            _ if self.jobs.is_empty() => f.write_str("complete"),
+            None if self.jobs.is_empty() => f.write_str("complete"),
+            Some(_) if self.jobs.is_empty() => f.write_str("cancelled"),
             None => f.write_str("pending"),
             Some(Cursor {
                 table: (database, table),

@@ -22,7 +22,7 @@ pub fn list(stored: &Assignment, names: impl IntoIterator<Item = Name>) -> Vec<S
         .position
         .progress
         .as_ref()
-        .and_then(|progress| progress.cursor.as_ref());
+        .and_then(|progress| progress.job_cursor());
     let is_unread = |name: &Name| {
         let is_past_first_job = cursor.is_some_and(|cursor| *name < cursor.table);
         jobs.iter()

@@ -1,6 +1,6 @@
 //! Queues, cancels and ends the jobs of a snapshot.
 
-use kingbus_api::stream_position::Job;
+use kingbus_api::stream_position::{Cursor, Job};
 
 use super::contention::Contention;
 use super::{Milestone, Snapshot};
@@ -61,10 +61,14 @@ impl Snapshot {
         let jobs = self.progress.jobs.drain(..).collect();
         self.milestones.push(Milestone::Cancelled(jobs));
         self.end_job();
+        self.progress.cursor = Some(Cursor::default());
     }
 
     pub(super) fn push_job(&mut self, job: Job) {
         let jobs = &mut self.progress.jobs;
+        if jobs.is_empty() {
+            self.progress.cursor = None;
+        }
         if jobs.len() >= JOBS_MAX {
             jobs.truncate(1);
             jobs.push_back(Job::default());

@@ -298,7 +298,7 @@ impl Snapshot {
     }
 
     fn current_table(&self) -> Option<&Name> {
-        self.progress.cursor.as_ref().map(|cursor| &cursor.table)
+        self.progress.job_cursor().map(|cursor| &cursor.table)
     }
 
     /// Describes the table again, and continues at the cursor.

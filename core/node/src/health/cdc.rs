@@ -138,7 +138,7 @@ fn reading(applied: &Applied, sink: &str) -> Option<SinkTable> {
     let cursor = state
         .progress
         .as_ref()
-        .and_then(|progress| progress.cursor.as_ref());
+        .and_then(|progress| progress.job_cursor());
     let started = state.progress.iter().flat_map(|progress| &progress.jobs);
     let job = started.chain(state.requests.values().flatten()).next()?;
     let tables = match cursor {

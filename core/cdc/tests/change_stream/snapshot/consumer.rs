@@ -32,7 +32,7 @@ impl Consumer {
         self.position
             .progress
             .as_ref()
-            .is_some_and(|progress| progress.jobs.is_empty())
+            .is_some_and(|progress| progress.to_string() == "complete")
     }
 
     pub(super) fn take_lines(&mut self, output: &[u8], source: &Source) {

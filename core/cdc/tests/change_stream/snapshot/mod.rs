@@ -316,3 +316,15 @@ fn unread_row_that_moves_before_the_cursor_is_read() {
         World::new(&operations, true).finish();
     }
 }
+
+#[test]
+fn cancelled_snapshot_is_not_complete() {
+    let mut world = World::new(&[(Write::Update, "integer", 1, 1); 3], true);
+    world.changes.request_snapshot(1, None);
+    world.tick(0);
+    let progress = world.consumer.position.progress.as_ref();
+    assert_eq!(progress.expect("it had one").to_string(), "cancelled");
+    world.reconnect();
+    world.changes.reread(Job::default());
+    world.finish();
+}
