@@ -29,7 +29,8 @@ pub(crate) struct Intake {
     /// The position after all records so far.
     scn: Scn,
     lines: u64,
-    has_snapshot: bool,
+    /// The number of unfinished snapshot jobs.
+    jobs: usize,
     /// The stream's latest warning.
     warning: Option<String>,
     snapshot_delay: Option<String>,
@@ -44,18 +45,18 @@ impl Intake {
             routes: BTreeMap::new(),
             scn: position.scn,
             lines: position.lines,
-            has_snapshot: position
+            jobs: position
                 .progress
                 .as_ref()
-                .is_some_and(|progress| !progress.jobs.is_empty()),
+                .map_or(0, |progress| progress.jobs.len()),
             warning: None,
             snapshot_delay: None,
             last_mark: None,
         }
     }
 
-    pub(crate) fn has_snapshot(&self) -> bool {
-        self.has_snapshot
+    pub(crate) fn jobs(&self) -> usize {
+        self.jobs
     }
 
     /// Until marks can be stored, the latest one is a warning.
@@ -88,7 +89,7 @@ impl Intake {
                     self.lines = 0;
                 }
                 if let Some(progress) = &progress {
-                    self.has_snapshot = !progress.jobs.is_empty();
+                    self.jobs = progress.jobs.len();
                     self.snapshot_delay = None;
                 }
                 let changes = self.reads.take(milestones, self.scn, stored, outbox)?;

@@ -1,7 +1,7 @@
 //! Decides when stale tables are read again.
 //!
-//! Repairs run in rounds, while the sink has no other snapshot. After a round, its tables wait for the
-//! configured interval, or for as long as the round took if that is longer.
+//! Repairs run in rounds, while the sink has no other snapshot, or only a suspended one. After a round, its
+//! tables wait for the configured interval, or for as long as the round took if that is longer.
 //! A repair that an operator requests does not wait for that.
 
 use std::collections::BTreeMap;
@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::Job;
 use kingbus_log::state::stale_tables::StaleTables;
+use kingbus_schema::Selection;
 use kingbus_schema::filter::pattern_of;
 
 use crate::{OnStale, Policy};
@@ -32,10 +33,11 @@ struct Cooldown {
 }
 
 impl Repairs {
-    /// Returns the jobs of a new round. Call it only while there is no snapshot.
+    /// Returns the jobs of a new round. `suspended` has the tables of each unfinished job.
     pub(crate) fn next_round(
         &mut self,
         stale: &StaleTables,
+        suspended: &[Selection],
         policy: &Policy,
         now_ms: u64,
     ) -> Vec<Job> {
@@ -44,7 +46,8 @@ impl Repairs {
             return Vec::new();
         }
         let last = self.round.last().cloned();
-        for tables in self.round.drain(..) {
+        let is_queued = |tables: &TableSet| suspended.iter().any(|job| job.covers(tables));
+        for tables in self.round.extract_if(.., |tables| !is_queued(tables)) {
             self.cooldowns.insert(
                 tables,
                 Cooldown {
@@ -58,7 +61,7 @@ impl Repairs {
         });
         let mut due: Vec<(&TableSet, bool)> = Vec::new();
         // A group comes before its tables.
-        for (tables, mark) in stale.marks() {
+        for (tables, mark) in stale.marks().filter(|(tables, _)| !is_queued(tables)) {
             let is_cooling_down = self.cooldowns.keys().any(|read| read.contains(tables));
             let is_wanted =
                 mark.is_repair_requested || !is_cooling_down && is_automatic(mark.reason, policy);
@@ -68,15 +71,12 @@ impl Repairs {
         }
         // Requested ones go first, and the others take turns.
         due.sort_by_key(|&(tables, is_requested)| (!is_requested, Some(tables) <= last.as_ref()));
-        self.round.extend(
-            due.into_iter()
-                .take(ROUND_JOBS_MAX)
-                .map(|(tables, _)| tables.clone()),
-        );
-        self.round_started_ms = now_ms;
+        due.truncate(ROUND_JOBS_MAX.saturating_sub(suspended.len()));
         self.round
-            .iter()
-            .map(|tables| Job {
+            .extend(due.iter().map(|&(tables, _)| tables.clone()));
+        self.round_started_ms = now_ms;
+        due.into_iter()
+            .map(|(tables, _)| Job {
                 tables: pattern_of(tables),
                 ..Job::default()
             })
@@ -118,7 +118,7 @@ fn table_that_is_always_stale_is_read_at_most_half_of_the_time() {
                 .is_some_and(|start_s| now_s < start_s + read_s);
             if !is_reading
                 && !repairs
-                    .next_round(&delivery.stale, &policy, now_s * 1_000)
+                    .next_round(&delivery.stale, &[], &policy, now_s * 1_000)
                     .is_empty()
             {
                 starts_s.push(now_s);

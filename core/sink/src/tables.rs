@@ -14,10 +14,7 @@ pub fn list(stored: &Assignment, names: impl IntoIterator<Item = Name>) -> Vec<S
         return Vec::new();
     }
     let stale = &stored.delivery.stale;
-    let jobs: Vec<_> = stored
-        .jobs()
-        .map(|job| selection_of(&job.tables).for_source(stored.folds_case))
-        .collect();
+    let jobs = stored.job_tables();
     let cursor = stored
         .position
         .progress

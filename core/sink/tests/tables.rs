@@ -263,3 +263,34 @@ fn table_is_not_read_again_for_a_value_that_would_be_the_same() {
         assert_eq!(node.rereads.len(), rereads, "{mark}");
     }
 }
+
+#[test]
+fn suspended_snapshot_does_not_hold_up_the_repair_of_other_tables() {
+    let mut node = Node::new(json!({ "url": "http://destination", "on_stale": "resnapshot" }));
+    let job = Job {
+        tables: "d.stuck".to_owned(),
+        ..Job::default()
+    };
+    let progress = Progress {
+        jobs: [job].into(),
+        ..Progress::default()
+    };
+    let reach = |milestones| Event::Boundary {
+        scn: Scn(1),
+        progress: Some(Box::new(progress.clone())),
+        milestones,
+    };
+    let truncate = |table: &str| Event::Stale {
+        scn: Scn(1),
+        tables: TableSet::Table(("d".to_owned(), table.to_owned())),
+        reason: StaleReason::Truncated,
+    };
+    node.feed(vec![
+        truncate("stuck"),
+        truncate("other"),
+        reach(Vec::new()),
+    ]);
+    assert!(node.rereads.is_empty());
+    node.feed(vec![reach(vec![Milestone::Suspended("denied".to_owned())])]);
+    assert!(matches!(&node.rereads[..], [only] if only.contains("other")));
+}

@@ -59,6 +59,10 @@ impl Target {
         }
     }
 
+    pub(super) fn is_one_table(&self) -> bool {
+        self.tables.single_table().is_some()
+    }
+
     pub(super) fn wants(&self, name: &Name) -> bool {
         !is_system_database(&name.0)
             && self.scope.wants(name)

@@ -41,6 +41,7 @@ impl Snapshot {
             self.milestones.extend(self.failures.suspend());
             self.contention = Contention::default();
             self.drop_reads();
+            self.postpone_job();
         } else if std::mem::take(&mut self.skips_job) {
             self.end_job();
         } else if let Some((id, job)) = self.requests.pop_front() {
@@ -49,6 +50,22 @@ impl Snapshot {
             for job in std::mem::take(&mut self.rereads) {
                 self.push_job(job);
             }
+        }
+    }
+
+    /// Lets the other jobs go before a failing one, unless that would lose its progress.
+    fn postpone_job(&mut self) {
+        let is_for_one_table = self
+            .target
+            .as_ref()
+            .is_some_and(|target| target.is_one_table());
+        let has_rows = self
+            .progress
+            .job_cursor()
+            .is_some_and(|cursor| cursor.rows > 0);
+        if is_for_one_table && !has_rows && self.progress.jobs.len() > 1 {
+            self.progress.jobs.rotate_left(1);
+            self.reset_job();
         }
     }
 
@@ -79,12 +96,16 @@ impl Snapshot {
 
     pub(super) fn end_job(&mut self) {
         self.progress.jobs.pop_front();
+        self.reset_job();
+        self.milestones.extend(self.failures.resume());
+    }
+
+    fn reset_job(&mut self) {
         self.progress.cursor = None;
         self.target = None;
         self.contention = Contention::default();
         self.was_refused = false;
         self.forget_tables();
-        self.milestones.extend(self.failures.resume());
     }
 
     pub(super) fn forget_tables(&mut self) {

@@ -122,6 +122,13 @@ impl Assignment {
         started.chain(&self.requests)
     }
 
+    /// Returns the tables of each of those jobs.
+    pub(crate) fn job_tables(&self) -> Vec<Selection> {
+        self.jobs()
+            .map(|job| selection_of(&job.tables).for_source(self.folds_case))
+            .collect()
+    }
+
     /// Returns the tables and columns that it delivers with these settings.
     pub fn selection(&self, config: &Config) -> Selection {
         let mut selection = config.stream.filter.clone();

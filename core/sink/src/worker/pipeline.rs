@@ -191,11 +191,12 @@ impl Pipeline {
         activity: &mut Activity,
     ) {
         let policy = &self.config.policy;
-        let has_snapshot = self.intake.has_snapshot() || stored.jobs().next().is_some();
-        if has_snapshot || self.outbox.is_retrying() {
+        let unfinished = stored.jobs().count();
+        let is_reading = unfinished > 0 && stored.delivery.snapshot_error.is_none();
+        if is_reading || unfinished != self.intake.jobs() || self.outbox.is_retrying() {
             return;
         }
-        let jobs = repairs.next_round(&stored.delivery.stale, policy, now_ms);
+        let jobs = repairs.next_round(&stored.delivery.stale, &stored.job_tables(), policy, now_ms);
         if !jobs.is_empty() {
             activity.outputs.push_back(Output::Reread(jobs));
         }

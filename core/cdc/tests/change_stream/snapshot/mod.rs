@@ -30,6 +30,7 @@ struct World {
     applied: usize,
     is_committing: bool,
     is_refusing: bool,
+    denied_table: &'static str,
     readers: [Link; READERS_MAX],
     parallel_reads: usize,
 }
@@ -53,6 +54,7 @@ impl World {
             applied: 1,
             is_committing: false,
             is_refusing: false,
+            denied_table: "",
             readers: Default::default(),
             parallel_reads: 0,
         };
@@ -134,7 +136,9 @@ impl World {
                 Call::Locate(gtids) => {
                     Ok(Answer::Scn(Scn(gtids.count().max(self.received as u64))))
                 }
-                Call::Select(_) if self.is_refusing => Err(Refusal::rejected("refused")),
+                Call::Select(select) if self.is_refusing || select.table.1 == self.denied_table => {
+                    Err(Refusal::rejected("refused"))
+                }
                 _ => link
                     .connection
                     .answer(&call, &self.source, self.applied, visible),
@@ -326,5 +330,28 @@ fn cancelled_snapshot_is_not_complete() {
     assert_eq!(progress.expect("it had one").to_string(), "cancelled");
     world.reconnect();
     world.changes.reread(Job::default());
+    world.finish();
+}
+
+#[test]
+fn job_for_an_unreadable_table_lets_the_next_one_pass() {
+    let mut world = World::new(&[(Write::Update, "integer", 1, 1); 3], true);
+    world.finish();
+    world.denied_table = "integer";
+    let jobs = ["d.integer", "d.prefix"].map(|tables| Job {
+        tables: tables.to_owned(),
+        ..Job::default()
+    });
+    jobs.iter()
+        .for_each(|job| world.changes.reread(job.clone()));
+    (0..100).for_each(|_| world.tick(0));
+    let have_ended = jobs.map(|job| {
+        world
+            .consumer
+            .milestones
+            .contains(&Milestone::JobEnded(job))
+    });
+    assert_eq!(have_ended, [false, true]);
+    world.denied_table = "";
     world.finish();
 }
