@@ -188,7 +188,7 @@ impl SchemaFollower {
         }
     }
 
-    /// Whether the stream can go on without the requested table, at the cost of stale marks.
+    /// Whether the stream can continue without the requested table, at the cost of stale marks.
     pub fn misses_only_cascades(&self) -> bool {
         self.misses_only_cascades
     }

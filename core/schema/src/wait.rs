@@ -18,6 +18,9 @@ const REPORT_AGE_MS_MAX: u64 = 2_000;
 /// How often a stream that continues without a definition checks whether a read has become possible.
 const RECHECK_INTERVAL_MS: u64 = 1_000;
 
+/// A longer wait is reported, again at this interval.
+const STALL_MS: u64 = 15_000;
+
 /// Whether the leader will read the definitions that the history awaits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadOutlook {
@@ -73,6 +76,7 @@ fn is_permanent(reported: &str) -> bool {
 pub struct DefinitionWait {
     is_scan: bool,
     began_ms: Option<u64>,
+    reported_ms: u64,
     /// Set from giving up until the stream may ask again.
     recheck_ms: Option<u64>,
 }
@@ -113,12 +117,23 @@ impl DefinitionWait {
         continues
     }
 
+    /// Whether to report now that the stream is stalled.
+    pub fn take_report(&mut self, now_ms: u64) -> bool {
+        let is_due = self
+            .began_ms
+            .is_some_and(|began_ms| now_ms >= began_ms.max(self.reported_ms) + STALL_MS);
+        if is_due {
+            self.reported_ms = now_ms;
+        }
+        is_due
+    }
+
     /// Records that the stream continues, with or without the definition.
     pub fn end(&mut self) {
         self.began_ms = None;
     }
 
-    /// Whether a stream that gave up should fetch the history, after which it asks anew for what it lacks.
+    /// Whether a stream that gave up should fetch the history, and request its missing definitions again.
     pub fn recheck(&mut self, now_ms: u64, outlook: ReadOutlook) -> bool {
         let is_pending = outlook == ReadOutlook::Pending;
         self.recheck_ms = (!is_pending).then_some(now_ms + RECHECK_INTERVAL_MS);
@@ -142,6 +157,14 @@ mod tests {
             assert!(wait.continues(0, ReadOutlook::Pending));
             assert_eq!(wait.continues(86_400_000, ReadOutlook::Pending), !is_scan);
         }
+    }
+
+    #[test]
+    fn long_wait_is_reported_at_intervals() {
+        let mut wait = DefinitionWait::new(false);
+        wait.continues(20_000, ReadOutlook::Pending);
+        let reports = (20..60).filter(|now_s| wait.take_report(now_s * 1_000));
+        assert_eq!(Vec::from_iter(reports), [35, 50]);
     }
 
     #[test]

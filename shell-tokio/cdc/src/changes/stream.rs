@@ -48,9 +48,6 @@ const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS * 9 / 10);
 /// The longest silence inside a transaction. Proxies usually time out after a minute.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
-/// A sink that waits this long for a schema read counts as stalled.
-const SCHEMA_STALL: Duration = Duration::from_secs(15);
-
 /// A stream that has to wait this long releases its read window.
 const HOLD_MAX: Duration = Duration::from_millis(10);
 
@@ -290,7 +287,6 @@ impl Stream {
 
     /// Waits until the stream has the definitions that it needs. A sink is told of a long wait.
     async fn update_schema(&mut self, events: &mut Events) -> Result<(), Refusal> {
-        let mut reported = Instant::now();
         while !events
             .hold_briefly(self.schema.update(&mut self.changes))
             .await?
@@ -298,9 +294,8 @@ impl Stream {
             events.release();
             self.flush_if_due(true).await?;
             if let Outlet::Events(to) = self.to.clone()
-                && reported.elapsed() >= SCHEMA_STALL
+                && self.schema.take_report()
             {
-                reported = Instant::now();
                 let schema = self.streams.node.current_status().await?.schema;
                 let error = schema.and_then(|schema| schema.report.error);
                 self.send(&to, vec![Event::AwaitingSchema(error)]).await?;

@@ -88,6 +88,11 @@ impl SchemaSubscriber {
         Ok(true)
     }
 
+    /// Whether to report now that the stream is stalled.
+    pub fn take_report(&mut self) -> bool {
+        self.wait.take_report(self.now_ms())
+    }
+
     fn now_ms(&self) -> u64 {
         self.started.elapsed().as_millis() as u64
     }
