@@ -104,7 +104,7 @@ impl StaleReason {
                 "a row was logged whose column names or values could not be decoded"
             }
             StaleReason::InexactValue => {
-                "it has a value without a valid or unique text, such as a duplicate ENUM member in its key"
+                "an ENUM or SET column has an invalid or ambiguous member (correct it before a repair)"
             }
             StaleReason::Rollback => "logged rows were rolled back",
             StaleReason::Rejected => "the destination rejected a row",

@@ -132,7 +132,11 @@ impl Reads {
                     });
                 }
             }
-            Milestone::Suspended(text) => self.set_error(Some(shortened(&text))),
+            Milestone::Suspended(text) => {
+                // The table needs a new start, to repair what makes it stale in the meantime.
+                self.only_table = None;
+                self.set_error(Some(shortened(&text)));
+            }
             Milestone::Resumed => self.set_error(None),
         }
     }

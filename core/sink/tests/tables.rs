@@ -294,3 +294,33 @@ fn suspended_snapshot_does_not_hold_up_the_repair_of_other_tables() {
     node.feed(vec![reach(vec![Milestone::Suspended("denied".to_owned())])]);
     assert!(matches!(&node.rereads[..], [only] if only.contains("other")));
 }
+
+#[test]
+fn suspended_repair_also_covers_the_ddl_that_makes_its_table_readable() {
+    let mut node = Node::new(json!({ "url": "http://destination", "markers": true }));
+    let table = ("d".to_owned(), "t".to_owned());
+    let job = Job {
+        tables: "d.t".to_owned(),
+        ..Job::default()
+    };
+    let reach = |milestone| Event::Boundary {
+        scn: Scn(1),
+        progress: None,
+        milestones: vec![milestone],
+    };
+    node.feed(vec![
+        reach(Milestone::JobStarted(job)),
+        reach(Milestone::Suspended("no key".to_owned())),
+        Event::Stale {
+            scn: Scn(1),
+            tables: TableSet::Table(table.clone()),
+            reason: StaleReason::KeyChanged,
+        },
+        reach(Milestone::TableStarted {
+            table: table.clone(),
+            has_key: true,
+        }),
+        reach(Milestone::TableEnded(table)),
+    ]);
+    assert_eq!(stale(&node), [""; 0]);
+}

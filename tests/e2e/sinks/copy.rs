@@ -193,6 +193,8 @@ fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes
     )));
     stage.run(&["TRUNCATE d.t"]);
     node.wait_output(&["status"], "lacks the SELECT privilege");
+    assert!(node.succeeds(&words("sink ack s")).contains("--cancel"));
+    stage.run(&["TRUNCATE d.t"]);
     stage.run(&["INSERT INTO d.t VALUES (1, 'private'), (2, 'private')"]);
     wait::until("live changes arrive", || {
         (kafka::records(&brokers, "s.d.t").len() == 2).then_some(())

@@ -7,7 +7,8 @@ use super::layout::KEY_BYTES_MAX;
 use crate::Unreadable;
 use crate::error::TableError;
 
-const KEYLESS: &str = "Without a key, only a whole InnoDB table can be read, with --lines all";
+const KEYLESS: &str =
+    "Without a key, a table must be InnoDB, and cannot be read by key range or with --lines rows";
 
 /// Why a snapshot cannot read the requested rows.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,7 +45,7 @@ pub enum ReadError {
     #[error("{table} has a column of an unsupported type")]
     UnsupportedType { table: String },
     #[error(
-        "{table} has no primary key or NOT NULL unique key. Add one, or exclude it with !{table}. \
+        "{table} has no primary key or NOT NULL unique key. Add one, or add '!{table}' to --tables. \
          {KEYLESS}"
     )]
     NoKey { table: String },

@@ -17,6 +17,8 @@ pub(super) struct Failures {
     reported_text: String,
     backoff_ms: u64,
     next_pause_ms: u64,
+    /// The jobs that have failed since the last pause.
+    failed_jobs: usize,
 }
 
 impl Failures {
@@ -51,6 +53,14 @@ impl Failures {
         std::mem::take(&mut self.next_pause_ms)
     }
 
+    /// Cancels the pause, unless each of this many jobs has had its turn.
+    pub(super) fn pass_turn(&mut self, jobs: usize) {
+        self.failed_jobs = (self.failed_jobs + 1) % jobs;
+        if self.failed_jobs > 0 {
+            self.next_pause_ms = 0;
+        }
+    }
+
     pub(super) fn is_suspension_due(&self) -> bool {
         self.are_retried && self.unreported.is_some()
     }
@@ -69,8 +79,20 @@ impl Failures {
     /// Takes note of progress, or of a cancellation.
     pub(super) fn resume(&mut self) -> Option<Milestone> {
         self.backoff_ms = 0;
+        self.failed_jobs = 0;
         self.next_pause_ms = 0;
         self.reported_text.clear();
         std::mem::take(&mut self.may_be_suspended).then_some(Milestone::Resumed)
     }
+}
+
+#[test]
+fn failing_jobs_share_one_pause() {
+    let mut failures = Failures::new(true);
+    let pauses = [(); 4].map(|()| {
+        failures.add(Refusal::rejected("denied"));
+        failures.pass_turn(2);
+        failures.take_pause_ms() > 0
+    });
+    assert_eq!(pauses, [false, true, false, true]);
 }

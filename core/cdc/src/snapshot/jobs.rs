@@ -65,6 +65,7 @@ impl Snapshot {
             .is_some_and(|cursor| cursor.rows > 0);
         if is_for_one_table && !has_rows && self.progress.jobs.len() > 1 {
             self.progress.jobs.rotate_left(1);
+            self.failures.pass_turn(self.progress.jobs.len());
             self.reset_job();
         }
     }

@@ -8,7 +8,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection};
 use kingbus_admin_api::request::{Endpoint, Id};
 use kingbus_admin_api::{Done, endpoints};
-use kingbus_api::sink_tables::TableState;
+use kingbus_api::sink_tables::{SinkTable, StaleReason, TableState};
 use kingbus_base::text::printable;
 use serde::Deserialize;
 use serde_json::Value;
@@ -166,10 +166,8 @@ impl SinkCommand {
             SinkCommand::Skip(sink) => {
                 sink.change(endpoints::SKIP_RECORD, "Skipping the record, and resuming")
             }
-            SinkCommand::Repair(stale) => {
-                stale.change(endpoints::REPAIR_STALE, "Requested a repair of")
-            }
-            SinkCommand::Ack(stale) => stale.change(endpoints::ACKNOWLEDGE_STALE, "Acknowledged"),
+            SinkCommand::Repair(stale) => stale.repair(),
+            SinkCommand::Ack(stale) => stale.acknowledge(),
             SinkCommand::Remove { sink, confirm } => match confirm
                 .proceed("Remove it?", || sink.standing("Its position will be lost."))?
             {
@@ -181,9 +179,46 @@ impl SinkCommand {
 }
 
 impl StaleArgs {
-    fn change(self, endpoint: Endpoint<Id, (), StaleSelection, Done>, verb: &str) -> Result<()> {
+    fn repair(self) -> Result<()> {
+        let SinkDetails {
+            settings, status, ..
+        } = self.sink.details()?.parse()?;
+        let may_have_old_rows = status
+            .tables
+            .iter()
+            .any(|table| table.reason.is_some_and(StaleReason::leaves_rows));
+        if may_have_old_rows && settings.markers != Some(true) {
+            warn(
+                "Without --markers, a repair deletes no rows, so a table that may have old ones stays stale.",
+            );
+        }
+        self.change(
+            status.tables,
+            endpoints::REPAIR_STALE,
+            "Requested a repair of",
+        )
+    }
+
+    fn acknowledge(self) -> Result<()> {
+        let status = self.sink.details()?.parse()?.status;
+        if status.snapshot_error.is_some() {
+            warn(&format!(
+                "This does not end the stalled snapshot. For that, run `kingbus consumers snapshot {} \
+                 --cancel`, and acknowledge again.",
+                status.name
+            ));
+        }
+        self.change(status.tables, endpoints::ACKNOWLEDGE_STALE, "Acknowledged")
+    }
+
+    fn change(
+        self,
+        tables: Vec<SinkTable>,
+        endpoint: Endpoint<Id, (), StaleSelection, Done>,
+        verb: &str,
+    ) -> Result<()> {
         let Named { node, name } = &self.sink;
-        let tables = self.sink.details()?.parse()?.status.tables;
+
         let stale = tables
             .into_iter()
             .filter(|row| row.state == TableState::Stale)
