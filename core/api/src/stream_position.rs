@@ -129,6 +129,10 @@ impl Progress {
         }
     }
 
+    pub fn is_cancelled(&self) -> bool {
+        self.jobs.is_empty() && self.cursor.is_some()
+    }
+
     /// Returns how far the first job has come.
     pub fn job_cursor(&self) -> Option<&Cursor> {
         self.jobs.front().and(self.cursor.as_ref())
@@ -173,7 +177,7 @@ impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.cursor {
             None if self.jobs.is_empty() => f.write_str("complete"),
-            Some(_) if self.jobs.is_empty() => f.write_str("cancelled"),
+            Some(_) if self.is_cancelled() => f.write_str("cancelled"),
             None => f.write_str("pending"),
             Some(Cursor {
                 table: (database, table),

@@ -61,8 +61,8 @@ impl Lines {
     ) {
         if let Some(recorder) = &mut self.recorder {
             return recorder.push(match code {
-                // A sink reports the cascades themselves.
-                "unlogged_cascade" => return,
+                // A sink marks the tables as stale instead.
+                "unlogged_cascade" | "snapshot_cancelled" => return,
                 "snapshot_waiting" => Event::SnapshotWaiting(text.to_owned()),
                 _ => Event::Warning(text.to_owned()),
             });

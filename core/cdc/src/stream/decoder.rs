@@ -155,7 +155,9 @@ impl Decoder {
                 self.tables.scope.follow_schema(&self.schema, number);
                 let snapshot = self.snapshot.as_mut().expect("it is due");
                 snapshot.step(&mut self.tables, &mut self.lines, out);
-                self.lines.record_boundary(snapshot.take_milestones());
+                let milestones = snapshot.take_milestones();
+                self.warnings.note_milestones(&milestones);
+                self.lines.record_boundary(milestones);
                 // A request may have added tables.
                 self.forget_cascades();
             }

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use kingbus_api::stream_position::Progress;
 use kingbus_schema::{History, Name};
 
 use super::StreamOptions;
 use crate::line::Lines;
+use crate::snapshot::Milestone;
 use crate::table_cache::Scope;
 
 /// Beyond this many tables, a warning may be repeated.
@@ -16,6 +18,8 @@ pub(super) struct Warnings {
     has_matched: bool,
     /// Exclusions that name nothing, and have not been reported yet.
     unmatched: Vec<String>,
+    /// Whether a cancelled snapshot is still to be reported.
+    is_cancelled: bool,
     logs_cascades: bool,
     has_scanned: bool,
     /// These are reported after the current transaction.
@@ -32,12 +36,13 @@ pub(super) enum TableWarning {
 impl Warnings {
     pub(super) fn new(options: &StreamOptions, scope: &Scope) -> Warnings {
         let history = options.history.as_deref();
+        let progress = options
+            .snapshot
+            .as_ref()
+            .and_then(|snapshot| snapshot.progress.as_ref());
         Warnings {
             has_matched: options.filter.is_all()
-                || options
-                    .snapshot
-                    .as_ref()
-                    .is_some_and(|one| one.progress.is_some())
+                || progress.is_some()
                 || history
                     .is_some_and(|history| history.tables().any(|(name, _)| scope.wants(name))),
             unmatched: history
@@ -49,6 +54,7 @@ impl Warnings {
                 .unwrap_or_default(),
             logs_cascades: options.source.logs_cascades,
             has_scanned: false,
+            is_cancelled: progress.is_some_and(Progress::is_cancelled),
             due: BTreeSet::new(),
             warned: BTreeSet::new(),
         }
@@ -82,6 +88,12 @@ impl Warnings {
         }
     }
 
+    pub(super) fn note_milestones(&mut self, milestones: &[Milestone]) {
+        self.is_cancelled |= milestones
+            .iter()
+            .any(|milestone| matches!(milestone, Milestone::Cancelled(_)));
+    }
+
     /// Returns the warning that heartbeats carry until a table has matched.
     pub(super) fn no_match(&self) -> Option<&'static str> {
         (!self.has_matched)
@@ -89,10 +101,14 @@ impl Warnings {
     }
 
     pub(super) fn are_due(&self) -> bool {
-        !self.due.is_empty() || !self.unmatched.is_empty()
+        !self.due.is_empty() || !self.unmatched.is_empty() || self.is_cancelled
     }
 
     pub(super) fn put_next(&mut self, lines: &mut Lines, out: &mut Vec<u8>) {
+        if std::mem::take(&mut self.is_cancelled) {
+            let text = "the snapshot was cancelled, so rows may be missing. See `kingbus consumers snapshot`";
+            return lines.warning(out, "snapshot_cancelled", None, text);
+        }
         if let Some(name) = self.unmatched.pop() {
             let text = format!(
                 "{name} is named in a filter, but does not exist; check its spelling and case"

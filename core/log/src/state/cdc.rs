@@ -231,6 +231,15 @@ impl Catalog {
 }
 
 impl ConsumerState {
+    /// Whether it has had snapshots, and has none left.
+    pub fn has_ended_snapshots(&self) -> bool {
+        self.requests.is_empty()
+            && self
+                .progress
+                .as_ref()
+                .is_some_and(|progress| progress.jobs.is_empty())
+    }
+
     /// Describes the progress of its snapshots, if it has had any.
     pub fn snapshot_text(&self) -> Option<String> {
         match self.requests.values().any(Option::is_some) {

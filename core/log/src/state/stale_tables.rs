@@ -72,6 +72,11 @@ impl StaleTables {
     pub(super) fn mark(&mut self, tables: TableSet, reason: StaleReason, scn: Scn) {
         let serial = self.next_serial();
         let leaves_rows = reason.leaves_rows();
+        let reason = match self.marks.get(&tables) {
+            // A cancelled repair must not hide why it was needed.
+            Some(earlier) if reason == StaleReason::NotRead => earlier.reason,
+            Some(_) | None => reason,
+        };
         self.insert(
             tables,
             Mark {
@@ -241,6 +246,14 @@ mod tests {
             all.map(|tables| reason(&stale, &tables)),
             [Some(StaleReason::LeftoverRows), None]
         );
+    }
+
+    #[test]
+    fn cancelled_repair_keeps_the_reason() {
+        let mut stale = StaleTables::default();
+        stale.mark(TableSet::All, StaleReason::Truncated, Scn(1));
+        stale.mark(TableSet::All, StaleReason::NotRead, Scn(2));
+        assert_eq!(reason(&stale, &TableSet::All), Some(StaleReason::Truncated));
     }
 
     #[test]

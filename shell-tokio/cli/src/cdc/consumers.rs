@@ -113,7 +113,9 @@ impl ConsumersCommand {
                 let client = node.client()?;
                 if cancel {
                     client.call(&endpoints::CANCEL_SNAPSHOTS.of(name))?;
-                    return message("Cancelled the snapshots. Their tables may be incomplete.");
+                    return message(
+                        "Cancelled any unfinished snapshots. Their tables may be incomplete.",
+                    );
                 }
                 let tables = tables.expect("it is required without --cancel");
                 let body = NewSnapshot { tables, from, to };

@@ -355,3 +355,15 @@ fn job_for_an_unreadable_table_lets_the_next_one_pass() {
     world.denied_table = "";
     world.finish();
 }
+
+#[test]
+fn consumer_is_warned_of_a_cancellation() {
+    let mut world = World::new(&[(Write::Update, "integer", 1, 1); 3], false);
+    world.changes.request_snapshot(1, None);
+    let mut out = Vec::new();
+    world
+        .changes
+        .take(&world.binlog, &mut out)
+        .expect("readable");
+    assert!(String::from_utf8_lossy(&out).contains("snapshot_cancelled"));
+}

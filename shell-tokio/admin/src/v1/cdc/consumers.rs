@@ -122,17 +122,16 @@ pub(crate) async fn cancel_snapshots(
     Path(name): Path<String>,
     privileges: Option<Extension<Selection>>,
 ) -> Result<Json<Done>, Failure> {
-    if privileges.is_some()
-        && port
-            .node()
-            .await?
-            .catalog()
-            .await?
-            .cdc
-            .sinks
-            .contains_key(&name)
-    {
+    let cdc = port.node().await?.catalog().await?.cdc;
+    if privileges.is_some() && cdc.sinks.contains_key(&name) {
         return Err(BELONGS_TO_SINK.into());
+    }
+    if cdc
+        .consumers
+        .get(&name)
+        .is_some_and(|state| state.has_ended_snapshots())
+    {
+        return Ok(Json(Done { done: true }));
     }
     port.change_cdc(CdcChange::RequestSnapshot(name, None))
         .await
