@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::charsets::{char_bytes_max, char_bytes_min, is_same_name};
+use super::charsets::{char_bytes_max, is_same_name, is_utf8};
 use super::grammar::{ColumnClause, Shape};
 use super::members;
 use super::statement::{Author, Statement};
@@ -136,7 +136,7 @@ impl Column {
             && self
                 .charset
                 .as_deref()
-                .is_some_and(|name| char_bytes_min(name) > 1)
+                .is_some_and(|name| !is_utf8(name) && char_bytes_max(name) != Some(1))
     }
 
     /// Returns the number of characters that always fit in a string column.

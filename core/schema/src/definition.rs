@@ -10,7 +10,7 @@ use super::column::{Column, Family, StringType, position};
 use super::foreign_keys::ForeignKeys;
 use super::grammar::{Alteration, ColumnClause, Position, ROW_END};
 use super::indexes::{Indexes, Rebuild};
-use super::statement::sql_mode::{ANSI, NO_ENGINE_SUBSTITUTION};
+use super::statement::sql_mode::{NO_ENGINE_SUBSTITUTION, OMITS_OPTIONS};
 use super::statement::{Author, Statement};
 
 /// MySQL's limit on columns per table.
@@ -76,15 +76,22 @@ impl Definition {
         let Statement {
             author, sql_mode, ..
         } = *scope.statement;
-        // The server's text lacks the character set in ANSI mode, and for a copy of a temporary table.
-        let may_omit_options = author != Author::Client && sql_mode & ANSI != 0
-            || author == Author::Either && scope.statement.may_use_temporary_table;
+        let is_abridged = author != Author::Client && sql_mode & OMITS_OPTIONS != 0;
+        // The server's text also lacks the character set for a copy of a temporary table.
+        let may_omit_options =
+            is_abridged || author == Author::Either && scope.statement.may_use_temporary_table;
         let charset = scope.database_charset.filter(|_| !may_omit_options);
         let empty = Definition {
             charset: charset.map(str::to_owned),
             ..Definition::default()
         };
-        empty.alter(alteration, scope)
+        let mut new = empty.alter(alteration, scope)?;
+        // Any of them may have lost its `USING HASH`.
+        if is_abridged && scope.statement.flavor.is_mariadb() {
+            new.indexes.doubt_all();
+            new.known_key()?;
+        }
+        Some(new)
     }
 
     /// Returns the result of `CREATE TABLE ... LIKE`.
@@ -155,6 +162,13 @@ impl Definition {
             && self.keeps_generated_key_first(&new, scope.statement)?
         {
             slots[..=at].rotate_right(1);
+        }
+        // The server can also move another column that takes the name of that key.
+        let takes_name = |(origin, column): &Slot<'_>| {
+            is_same_name(&column.name, GENERATED_KEY) && !is_same_name(origin, GENERATED_KEY)
+        };
+        if slots.iter().any(takes_name) && self.keeps_generated_key_first(&new, scope.statement)? {
+            return None;
         }
         for clause in alteration
             .columns

@@ -49,6 +49,8 @@ pub(crate) fn survive_conversion(members: &[String], from: &str, to: &str) -> bo
             true => chars.all(is_in_bmp),
             // The server prints a member that is shorter than one character as empty.
             false if char_bytes_min(from) > 1 => false,
+            // It prints invalid bytes as question marks. latin1 has none.
+            false if from != "latin1" && chars.clone().any(|c| c == '?') => false,
             false => chars.all(|c| encodes_as_ascii(from, c) && encodes_as_ascii(to, c)),
         }
 }

@@ -292,6 +292,7 @@ pub(crate) mod tests {
             ("CONVERT TO CHARSET utf16", "a SET('扣') CHARSET utf16", ""),
             ("MODIFY a INT", "a SET('', '扣') CHARSET utf16", ""),
             ("MODIFY a INT", "a SET('扣') CHARSET utf16", "扣"),
+            ("MODIFY a INT", "a SET('', 'b') CHARSET gb18030", ""),
         ] {
             let mut history = tracked(&[("t", "a SET('bcd') CHARSET latin1")]);
             ddl(&mut history, 11, &format!("ALTER TABLE t {clause}"));

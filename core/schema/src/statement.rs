@@ -17,7 +17,8 @@ pub mod sql_mode {
     pub(crate) const ANSI_QUOTES: u64 = 1 << 2;
     pub const ORACLE: u64 = 1 << 9;
     pub(crate) const MAXDB: u64 = 1 << 12;
-    pub(crate) const ANSI: u64 = 1 << 18;
+    /// From `POSTGRESQL` to `ANSI`. With each of them, the server omits some options from its DDL.
+    pub(crate) const OMITS_OPTIONS: u64 = (1 << 19) - (1 << 8);
     pub const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
     pub(crate) const NO_ENGINE_SUBSTITUTION: u64 = 1 << 30;
 }

@@ -4,7 +4,7 @@ use kingbus_base::version::Version;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::Uuid;
 
-use super::statement::sql_mode::NO_ENGINE_SUBSTITUTION;
+use super::statement::sql_mode::{MAXDB, NO_ENGINE_SUBSTITUTION};
 use super::{Author, Ddl, Definition, History, Name, Scope, Statement};
 
 fn statement(text: &str) -> Statement<'_> {
@@ -85,6 +85,32 @@ fn alterations_move_columns_and_keys_unless_they_are_uncertain() {
 }
 
 #[test]
+fn key_is_unknown_if_the_server_may_skip_the_statement_that_moves_it() {
+    let create = "CREATE TABLE t (a INT NOT NULL UNIQUE, b INT NOT NULL UNIQUE)";
+    for (added, expected) in [("a", "unknown"), ("a, b", "a b (b)")] {
+        let script = format!("{create}; ALTER TABLE t ADD UNIQUE ({added}), DROP KEY a");
+        assert_eq!(outline(after(&script)), expected);
+    }
+}
+
+#[test]
+fn key_is_unknown_if_mariadb_may_have_omitted_that_it_is_a_hash() {
+    for (sql_mode, expected) in [(0, "a (a)"), (MAXDB, "unknown")] {
+        let mut history = History::default();
+        history.follow(
+            1,
+            &Statement {
+                sql_mode,
+                author: Author::Either,
+                flavor: Flavor::MariaDb,
+                ..statement("CREATE TABLE t (a INT NOT NULL, UNIQUE KEY k (a))")
+            },
+        );
+        assert_eq!(outline(table(&history)), expected);
+    }
+}
+
+#[test]
 fn unrecognized_syntax_makes_the_table_unknown() {
     for text in [
         "ALTER TABLE t NOVEL",
@@ -146,6 +172,13 @@ fn generated_invisible_key_stays_first() {
         );
         assert_eq!(outline(after(&script)), expected);
     }
+}
+
+#[test]
+fn position_of_a_column_that_replaces_the_generated_key_is_unknown() {
+    let script = "CREATE TABLE t (my_row_id SERIAL KEY INVISIBLE, a INT, b INT); \
+                  ALTER TABLE t RENAME COLUMN b TO my_row_id, DROP my_row_id";
+    assert_eq!(after(script), None);
 }
 
 #[test]
@@ -289,6 +322,8 @@ fn members_survive_a_conversion_only_if_their_bytes_keep_their_meaning() {
         ("('é') CHARSET utf8", 1),
         ("('é') ASCII", 0),
         ("('') CHARSET utf32", 0),
+        ("('?') CHARSET latin1", 1),
+        ("('?') CHARSET ujis", 0),
     ] {
         let script =
             format!("CREATE TABLE t (a SET{declared}); ALTER TABLE t CONVERT TO CHARSET DEFAULT");

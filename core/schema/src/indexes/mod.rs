@@ -60,6 +60,7 @@ impl Indexes {
         columns: &mut [Column],
         rebuild: Option<Rebuild>,
     ) -> Option<()> {
+        let before = self.unique_parts();
         if rebuild.is_some_and(|rebuild| rebuild.is_certain) {
             self.forget_hashes();
         }
@@ -119,7 +120,23 @@ impl Indexes {
                 });
             }
         }
+        // If a statement only drops an index and adds it again, the server may keep the old order.
+        let after = self.unique_parts();
+        let drops =
+            !alteration.dropped_indexes.is_empty() || !alteration.dropped_constraints.is_empty();
+        if drops
+            && before != after
+            && before.len() == after.len()
+            && before.iter().all(|parts| after.contains(parts))
+        {
+            self.doubt_all();
+        }
         Some(())
+    }
+
+    fn unique_parts(&self) -> Vec<Vec<KeyPart>> {
+        let unique = self.0.iter().filter(|index| index.kind != IndexKind::Other);
+        unique.map(|index| index.parts.clone()).collect()
     }
 
     /// Applies MariaDB's `CREATE TABLE ... LIKE`.
@@ -227,6 +244,14 @@ impl Indexes {
             }
         }
         Some(Vec::new())
+    }
+
+    pub(crate) fn doubt_all(&mut self) {
+        for index in &mut self.0 {
+            if matches!(index.kind, IndexKind::Unique | IndexKind::Hashed) {
+                index.kind = IndexKind::Doubtful;
+            }
+        }
     }
 
     /// Marks the unique indexes on a column.
