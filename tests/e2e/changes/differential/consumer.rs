@@ -270,7 +270,7 @@ impl Consumer<'_> {
     }
 }
 
-/// Removes a row that agrees with the image in all that both have.
+/// Removes a row that agrees with the image in all that both have, and if possible in its members' numbers.
 pub fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
     let difference = |row: &Row| {
         image.iter().find_map(|(name, cell)| {
@@ -279,7 +279,14 @@ pub fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
             (one != other).then(|| format!("{name} is {one}, not {other}"))
         })
     };
-    match rows.iter().position(|row| difference(row).is_none()) {
+    let has_same_numbers = |row: &Row| {
+        image.iter().all(|(name, cell)| {
+            row.get(name)
+                .is_none_or(|other| other.number == cell.number)
+        })
+    };
+    let matching = (0..rows.len()).filter(|at| difference(&rows[*at]).is_none());
+    match matching.min_by_key(|at| !has_same_numbers(&rows[*at])) {
         Some(at) => Ok(rows.remove(at)),
         None => Err(format!(
             "no row matches: {}",

@@ -10,6 +10,7 @@ mod source;
 mod workload;
 
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use kingbus_harness::http;
 use kingbus_harness::kingbus::Cluster;
@@ -20,13 +21,16 @@ use serde_json::Value;
 
 use consumer::Rates;
 use source::Tables;
-use workload::{Checkpoint, Workload, last_number};
+use workload::{Checkpoint, SourceCrashed, Workload, last_number};
 
 const SEEDS: &str = "KINGBUS_DIFFERENTIAL_SEEDS";
 const GATE_SEEDS: Range<u64> = 16..24;
 
 /// DDL statements per seed.
 const STEPS: u64 = 20;
+
+/// A seed that crashes the source is skipped, and the others continue on a new one.
+const CRASHES_MAX: u32 = 2;
 
 /// How much the stream may mark as unknown, so that giving up does not pass.
 const UNKNOWN_TABLES_PERCENT_MAX: usize = 3;
@@ -56,34 +60,35 @@ fn stream_reproduces_mariadb_10_11() {
 
 /// Plays the odd seeds with `lower_case_table_names = 1`, or the even ones without.
 fn play(versions: Versions, folds_case: bool, usual: Range<u64>) {
-    let scratch = Scratch::new(&format!("differential-{folds_case}"));
-    let cluster = Cluster::start(&scratch, 1);
-    let flags = folds_case.then_some("--lower-case-table-names=1");
-    let source = versions.start_source(&scratch, flags.as_slice());
-    cluster.follow(source.port(), "earliest");
-    cluster.wait_source("streaming");
-    take_snapshot(&source, &cluster);
-    let (mut rates, mut failed) = (Rates::default(), Vec::new());
-    for seed in seeds(usual).filter(|seed| seed % 2 == u64::from(folds_case)) {
-        let start = source.executed();
-        let mut workload = Workload::start(&source, seed, folds_case);
-        for step in 0..STEPS {
-            if step == STEPS / 2 && seed % 3 == 0 {
-                take_snapshot(&source, &cluster);
+    let mut rates = Rates::default();
+    let mut failed = Vec::new();
+    let mut remaining = seeds(usual).filter(|seed| seed % 2 == u64::from(folds_case));
+    for crashes in 0.. {
+        assert!(crashes <= CRASHES_MAX, "the source keeps crashing");
+        let scratch = Scratch::new(&format!("differential-{folds_case}"));
+        let cluster = Cluster::start(&scratch, 1);
+        let flags = folds_case.then_some("--lower-case-table-names=1");
+        let source = versions.start_source(&scratch, flags.as_slice());
+        cluster.follow(source.port(), "earliest");
+        cluster.wait_source("streaming");
+        take_snapshot(&source, &cluster);
+        let played = catch_unwind(AssertUnwindSafe(|| {
+            for seed in &mut remaining {
+                if let Err(error) = play_seed(&source, &cluster, seed, folds_case, &mut rates) {
+                    eprintln!("seed {seed} failed: {error}\n");
+                    failed.push(seed);
+                }
             }
-            workload.step();
-        }
-        let checkpoints = workload.finish();
-        cluster.wait_executed(&source.executed());
-        let lines = read_stream(&cluster, &start, source.version());
-        if let Err(error) = replay(&checkpoints, &lines, &mut rates) {
-            eprintln!("seed {seed} failed: {error}\n");
-            failed.push(seed);
+        }));
+        match played {
+            Ok(()) => break,
+            Err(cause) if cause.is::<SourceCrashed>() => {}
+            Err(cause) => resume_unwind(cause),
         }
     }
     eprintln!("{rates:?}");
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
-    let tables_max = if source.version().is_mariadb() {
+    let tables_max = if versions.source().is_mariadb() {
         UNKNOWN_MARIADB_TABLES_PERCENT_MAX
     } else {
         UNKNOWN_TABLES_PERCENT_MAX
@@ -99,6 +104,30 @@ fn play(versions: Versions, folds_case: bool, usual: Range<u64>) {
             "too much is unknown: {rates:?}"
         );
     }
+}
+
+fn play_seed(
+    source: &Server,
+    cluster: &Cluster,
+    seed: u64,
+    folds_case: bool,
+    rates: &mut Rates,
+) -> Result<(), String> {
+    let start = source.executed();
+    let mut workload = Workload::start(source, seed, folds_case);
+    for step in 0..STEPS {
+        if step == STEPS / 2 && seed.is_multiple_of(3) {
+            take_snapshot(source, cluster);
+        }
+        workload.step();
+    }
+    let checkpoints = workload.finish();
+    cluster.wait_executed(&source.executed());
+    replay(
+        &checkpoints,
+        &read_stream(cluster, &start, source.version()),
+        rates,
+    )
 }
 
 /// Grants the privilege only for this snapshot. Automatic snapshots would hide the parser's failures.

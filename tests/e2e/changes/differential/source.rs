@@ -103,10 +103,12 @@ impl Table {
         key.filter(|column| column.class == Class::Member)
             .any(|column| {
                 let mut seen = BTreeSet::from(["''"]);
-                !column
-                    .column_type
-                    .split(['(', ',', ')'])
-                    .all(|member| seen.insert(member))
+                // MySQL 5.7 cuts a type off at a member that is not valid utf8mb3.
+                !column.column_type.ends_with("')")
+                    || !column
+                        .column_type
+                        .split(['(', ',', ')'])
+                        .all(|member| seen.insert(member))
             })
     }
 

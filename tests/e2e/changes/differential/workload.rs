@@ -1,5 +1,7 @@
 //! Runs one seed's DDL and DML on the source, and records the tables after each step.
 
+use std::panic::resume_unwind;
+
 use kingbus_harness::mysqld::{Server, Version};
 use mysql::Conn;
 use mysql::prelude::Queryable;
@@ -29,6 +31,9 @@ const EXCHANGE: [&str; 3] = [
     "CREATE TABLE u (a INT KEY, b JSON)",
     "ALTER TABLE t EXCHANGE PARTITION p0 WITH TABLE u /*!50705 WITHOUT VALIDATION */",
 ];
+
+/// Unwinds a workload that has hit a bug of the server.
+pub struct SourceCrashed;
 
 /// The source's tables after a step.
 pub struct Checkpoint {
@@ -355,7 +360,10 @@ fn is_accepted(sql: &mut Conn, statement: &str) -> bool {
     match sql.query_drop(statement) {
         Ok(()) => true,
         Err(mysql::Error::MySqlError(_)) => false,
-        Err(error) => panic!("{statement}: {error}"),
+        Err(error) => {
+            eprintln!("the source crashed at {statement}: {error}");
+            resume_unwind(Box::new(SourceCrashed))
+        }
     }
 }
 
