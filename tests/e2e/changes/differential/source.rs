@@ -224,6 +224,11 @@ impl Class {
         match (self, value) {
             (Class::Float, Value::Number(n)) => json!(n.as_f64().map(|n| n as f32)),
             (Class::Double, Value::Number(n)) => json!(n.as_f64()),
+            // MySQL 5.7 prints a whole double in a document without a fraction.
+            (Class::Json, Value::Number(n)) => match n.to_string().strip_suffix(".0") {
+                Some(whole) => serde_json::from_str(whole).expect(whole),
+                None => value.clone(),
+            },
             // The server prints six digits.
             (Class::Vector, Value::Array(items)) => items
                 .iter()

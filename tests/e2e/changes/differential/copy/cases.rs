@@ -34,7 +34,10 @@ impl Cases {
         } else {
             "ROW"
         };
-        for (number, action) in self.prepared.drain(..) {
+        let allows_statements = format != "ROW" || !source.version().is_mariadb();
+        let is_due =
+            |(_, action): &mut (usize, &str)| allows_statements || !action.contains("STATEMENT");
+        for (number, action) in self.prepared.extract_if(.., is_due) {
             let is_dml = ["INSERT", "UPDATE", "DELETE", "REPLACE"]
                 .iter()
                 .any(|verb| action.starts_with(verb));

@@ -178,7 +178,7 @@ impl Trial {
                 .is_some_and(|table| !table.rows.is_empty())
         });
         for (name, table) in &self.tables {
-            if !can_be_copied(table) {
+            if !can_be_copied(table, self.source().version()) {
                 assert!(workload.run_dml(format!("DROP TABLE {}", quote_table(name))));
             } else if name.0 == "control" || workload.owns(name) && table.rows.is_empty() {
                 workload.write(name, table, FULL_IMAGES.to_owned());
@@ -320,13 +320,10 @@ impl Trial {
     }
 }
 
-/// A snapshot needs a key or InnoDB.
-fn can_be_copied(table: &Table) -> bool {
-    !table.key.is_empty()
-        || table
-            .definition
-            .iter()
-            .any(|text| text.contains("ENGINE=InnoDB"))
+/// Without a key, a snapshot needs InnoDB, and a MariaDB replica stops at a table with a spatial index.
+fn can_be_copied(table: &Table, version: Version) -> bool {
+    let has = |part| table.definition.iter().any(|text| text.contains(part));
+    !table.key.is_empty() || has("ENGINE=InnoDB") && !(version.is_mariadb() && has("SPATIAL KEY"))
 }
 
 fn covers(excused: &Excused, name: &Name) -> bool {
