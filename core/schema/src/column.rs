@@ -117,7 +117,11 @@ impl Column {
                 self.set_string_type(chars_max.and_then(|chars| self.text_for(chars)))
             }
             Some(StringType::Char(_) | StringType::Varchar(_)) => {
-                self.set_string_type(self.string_type)
+                self.set_string_type(self.string_type);
+                // Which TEXT type it becomes depends on whether its default is an expression.
+                if matches!(self.string_type, Some(StringType::Text(_))) {
+                    self.set_string_type(None);
+                }
             }
             None if old.as_deref().zip(charset).is_some_and(keeps_members) => {}
             None => self.forget_members(),

@@ -316,6 +316,19 @@ fn foreign_key_of_another_engine_counts_if_innodb_may_have_been_substituted() {
 }
 
 #[test]
+fn type_of_a_varchar_is_unknown_if_a_conversion_makes_it_too_long() {
+    for (chars, expected) in [(9, Some("varchar(9)")), (22_000, None)] {
+        let table = after(&format!(
+            "CREATE TABLE t (a VARCHAR({chars}) ASCII); ALTER TABLE t CONVERT TO CHARSET utf8mb4"
+        ));
+        assert_eq!(
+            table.expect("known").columns[0].column_type.as_deref(),
+            expected
+        );
+    }
+}
+
+#[test]
 fn members_survive_a_conversion_only_if_their_bytes_keep_their_meaning() {
     for (declared, members) in [
         ("('a') ASCII", 1),
