@@ -88,11 +88,12 @@ impl Scope {
         }
     }
 
-    /// Takes note of names in a table map that differ from the history's, as after unlogged DDL.
-    pub(crate) fn follow_table_map(
+    /// Takes note of a table's columns in a table map or on the query server. After unlogged DDL, their
+    /// names differ from the history's.
+    pub(crate) fn follow_columns(
         &mut self,
         name: &Name,
-        table: &Table,
+        columns: &[Column],
         schema: &SchemaFollower,
         number: u64,
     ) {
@@ -102,7 +103,7 @@ impl Scope {
         if let Some((_, earlier)) = earlier
             && self.may_exclude_columns(name)
         {
-            let columns: Vec<_> = table.columns.iter().map(|column| &*column.name).collect();
+            let columns: Vec<_> = columns.iter().map(|column| &*column.name).collect();
             self.seen.renames.infer(number, name, earlier, &columns);
             self.apply_renames(number);
         }

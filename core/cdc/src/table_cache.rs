@@ -241,7 +241,8 @@ impl Tables {
                     definition.inspect(|definition| table.complete(definition));
                     needs_definition = lacks_precision || table.known < MetadataLevel::History;
                     if table.known == MetadataLevel::Names {
-                        self.scope.follow_table_map(name, &table, schema, number);
+                        self.scope
+                            .follow_columns(name, &table.columns, schema, number);
                         self.scope
                             .check_columns(name, &table.columns)
                             .inspect_err(|_| needs_definition = true)?;

@@ -132,6 +132,20 @@ fn masked_and_unlisted_columns_stay_hidden_in_every_response_after_renames() {
     body("/v1/row-history?table=d.u&key=1");
     let refused = get("/v1/changes?snapshot=true&tables=d.keyed&until=latest").body;
     assert!(refused.contains("is masked"), "{refused}");
+
+    stage.source.run(&[
+        "SET sql_log_bin = 0",
+        "ALTER TABLE d.u CHANGE m_json open_json JSON",
+        "ALTER TABLE d.keyed CHANGE m_id id CHAR(6)",
+    ]);
+    let renamed = last_row("/v1/changes?snapshot=true&tables=d.u&until=latest");
+    assert_eq!(renamed["open_json"], logged["m_json"]);
+    let token = stage.scratch.path().join("token");
+    fs::write(&token, "own").expect("written");
+    let command = "changes --snapshot --tables d.keyed --until latest --token-file";
+    let mut arguments: Vec<_> = command.split(' ').collect();
+    arguments.push(token.to_str().expect("a path"));
+    node.refuses(&arguments, "is masked");
 }
 
 #[test]

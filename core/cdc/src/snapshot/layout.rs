@@ -33,8 +33,8 @@ pub struct Layout {
     pub(super) needs_scan: bool,
     pub(super) key_order: u32,
     pub(super) rows_estimated: u64,
-    /// The number of all columns, including excluded ones.
-    width: usize,
+    /// Includes the excluded ones.
+    pub(super) all_columns: Vec<Column>,
     /// Empty if there is none, or if a column of it is excluded.
     key: Vec<KeyPart>,
     /// The statement up to and including the conditions of the job's range.
@@ -152,7 +152,7 @@ impl Layout {
                 .unwrap_or(0),
             can_scan,
             needs_scan: can_scan && !is_ordered,
-            width: all.len(),
+            all_columns: all,
             table,
             key,
             select,
@@ -274,7 +274,7 @@ impl Layout {
             (Kind::Text(_) | Kind::Char(_), Kind::Text(_)) => true,
             (logged, described) => logged == described,
         };
-        (logged.width() == self.width && self.key.iter().all(is_same)).then_some(())?;
+        (logged.width() == self.all_columns.len() && self.key.iter().all(is_same)).then_some(())?;
         identity(
             self.key
                 .iter()

@@ -33,6 +33,7 @@ use kingbus_api::refusal::Refusal;
 use kingbus_api::stream_position::{Job, Progress};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
+use kingbus_rows::table_map::Column;
 use kingbus_schema::Name;
 
 pub use self::checks::Target;
@@ -282,6 +283,14 @@ impl Snapshot {
                 || self.has_priority() && self.window.delivered().contains_set(&watermarks.high)
         };
         self.has_job_update() || reply.is_some_and(has_passed)
+    }
+
+    /// Returns the columns of the table that the next [`step`](Self::step) starts, if it starts one.
+    pub(crate) fn described_table(&self) -> Option<(&Name, &[Column])> {
+        let Found::Layout(layout) = &self.metadata.as_ref()?.found else {
+            return None;
+        };
+        Some((self.current_table()?, &layout.all_columns))
     }
 
     pub(crate) fn step(&mut self, tables: &mut Tables, lines: &mut Lines, out: &mut Vec<u8>) {

@@ -150,23 +150,29 @@ impl Decoder {
                     false => self.end_unless_block(out),
                 }
             }
-            None if self.is_snapshot_due() => {
-                let number = self.scn().number();
-                self.tables.scope.follow_schema(&self.schema, number);
-                let snapshot = self.snapshot.as_mut().expect("it is due");
-                snapshot.step(&mut self.tables, &mut self.lines, out);
-                let milestones = snapshot.take_milestones();
-                self.warnings.note_milestones(&milestones);
-                self.lines.record_boundary(milestones);
-                // A request may have added tables.
-                self.forget_cascades();
-            }
+            None if self.is_snapshot_due() => self.step_snapshot(out),
             None => match self.xa.next_buffered() {
                 Some((head, event, checksum)) => self.event(&head, &event, checksum, out)?,
                 None => self.warnings.put_next(&mut self.lines, out),
             },
         }
         Ok(())
+    }
+
+    fn step_snapshot(&mut self, out: &mut Vec<u8>) {
+        let number = self.scn().number();
+        let snapshot = self.snapshot.as_mut().expect("it is due");
+        let scope = &mut self.tables.scope;
+        scope.follow_schema(&self.schema, number);
+        if let Some((name, columns)) = snapshot.described_table() {
+            scope.follow_columns(name, columns, &self.schema, number);
+        }
+        snapshot.step(&mut self.tables, &mut self.lines, out);
+        let milestones = snapshot.take_milestones();
+        self.warnings.note_milestones(&milestones);
+        self.lines.record_boundary(milestones);
+        // A request may have added tables.
+        self.forget_cascades();
     }
 
     /// Reserves memory for the event that starts with `prefix`. Returns how much of the event is
