@@ -36,8 +36,8 @@ pub enum TableError {
     #[error("all columns of {database}.{table} are excluded; exclude the table instead")]
     AllExcluded { database: String, table: String },
     #[error(
-        "{database}.{table} lacks an excluded or masked column, which may have been renamed. Correct the \
-         pattern, or grant REFERENCES to the replication account so that kingbus can track renames"
+        "{database}.{table} lacks an excluded or masked column, which may have been renamed. Put its new \
+         name in the pattern, or remove the pattern if the column was dropped"
     )]
     HiddenColumnMissing { database: String, table: String },
     #[error("the masked column {column} of {database}.{table} has a malformed value")]

@@ -9,18 +9,35 @@ use crate::filter::Treatment;
 
 impl History {
     /// Whether a table, or one of its columns (in lower case), is known not to exist. A column also exists
-    /// under its former names.
+    /// under its former names, and those of its table.
     pub(crate) fn lacks(&self, name: &Name, column: Option<&str>) -> bool {
+        let Some(column) = column else {
+            return self.now(name) == State::Absent;
+        };
+        let had_name = |table: &&Name| {
+            let former = self.renames.former_names(table, u64::MAX).tables;
+            former.iter().any(|old| self.key(old) == self.key(name))
+        };
+        let renamed = self
+            .tables
+            .keys()
+            .filter(|table| self.renames.affect(table));
+        std::iter::once(name)
+            .chain(renamed.filter(had_name))
+            .all(|table| self.lacks_column(table, column))
+    }
+
+    fn lacks_column(&self, name: &Name, column: &str) -> bool {
         match self.now(name) {
             State::Absent => true,
             State::Unknown | State::Presumed(..) => false,
-            State::Known(known) => column.is_some_and(|column| {
+            State::Known(known) => {
                 let former = self.renames.former_names(name, u64::MAX);
                 known
                     .columns
                     .iter()
                     .all(|other| !former.of_column(&other.name).contains(column))
-            }),
+            }
         }
     }
 
@@ -100,7 +117,20 @@ impl Definition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::merge::tests::tracked;
+    use crate::merge::tests::{ddl, tracked};
+
+    #[test]
+    fn column_pattern_still_matches_after_its_table_is_renamed() {
+        let mut history = tracked(&[("t", "a INT, secret INT")]);
+        ddl(&mut history, 12, "RENAME TABLE t TO u");
+        let selection = "!d.t"
+            .parse::<Selection>()
+            .and_then(|tables| tables.without_columns("d.t.secret,d.t.typo"));
+        let unmatched = selection
+            .expect("valid")
+            .unmatched_exclusions(&history, &Selection::default());
+        assert_eq!(unmatched, ["d.t", "d.t.typo"]);
+    }
 
     #[test]
     fn listing_has_only_what_the_token_may_read() {
