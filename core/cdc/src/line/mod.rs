@@ -28,7 +28,7 @@ use self::recorder::Recorder;
 use super::resume::LinePosition;
 use super::scanner::Scanner;
 use super::stream::{StreamOptions, Unreadable};
-use crate::event::Encoding;
+use crate::event::{Defect, Encoding};
 use crate::table_cache::SelectedTable;
 
 /// The fields shared by all lines of a transaction.
@@ -211,7 +211,7 @@ impl Lines {
         after: &[Cell<'_>],
     ) -> Result<(), Unreadable> {
         let Some(masks) = &selected.masks else {
-            return self.visible_row(out, selected, before, after);
+            return self.visible_row(out, selected, before, after, None);
         };
         match (masks.hashes(before, &[]), masks.hashes(after, before)) {
             (Ok(old), Ok(new)) => self.visible_row(
@@ -219,6 +219,7 @@ impl Lines {
                 selected,
                 &masks.apply(before, &old),
                 &masks.apply(after, &new),
+                old.defect.or(new.defect),
             ),
             (Err(error), _) | (_, Err(error)) => self.unreadable(
                 out,
@@ -234,6 +235,7 @@ impl Lines {
         selected: &SelectedTable,
         before: &[Cell<'_>],
         after: &[Cell<'_>],
+        masked_defect: Option<Defect>,
     ) -> Result<(), Unreadable> {
         if let Some(scanner) = &mut self.scanner {
             // Savepoints refer to the count, but no line is open.
@@ -258,14 +260,14 @@ impl Lines {
                 if self.splits_key_changes && row.changes_key() =>
             {
                 let newest: Vec<_> = (0..after.len()).map(|at| row.newest(at)).collect();
-                self.visible_row(out, selected, before, &[])?;
-                return self.visible_row(out, selected, &[], &newest);
+                self.visible_row(out, selected, before, &[], masked_defect)?;
+                return self.visible_row(out, selected, &[], &newest, masked_defect);
             }
             (false, _) => row.operations(),
         };
         for op in operations {
             let written = if self.recorder.is_some() {
-                self.record_row(out, &row, op, &selected.schema)
+                self.record_row(out, &row, op, &selected.schema, masked_defect)
             } else {
                 self.open(out, &selected.schema);
                 self.put_head(out, (&table.database, Some(&table.name)));

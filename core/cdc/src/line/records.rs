@@ -33,6 +33,7 @@ impl Lines {
         row: &Row<'_>,
         op: &str,
         schema: &[u8],
+        masked_defect: Option<Defect>,
     ) -> Result<(), Box<RowError>> {
         let table = row.table;
         let start = self.open(out, schema);
@@ -55,7 +56,7 @@ impl Lines {
         } else if written.has_raw_value {
             Some(Defect::RawValue)
         } else {
-            is_partial(row).then_some(Defect::PartialImage)
+            masked_defect.or(is_partial(row).then_some(Defect::PartialImage))
         };
         let change = self.change(kind, &table.database, &table.name, written.key.into());
         self.recorder()

@@ -46,13 +46,17 @@ pub enum Written {
 }
 
 /// Returns a value as the native format shows it, after any partial updates, or None if it is malformed.
-pub fn plain_json(column: &Column, bytes: &[u8], patches: Option<Patches<'_>>) -> Option<Vec<u8>> {
+pub fn plain_json(
+    column: &Column,
+    bytes: &[u8],
+    patches: Option<Patches<'_>>,
+) -> Option<(Vec<u8>, Written)> {
     let mut json = Vec::new();
-    match patches {
+    let written = match patches {
         Some(patches) => patches.put_applied(&mut json, bytes)?,
         None => put_value(&mut json, column, bytes)?,
     };
-    Some(json)
+    Some((json, written))
 }
 
 /// Appends the value, or returns None if it is malformed.
@@ -192,7 +196,7 @@ fn put_set(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Option<()> {
 
 /// Whether an ENUM or SET value is not the one that its text stands for, because a member is empty or a
 /// duplicate.
-pub(crate) fn is_alias(column: &Column, bytes: &[u8]) -> bool {
+pub fn is_alias(column: &Column, bytes: &[u8]) -> bool {
     let number = || {
         if column.is_textual {
             selected::choice(bytes).map_or(0, |(number, _)| number)
