@@ -52,7 +52,8 @@ fn answer(mut stream: &TcpStream, receiver: &Mutex<Receiver>) -> io::Result<()> 
     if body.contains("malformed") {
         return write!(
             stream,
-            "HTTP/1.1 422 No\r\nConnection: close\r\n\r\nv is `bad`,\ns3cret-token"
+            "HTTP/1.1 422 No\r\nConnection: close\r\n\r\nv is `bad`,\ns3cret-token {}",
+            head["POST"]
         );
     }
     if body.matches("slow").count() > 3 {
@@ -101,12 +102,18 @@ fn snapshot_gets_past_a_timeout_and_a_rejected_row_and_headers_stay_secret() {
             "('slow'), ".repeat(8)
         ),
     ]);
+    let headers = stage.scratch.path().join("headers");
+    fs::write(&headers, "X-Tenant: 7\r\n").expect("written");
     node.succeeds(&words(&format!(
-        "sink add w --url http://{address}/ --tables d.t --snapshot --timeout 1s --batch-size 8 \
-         --header X-Key:s3cret-token"
+        "sink add w --url http://{address}/s3cret --tables d.t --snapshot --timeout 1s --batch-size 8 \
+         --header X-Key:s3cret-token --header @{}",
+        headers.display()
     )));
     let shown = node.wait_output(&words("sink show w"), "`kingbus sink skip w`");
-    assert!(shown.contains("422 (v is 'bad', (hidden))"), "{shown}");
+    assert!(
+        shown.contains("422 (v is 'bad', (hidden) (hidden) HTTP/1.1)"),
+        "{shown}"
+    );
     assert!(!(shown + &node.log()).contains("s3cret"));
     node.refuses(
         &words("sink set w --url http://127.0.0.1:1/"),
@@ -130,7 +137,7 @@ fn snapshot_gets_past_a_timeout_and_a_rejected_row_and_headers_stay_secret() {
     assert!(
         requests
             .iter()
-            .all(|(_, head, _)| head["x-key:"] == "s3cret-token")
+            .all(|(_, head, _)| head["x-key:"] == "s3cret-token" && head["x-tenant:"] == "7")
     );
 }
 

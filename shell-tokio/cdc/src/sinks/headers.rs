@@ -92,20 +92,6 @@ impl Headers {
         all.extend(own.map(|(name, value)| (name.to_owned(), value)));
         all
     }
-
-    /// Removes the values of the operator's headers from a text, which may quote them.
-    pub(super) fn redact(&self, mut text: String) -> String {
-        const SECRET_BYTES_MIN: usize = 6;
-        let words = self
-            .fixed
-            .iter()
-            .filter(|(name, _)| name != DEFAULTS[0].0)
-            .flat_map(|(_, value)| value.split([' ', ';', ',', '=']));
-        for secret in words.filter(|word| word.len() >= SECRET_BYTES_MIN) {
-            text = text.replace(secret, "(hidden)");
-        }
-        text
-    }
 }
 
 /// An error does not quote the text, which may be a secret.

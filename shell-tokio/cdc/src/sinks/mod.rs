@@ -3,6 +3,7 @@
 pub mod error;
 mod headers;
 mod kafka;
+mod redaction;
 mod runner;
 mod webhook;
 

@@ -12,6 +12,7 @@ use reqwest::{Certificate, Identity, Response, Url};
 use tokio::time::timeout;
 
 use super::headers::Headers;
+use super::redaction::Redaction;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A response's body is read up to these limits. Beyond them, its connection is not used again.
@@ -23,6 +24,7 @@ const REASON_CHARS_MAX: usize = 200;
 pub(super) struct Webhook {
     client: WebhookClient,
     headers: Headers,
+    redaction: Redaction,
 }
 
 impl Webhook {
@@ -62,10 +64,12 @@ impl Webhook {
                     InvalidValue::of("ssl_cert", "it or its key is not in PEM format")
                 })?);
         }
+        let redaction = Redaction::new(&url, settings.headers.as_deref().unwrap_or_default());
         let client = WebhookClient::new(url, options).await;
         Ok(Webhook {
             client: client.map_err(InvalidValue::new)?,
             headers: Headers::new(config, sequence)?,
+            redaction,
         })
     }
 
@@ -94,7 +98,7 @@ impl Webhook {
             .headers()
             .get(RETRY_AFTER)
             .and_then(|value| retry_after_s(value.to_str().ok()?, os::unix_time()));
-        let reason = self.headers.redact(read_body(response).await);
+        let reason = self.redaction.apply(&read_body(response).await);
         let reason = format!("{:.REASON_CHARS_MAX$}", printable(&reason));
         match Failure::of_status(status, &reason, wait_s.unwrap_or(0).saturating_mul(1_000)) {
             Some(failure) => Err(failure),
