@@ -61,7 +61,14 @@ async function sinks(ui, webhook) {
   await ui.sees(ui.row('orders'), /[1-9]\d* transactions/);
   await page.getByRole('link', { name: 'orders' }).click();
   await ui.sees(ui.region('Sink orders'), webhook);
+  await click('Reset');
+  await dialog.getByLabel('Start after').fill('latest');
+  await ui.confirm('Reset', 'has been reset');
+  await ui.sees(ui.region('Tables'), 'Stale', 'skipped');
   await ui.look('sinks');
+  await click('Acknowledge');
+  await ui.confirm('Acknowledge', 'Acknowledged');
+  await ui.region('Tables').getByText('Stale').first().waitFor({ state: 'detached' });
   await click('Resume');
   await ui.confirm('Resume', 'has resumed');
   await click('Remove');

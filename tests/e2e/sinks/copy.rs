@@ -184,18 +184,21 @@ fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes
     mock.create_topic("s.d.t", 3, 1).expect("a topic");
     stage.run(&[
         "CREATE DATABASE d",
-        "CREATE TABLE d.t (id INT PRIMARY KEY, v TEXT)",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, v TEXT, unlisted CHAR(7) DEFAULT 'private')",
         "REVOKE SELECT ON *.* FROM reader",
     ]);
+    let key = stage.scratch.path().join("mask.key");
+    fs::write(&key, "sesame\n").expect("written");
     node.succeeds(&words(&format!(
         "sink add s --kafka {brokers} --tables d.t --markers --on-stale resnapshot \
-         --mask-columns d.t.v"
+         --include-columns d.t.id,d.t.v --mask-columns d.t.v --mask-key-file {}",
+        key.display()
     )));
     stage.run(&["TRUNCATE d.t"]);
     node.wait_output(&["status"], "lacks the SELECT privilege");
     assert!(node.succeeds(&words("sink ack s")).contains("--cancel"));
     stage.run(&["TRUNCATE d.t"]);
-    stage.run(&["INSERT INTO d.t VALUES (1, 'private'), (2, 'private')"]);
+    stage.run(&["INSERT INTO d.t (id, v) VALUES (1, 'private'), (2, 'private')"]);
     wait::until("live changes arrive", || {
         (kafka::records(&brokers, "s.d.t").len() == 2).then_some(())
     });
@@ -217,7 +220,11 @@ fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes
             ["snapshot-start", "snapshot-end"]
         );
     }
-    assert!(!Value::from(records).to_string().contains("private"));
+    let text = Value::from(records).to_string();
+    // printf private | openssl dgst -sha256 -hmac sesame
+    let hash = "7858c824364b3ce8a2404f48040574eaeaef5b973af6dca276e7b039c05bdb45";
+    assert_eq!(text.matches(hash).count(), 2 + 2, "{text}");
+    assert!(!text.contains("private"), "{text}");
 }
 
 #[test]

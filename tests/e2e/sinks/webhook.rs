@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use std::{fs, thread};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use hmac::{Hmac, Mac};
 use kingbus_harness::cdc::{self, Churn, Copy, Stage, lines};
 use kingbus_harness::matrix::Versions;
@@ -87,6 +88,11 @@ fn listen(refusals: VecDeque<&'static str>) -> (SocketAddr, Arc<Mutex<Receiver>>
         }
     });
     (address, receiver)
+}
+
+fn sign(key: &[u8], text: &str) -> Vec<u8> {
+    let signer = Hmac::<Sha256>::new_from_slice(key).expect("a key");
+    signer.chain_update(text).finalize().into_bytes().to_vec()
 }
 
 #[test]
@@ -190,10 +196,15 @@ fn signed_batches_are_retried_and_outlive_a_frozen_node() {
         let (time, signature) = head["kingbus-signature:"][2..]
             .split_once(",v1=")
             .expect("two parts");
-        let expected = Hmac::<Sha256>::new_from_slice(secret.as_bytes())
-            .expect("a key")
-            .chain_update(format!("{time}.{body}"));
-        assert_eq!(signature, hex::encode(expected.finalize().into_bytes()));
+        let expected = sign(secret.as_bytes(), &format!("{time}.{body}"));
+        assert_eq!(signature, hex::encode(expected));
+        let key = BASE64_STANDARD.decode(secret).expect("base64");
+        let signed = format!(
+            "{}.{}.{body}",
+            head["webhook-id:"], head["webhook-timestamp:"]
+        );
+        let expected = BASE64_STANDARD.encode(sign(&key, &signed));
+        assert_eq!(head["webhook-signature:"], format!("v1,{expected}"));
         assert!(body.lines().all(|line| line.starts_with(r#"{"id":""#)));
     }
     let mut stored = Vec::new();
