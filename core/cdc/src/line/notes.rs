@@ -79,6 +79,20 @@ impl Lines {
         self.close(out, None);
     }
 
+    /// Says why a transaction is held up, unless the consumer has a part of it. Everything up to `scn`
+    /// has been delivered.
+    pub(crate) fn schema_waiting(&mut self, out: &mut Vec<u8>, scn: u64, text: &str) {
+        if self.count > 0 || self.skipped > 0 {
+            return;
+        }
+        if self.rows_only {
+            return self.comment(out, text);
+        }
+        self.open_note(out, scn, "warning", Some(text));
+        put_string(out, "code", "schema_waiting");
+        self.close(out, None);
+    }
+
     /// Writes the stream's last line. Everything up to `scn` has been delivered.
     pub(crate) fn error(&mut self, out: &mut Vec<u8>, scn: u64, error: &Refusal) {
         if self.recorder.is_some() {

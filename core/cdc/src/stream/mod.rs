@@ -274,6 +274,15 @@ impl Changes {
         }
     }
 
+    /// Tells a consumer of lines that the stream [awaits a definition](Self::awaits_definition). It omits
+    /// the source's error, which can name tables that a token may not read.
+    pub fn put_schema_warning(&mut self, out: &mut Vec<u8>) {
+        let text =
+            "the stream is waiting for table definitions from the source; see `kingbus status`";
+        let delivered = self.decoder.delivered();
+        self.decoder.lines.schema_waiting(out, delivered, text);
+    }
+
     /// Continues with the node's current history, which all consumers share.
     pub fn share_history(&mut self, history: Option<Arc<History>>) {
         self.decoder.schema.resolve(history);

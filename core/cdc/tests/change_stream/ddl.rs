@@ -194,3 +194,27 @@ fn stream_of_only_rows_mentions_a_truncate_in_a_comment() {
         "{events}"
     );
 }
+
+#[test]
+fn wait_for_a_definition_is_reported_unless_a_line_is_open() {
+    let named = insert("t", [1], b"");
+    for (before, expected) in [
+        (Vec::new(), &["1 warning schema_waiting", "2 insert"][..]),
+        (named, &["2 insert", "2 insert"]),
+    ] {
+        let store = Store::new(&[
+            query("FLUSH TABLES"),
+            committed(&[before, insert_without_names("u", b"")]),
+        ]);
+        let dump = [make_scn_event(1), store.transactions[1].clone()].concat();
+        let mut changes = Changes::new(tables(""));
+        let mut out = Vec::new();
+        let taken = changes.take(&dump, &mut out).expect("readable");
+        assert!(changes.awaits_definition(None));
+        changes.put_schema_warning(&mut out);
+        changes.take(&dump[taken..], &mut out).expect("readable");
+        let lines = serde_json::Deserializer::from_slice(&out).into_iter();
+        let lines: Vec<Value> = lines.map(|line| line.expect("JSON")).collect();
+        assert_eq!(summary(&lines, &["/scn", "/op", "/code"]), expected);
+    }
+}

@@ -52,6 +52,14 @@ fn insert(table: &str, ids: impl IntoIterator<Item = u32>, value: &[u8]) -> Vec<
     vec![(kind::TABLE_MAP, map), (kind::WRITE_ROWS, rows)]
 }
 
+/// The same with minimal row metadata.
+fn insert_without_names(table: &str, value: &[u8]) -> Vec<Event> {
+    let mut events = insert(table, [1], value);
+    let map = &mut events[0].1;
+    map.truncate(map.len() - b"\x04\x05\x02id\x01v\x08\x01\0".len());
+    events
+}
+
 fn committed(statements: &[Vec<Event>]) -> Vec<Event> {
     [
         query("BEGIN"),

@@ -62,9 +62,7 @@ fn excluded_column_is_in_no_row_schema_or_statement() {
 
 #[test]
 fn rows_without_column_names_are_withheld_if_a_column_is_excluded() {
-    let mut unnamed = insert("t", [1], b"secret");
-    let map = &mut unnamed[0].1;
-    map.truncate(map.len() - b"\x04\x05\x02id\x01v\x08\x01\0".len());
+    let unnamed = insert_without_names("t", b"secret");
     let options = StreamOptions {
         privileges: without("d.t.v"),
         tolerant: true,

@@ -285,7 +285,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Waits until the stream has the definitions that it needs. A sink is told of a long wait.
+    /// Waits until the stream has the definitions that it needs. A long wait is reported.
     async fn update_schema(&mut self, events: &mut Events) -> Result<(), Refusal> {
         while !events
             .hold_briefly(self.schema.update(&mut self.changes))
@@ -293,15 +293,21 @@ impl Stream {
         {
             events.release();
             self.flush_if_due(true).await?;
-            if let Outlet::Events(to) = self.to.clone()
-                && self.schema.take_report()
-            {
-                let schema = self.streams.node.current_status().await?.schema;
-                let error = schema.and_then(|schema| schema.report.error);
-                self.send(&to, vec![Event::AwaitingSchema(error)]).await?;
+            if self.schema.take_report() {
+                self.report_schema_wait().await?;
             }
         }
         Ok(())
+    }
+
+    async fn report_schema_wait(&mut self) -> Result<(), Refusal> {
+        let Outlet::Events(to) = self.to.clone() else {
+            self.changes.put_schema_warning(&mut self.out);
+            return self.flush().await;
+        };
+        let schema = self.streams.node.current_status().await?.schema;
+        let error = schema.and_then(|schema| schema.report.error);
+        self.send(&to, vec![Event::AwaitingSchema(error)]).await
     }
 
     /// Decodes one batch and returns the bytes consumed.
