@@ -220,17 +220,25 @@ fn compare(
     is_altered.then_some(StaleReason::Altered)
 }
 
-/// Returns the names and types of the key's columns. Records have no key if a part of it is hidden.
+/// Returns the names and types of the key's columns. Members count, because a key with a schema lists
+/// them. Records have no key if a part of it is hidden.
 fn record_key<'a>(
     table: &'a Definition,
     is_visible: &dyn Fn(&str) -> bool,
-) -> Vec<(&'a str, Family, bool)> {
+) -> Vec<(&'a str, Family, bool, &'a [String])> {
     let columns = table.key().into_iter().map(|at| &table.columns[at]);
     if !columns.clone().all(|column| is_visible(&column.name)) {
         return Vec::new();
     }
     columns
-        .map(|column| (&*column.name, column.family, column.unsigned))
+        .map(|column| {
+            (
+                &*column.name,
+                column.family,
+                column.unsigned,
+                &*column.values,
+            )
+        })
         .collect()
 }
 

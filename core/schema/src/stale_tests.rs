@@ -118,6 +118,7 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
         ("u", "a INT NOT NULL, UNIQUE k (a)"),
         ("unknown", "a NOVELTY"),
         ("e", "a ENUM('a', 'A') COLLATE latin1_bin"),
+        ("k", "a ENUM('a') KEY, b SET('a')"),
         ("g", "hidden INT, a INT AS (hidden) STORED"),
     ]);
     let before = reloaded(&before, Version::FIFTH);
@@ -174,6 +175,8 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
             "ALTER TABLE e MODIFY a ENUM('a', 'A') CHARSET latin1",
             "d.e altered",
         ),
+        ("ALTER TABLE k MODIFY b SET('a', 'b')", ""),
+        ("ALTER TABLE k MODIFY a ENUM('a', 'b')", "d.k key-changed"),
         ("TRUNCATE t", "d.t truncated"),
         ("CREATE OR REPLACE TABLE t (a INT)", "d.t dropped"),
         ("DROP DATABASE d", "d.* dropped"),
