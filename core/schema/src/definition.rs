@@ -186,9 +186,13 @@ impl Definition {
         let rebuild = is_mariadb.then(|| self.rebuild(alteration, &origins, &new, scope));
         new.indexes
             .alter(alteration, &origins, &mut new.columns, rebuild)?;
-        // Other engines parse foreign keys and ignore them, but the server may have substituted InnoDB.
-        if !new.has_other_engine || scope.statement.sql_mode & NO_ENGINE_SUBSTITUTION == 0 {
-            new.foreign_keys.alter(alteration, scope)?;
+        // Other engines parse foreign keys and ignore them. But the server may have substituted InnoDB,
+        // now or earlier, and only a read can tell.
+        let is_engine_certain =
+            alteration.engine.is_some() && scope.statement.sql_mode & NO_ENGINE_SUBSTITUTION != 0;
+        if !new.has_other_engine || !is_engine_certain {
+            let may_be_ignored = new.has_other_engine && scope.statement.author != Author::Server;
+            new.foreign_keys.alter(alteration, scope, may_be_ignored)?;
         }
         new.known_key()?;
         (1..=COLUMNS_MAX)

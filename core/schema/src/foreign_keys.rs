@@ -70,7 +70,13 @@ impl ForeignKeys {
             .map(|key| &mut key.reference)
     }
 
-    pub(crate) fn alter(&mut self, alteration: &Alteration<'_>, scope: &Scope<'_>) -> Option<()> {
+    /// New keys that `may_be_ignored` by the server get an unknown parent, which causes a read.
+    pub(crate) fn alter(
+        &mut self,
+        alteration: &Alteration<'_>,
+        scope: &Scope<'_>,
+        may_be_ignored: bool,
+    ) -> Option<()> {
         let (database, table) = scope.table;
         let prefix = format!("{}_ibfk_", fold_case(table));
         let parse = |name: &str| {
@@ -112,7 +118,7 @@ impl ForeignKeys {
             self.0.push(ForeignKey {
                 name,
                 cascades,
-                reference: cascades.then_some(reference),
+                reference: (cascades && !may_be_ignored).then_some(reference),
             });
         }
         (self.0.len() <= FOREIGN_KEYS_MAX).then_some(())

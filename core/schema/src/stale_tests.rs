@@ -77,6 +77,22 @@ fn parent_is_unknown_after_an_older_server_has_altered_and_renamed_it() {
 }
 
 #[test]
+fn foreign_key_that_is_added_to_a_table_of_another_engine_counts_until_a_read() {
+    let mut history = tracked(&FAMILY[..1]);
+    ddl(&mut history, 11, "CREATE TABLE c (id INT KEY) ENGINE Aria");
+    let statement = Statement {
+        text: "ALTER TABLE d.c ADD FOREIGN KEY (id) REFERENCES d.p (id) ON DELETE CASCADE".into(),
+        sql_mode: crate::sql_mode::NO_ENGINE_SUBSTITUTION,
+        ..Statement::default()
+    };
+    history.follow(12, &statement);
+    assert!(cascades(&history, "p", 13).starts_with("c true"));
+    assert_eq!(history.unresolved_children(), [name("c")].into());
+    read(&mut history, 13, &[FAMILY[0], ("c", "id INT KEY")]);
+    assert_eq!(cascades(&history, "p", 14), "");
+}
+
+#[test]
 fn older_history_lists_its_children_for_any_parent_until_they_are_read() {
     let mut history = reloaded(&tracked(&FAMILY), Version::FOURTH);
     assert_eq!(cascades(&history, "other", 11), FROM_UNKNOWN);
