@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use kingbus_api::stream_position::Job;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_rows::key::RowKey;
-use kingbus_schema::{Name, Selection, is_system_database};
+use kingbus_schema::{Name, Selection, fold_case, is_system_database};
 
 use super::Rows;
 use crate::snapshot::error::ReadError;
@@ -119,11 +119,19 @@ impl Target {
         }
     }
 
-    /// Returns the wanted tables of a listing, in order.
+    /// Returns the wanted tables of a listing, in order, and named as in the binlog. With
+    /// `lower_case_table_names = 2`, only the listing keeps their case.
     pub fn tables(&self, listing: &Rows) -> Vec<Name> {
+        let as_logged = |name: &String| {
+            if self.scope.folds_case == Some(true) {
+                fold_case(name)
+            } else {
+                name.clone()
+            }
+        };
         let names = listing
             .iter()
-            .filter_map(|row| Some((row.first()?.clone(), row.get(1)?.clone())));
+            .filter_map(|row| Some((as_logged(row.first()?), as_logged(row.get(1)?))));
         let mut names: Vec<Name> = names.filter(|name| self.wants(name)).collect();
         names.sort();
         names
@@ -149,5 +157,16 @@ impl Target {
         !is_system_database(database)
             && self.scope.wants_some_of(database)
             && self.tables.wants_some_of(database)
+    }
+}
+
+#[test]
+fn listed_tables_have_the_case_of_their_row_events() {
+    let listing = vec![vec!["Shop".to_owned(), "Orders".to_owned()]];
+    for (folds_case, database, table) in [(false, "Shop", "Orders"), (true, "shop", "orders")] {
+        let mut options = StreamOptions::default();
+        options.source.folds_case = Some(folds_case);
+        let target = Target::of(&Job::default(), &options).expect("valid");
+        assert_eq!(target.tables(&listing), [(database.into(), table.into())]);
     }
 }
