@@ -9,11 +9,14 @@ use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition, SinkUpdate};
 use kingbus_log::state::delivery::DeliveryChange;
-use kingbus_schema::{History, Selection};
+use kingbus_schema::{History, Selection, SourceTraits};
 
 use crate::Config;
 use crate::tables::selection_of;
 use crate::worker::Assignment;
+
+/// More marks than this would not fit in a Raft entry.
+const MARKS_MAX: usize = 1_000;
 
 /// Replaces the settings. With `names_tables`, the tables that earlier snapshots have added are removed.
 pub fn configure(
@@ -39,8 +42,12 @@ pub fn configure(
             history,
             [&old_selection, &new_selection],
         ));
+        reshaped.extend(with_renumbered_rows(
+            history,
+            [&old_selection, &new_selection],
+        ));
     }
-    if !new.has_same_records(old) {
+    if !new.has_same_records(old) || reshaped.len() > MARKS_MAX {
         reshaped = vec![TableSet::All];
     }
     let mut delivery = mark(stored, reshaped, StaleReason::Settings);
@@ -203,6 +210,24 @@ fn with_inherited_rules(history: &History, selections: [&Selection; 2]) -> Vec<T
     changed
         .map(|(name, _)| TableSet::Table(name.clone()))
         .filter(|table| !known.iter().any(|tables| tables.contains(table)))
+        .collect()
+}
+
+/// Returns the tables without a key, if the selection of tables changes. Their consumers recognize a
+/// replayed record by its ID, which counts the rows of all selected tables.
+fn with_renumbered_rows(history: &History, [old, new]: [&Selection; 2]) -> Vec<TableSet> {
+    if new.gained_over(old).is_empty() && old.gained_over(new).is_empty() {
+        return Vec::new();
+    }
+    let kept = history.list(old.clone(), new.clone(), SourceTraits::default());
+    kept.into_iter()
+        .filter(|known| {
+            known
+                .definition
+                .as_ref()
+                .is_none_or(|table| table.primary_key.is_empty())
+        })
+        .map(|known| TableSet::Table((known.database, known.table)))
         .collect()
 }
 

@@ -8,11 +8,12 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
 use kingbus_cdc::snapshot::Milestone;
 use kingbus_log::state::cdc::{CdcChange, SinkUpdate};
+use kingbus_schema::{History, Statement};
 use kingbus_sink::requests;
 use kingbus_sink::worker::Input;
 use serde_json::json;
 
-use crate::support::{Node, boundary, checkpoint, row};
+use crate::support::{Log, Node, boundary, checkpoint, row};
 
 fn webhook() -> Node {
     Node::new(json!({ "url": "http://destination" }))
@@ -130,6 +131,39 @@ fn table_without_a_key_is_stale_once_it_is_read_twice_without_markers() {
     node.feed(read);
     assert_eq!(stale(&node), ["d.t repeated"]);
     assert_ne!(node.delivered[0].id, node.delivered[1].id);
+}
+
+#[test]
+fn table_without_a_key_is_stale_once_other_tables_shift_its_ids() {
+    let mut history = History::default();
+    for text in [
+        "CREATE TABLE d.keyed (id INT KEY)",
+        "CREATE TABLE d.keyless (id INT)",
+        "CREATE TABLE d.other (id INT)",
+    ] {
+        let statement = Statement {
+            text: text.into(),
+            ..Statement::default()
+        };
+        history.follow(1, &statement);
+    }
+    let settings = |tables| json!({ "url": "http://destination", "tables": tables });
+    for (tables, expected) in [("d.*", &[][..]), ("d.key*", &["d.keyless settings"])] {
+        let mut node = Node::new(settings("d.*"));
+        let stored = node.log.stored();
+        let new = Log::new(settings(tables), None).config;
+        let definition = stored.sink.definition.clone();
+        let change = requests::configure(
+            &stored,
+            &node.log.config,
+            &new,
+            definition,
+            true,
+            Some(&history),
+        );
+        update(&mut node, Ok(change));
+        assert_eq!(stale(&node), expected, "{tables}");
+    }
 }
 
 #[test]
