@@ -95,6 +95,20 @@ impl History {
             .collect()
     }
 
+    /// Whether cascades go unnoticed until all tables have been read again.
+    pub fn lacks_foreign_keys(&self) -> bool {
+        self.lacks_foreign_keys
+    }
+
+    /// Returns the tables that have, or may have, a cascading foreign key now.
+    pub fn possible_children(&self) -> impl Iterator<Item = &Name> {
+        self.cascading.iter().filter(|child| {
+            let state = self.state_at(child, u64::MAX);
+            state.known().is_some_and(Definition::has_cascade)
+                || self.has_unknown_parent(child, state)
+        })
+    }
+
     /// Returns a table that has to be read before the cascades from `parent` are known.
     pub(crate) fn awaited_for_cascades<'a>(
         &'a self,

@@ -104,6 +104,7 @@ impl History {
             }
         }
         self.coverage.read_at = self.coverage.read_at.max(Some(began));
+        self.lacks_foreign_keys &= snapshot.scope != Scope::All;
         again
     }
 

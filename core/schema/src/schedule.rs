@@ -99,8 +99,9 @@ impl Schedule {
             }
         }
         let is_done = conditions?.is_old_format && self.access.is_some();
+        let stores_references = conditions?.stores_references;
         if let Some(history) = history
-            && conditions?.stores_references
+            && stores_references
         {
             self.unresolved = history.unresolved_children();
             self.unresolved_at_read
@@ -108,6 +109,11 @@ impl Schedule {
         }
         let needed = match history {
             Some(_) if is_done => None,
+            Some(history)
+                if history.is_read() && history.lacks_foreign_keys && stores_references =>
+            {
+                Some(Scope::All)
+            }
             Some(history) if history.is_read() => {
                 let is_due = history.awaits_any() || self.unresolved != self.unresolved_at_read;
                 is_due.then(|| Scope::Missing(history.clone(), self.unresolved.clone()))
@@ -226,6 +232,25 @@ mod tests {
                 .is_some()
         });
         started.collect()
+    }
+
+    #[test]
+    fn history_without_foreign_keys_is_read_once_they_can_be_stored() {
+        let history = Arc::new(History {
+            lacks_foreign_keys: true,
+            ..tracked(&[("t", "a INT")])
+        });
+        for stores_references in [false, true] {
+            let conditions = STREAMING.map(|streaming| Conditions {
+                stores_references,
+                ..streaming
+            });
+            let read = Schedule::default().next(0, conditions, Some(&history));
+            assert_eq!(
+                read.map(|read| read.scope),
+                stores_references.then_some(Scope::All)
+            );
+        }
     }
 
     #[test]

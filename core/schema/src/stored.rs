@@ -35,17 +35,20 @@ impl History {
         if version < Version::FOURTH {
             return pack(1, &HistoryV1::from(self));
         }
-        let compact = || (HistoryV1::from(self), &self.coverage);
         if version < Version::FIFTH {
             let mut certain = self.clone();
             certain.reject_presumptions();
-            return pack(2, &certain).or_else(|| pack(3, &compact()));
+            return pack(2, &certain).or_else(|| pack(3, &self.compact()));
         }
         let mut additions = Additions::of(self);
         pack(4, &(self, &additions)).or_else(|| {
             additions.references.clear();
-            pack(5, &(compact(), &additions))
+            pack(5, &(self.compact(), &additions))
         })
+    }
+
+    fn compact(&self) -> (HistoryV1, &Coverage) {
+        (HistoryV1::from(self), &self.coverage)
     }
 
     /// Decodes any form.
@@ -78,7 +81,10 @@ impl History {
             _ => return None,
         };
         let additions = match form {
-            2 | 3 => Additions::default(),
+            2 | 3 => Additions {
+                lacks_foreign_keys: *form == 3,
+                ..Additions::default()
+            },
             _ => postcard::from_bytes(rest).ok()?,
         };
         additions.restore(&mut history);
@@ -95,6 +101,7 @@ struct Additions {
     renames: Renames,
     /// For each definition, in their stored order.
     has_generated: Vec<bool>,
+    lacks_foreign_keys: bool,
 }
 
 impl Additions {
@@ -114,6 +121,7 @@ impl Additions {
             has_generated: definitions
                 .map(|definition| definition.has_generated)
                 .collect(),
+            lacks_foreign_keys: history.lacks_foreign_keys,
         }
     }
 
@@ -135,6 +143,7 @@ impl Additions {
         }
         history.cascading = self.cascading;
         history.renames = self.renames;
+        history.lacks_foreign_keys = self.lacks_foreign_keys;
     }
 }
 
@@ -289,4 +298,25 @@ impl From<StateV1> for State {
             ..Definition::default()
         }))
     }
+}
+
+#[test]
+fn large_history_of_version_4_is_read_again_for_its_foreign_keys() {
+    use crate::merge::tests::{name, read, tracked};
+
+    let tables = [
+        (
+            "c",
+            "p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE",
+        ),
+        ("p", "id INT KEY"),
+    ];
+    let decode = |bytes: Option<Vec<u8>>| History::decode(&bytes.expect("small")).expect("valid");
+    let upgraded = decode(pack(3, &tracked(&tables).compact()));
+    let mut history = decode(upgraded.encode(Version::FIFTH));
+    assert!(history.is_read() && history.lacks_foreign_keys());
+    read(&mut history, 12, &tables);
+    let history = decode(pack(5, &(history.compact(), Additions::of(&history))));
+    assert!(!history.lacks_foreign_keys());
+    assert!(history.possible_children().eq([&name("c")]));
 }

@@ -6,7 +6,7 @@ use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_rows::image::flags;
 use kingbus_rows::table_map::Table;
-use kingbus_schema::{Ddl, Name, Statement};
+use kingbus_schema::{Ddl, History, Name, Statement};
 
 use super::StreamOptions;
 use super::cascades::Cascades;
@@ -78,10 +78,12 @@ impl Decoder {
         if !unlogged.lacks_cascades(body) {
             return;
         }
-        if self.schema.history().is_none() {
-            return self.set_misses_cascades(true);
+        let triggered = unlogged.cascades.triggered_by(event_kind, body);
+        let history = self.schema.history();
+        if history.is_none_or(History::lacks_foreign_keys) {
+            self.set_misses_cascades(true);
         }
-        for cascade in unlogged.cascades.triggered_by(event_kind, body) {
+        for cascade in triggered {
             self.report_write(
                 TableSet::Table(cascade.table),
                 StaleReason::Cascade,
@@ -96,14 +98,12 @@ impl Decoder {
             .unlogged
             .as_ref()
             .is_some_and(|unlogged| unlogged.misses_cascades);
-        let Some(history) = self
-            .schema
-            .history()
-            .filter(|history| misses_cascades && history.is_read())
-        else {
+        let Some(history) = self.schema.history().filter(|history| {
+            misses_cascades && history.is_read() && !history.lacks_foreign_keys()
+        }) else {
             return;
         };
-        for child in Vec::from_iter(history.cascading_at(u64::MAX).cloned()) {
+        for child in Vec::from_iter(history.possible_children().cloned()) {
             self.report_stale(TableSet::Table(child), StaleReason::Cascade);
         }
         self.set_misses_cascades(false);

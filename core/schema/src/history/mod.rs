@@ -55,6 +55,9 @@ pub struct History {
     /// The listed tables that have had a cascading foreign key, even if they are unknown now.
     #[serde(skip)]
     pub(crate) cascading: Arc<BTreeSet<Name>>,
+    /// `cascading` is incomplete until all tables are read, because the stored form had no foreign keys.
+    #[serde(skip)]
+    pub(crate) lacks_foreign_keys: bool,
     #[serde(skip)]
     pub(crate) child_index: ChildIndex,
     #[serde(skip)]
