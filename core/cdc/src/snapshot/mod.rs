@@ -142,6 +142,10 @@ impl Snapshot {
         !self.progress.jobs.is_empty() || !self.requests.is_empty() || !self.rereads.is_empty()
     }
 
+    pub(crate) fn is_inside_chunk(&self) -> bool {
+        self.written_bytes > 0
+    }
+
     /// Returns the milestones of the last step.
     pub(crate) fn take_milestones(&mut self) -> Vec<Milestone> {
         std::mem::take(&mut self.milestones)

@@ -103,8 +103,15 @@ impl Decoder {
         }) else {
             return;
         };
+        if self
+            .snapshot
+            .as_ref()
+            .is_some_and(|snapshot| snapshot.is_inside_chunk())
+        {
+            return;
+        }
         for child in Vec::from_iter(history.possible_children().cloned()) {
-            self.report_stale(TableSet::Table(child), StaleReason::Cascade);
+            self.report_write(TableSet::Table(child), StaleReason::Cascade, false);
         }
         self.set_misses_cascades(false);
     }

@@ -4,6 +4,8 @@
 mod consumer;
 mod source;
 
+use std::sync::Arc;
+
 use kingbus_api::refusal::Refusal;
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_binlog::event::make_scn_event;
@@ -12,6 +14,7 @@ use kingbus_cdc::event::Encoding;
 use kingbus_cdc::snapshot::reader::{Answer, Call, Step};
 use kingbus_cdc::snapshot::{Milestone, READERS_MAX, Reader, SnapshotOptions};
 use kingbus_cdc::{Changes, StreamOptions};
+use kingbus_schema::{Access, History, Scope};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -81,6 +84,7 @@ impl World {
                 ..SnapshotOptions::default()
             }),
             events: self.is_sink.then_some(Encoding::Line),
+            misses_cascades: self.is_sink,
             ..super::tables("!d.excluded")
         });
     }
@@ -246,6 +250,51 @@ fn snapshot_ends_under_steady_writes() {
 fn lag_is_paid_at_the_start_and_for_the_table_that_changed() {
     let [prompt, lagging] = [0, 100].map(|lag| duration(Write::Update, "integer", lag));
     assert!(lagging <= prompt + 200, "{prompt} and {lagging}");
+}
+
+#[test]
+fn read_waits_for_the_cascades_that_passed_before_foreign_keys_were_known() {
+    let mut world = World::new(&[(Write::Update, "created", 1, 1); 8], true);
+    world.applied = world.received;
+    let has_ended = |world: &World, table: &str| {
+        let end = Milestone::TableEnded(("d".to_owned(), table.to_owned()));
+        world.consumer.milestones.contains(&end)
+    };
+    let serve = |world: &mut World| {
+        world.decode(usize::MAX);
+        (0..READERS_MAX).for_each(|index| world.serve(index, 30));
+    };
+    while !has_ended(&world, "created") {
+        serve(&mut world);
+    }
+    world.receive(5);
+    world.decode(usize::MAX);
+    world
+        .changes
+        .share_history(Some(history_with_child("prefix")));
+    (0..200).for_each(|_| serve(&mut world));
+    assert!(has_ended(&world, KEYLESS) && !has_ended(&world, "prefix"));
+    world.finish();
+}
+
+/// Returns a history that has been read, in which a cascade can change this table.
+fn history_with_child(table: &str) -> Arc<History> {
+    let row = |texts: &[&str]| Ok(vec![texts.iter().map(|&text| text.to_owned()).collect()]);
+    let access = Access::parse([
+        row(&["1", "0", "", "a@%"]),
+        row(&["GRANT ALL PRIVILEGES ON *.* TO a"]),
+    ]);
+    let mut read = kingbus_schema::Snapshot::new(access.expect("valid"), Scope::All);
+    let ddl = format!(
+        "CREATE TABLE {table} (id INT KEY, v TEXT, FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE)"
+    );
+    for reply in [&[][..], &["d", "utf8mb4"], &["d", table], &[table, &ddl]] {
+        read.take(row(reply)).expect("accepted");
+    }
+    let mut history = History::default();
+    history.until = 100;
+    history.merge(&read, 0);
+    Arc::new(history)
 }
 
 #[test]
