@@ -124,7 +124,14 @@ impl Layout {
         let list: Vec<_> = table
             .columns
             .iter()
-            .map(|one| selected::expression(one, &sql::identifier(&one.name)))
+            .enumerate()
+            .map(|(at, column)| {
+                selected::expression(
+                    column,
+                    &sql::identifier(&column.name),
+                    table.key.contains(&at),
+                )
+            })
             .collect();
         let mut select = format!("SELECT {} FROM {}", list.join(", "), sql::table(name));
         let is_ordered = !key.is_empty() && key.iter().all(|part| part.is_ordered);

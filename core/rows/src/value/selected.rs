@@ -1,6 +1,6 @@
 //! Formats a value from a `SELECT` exactly as the same value from the binlog.
 //!
-//! Strings, bits and spatial values arrive in their stored form. The other types arrive as text, which is
+//! Strings, bits and spatial values arrive in their stored form. Most other types arrive as text, which is
 //! validated, because a key can also come from a consumer's position and goes into SQL.
 
 use crate::table_map::{Column, Kind};
@@ -8,10 +8,16 @@ use crate::text::{put_escaped, put_real, put_text, put_unsigned};
 use crate::value::Written;
 use crate::value::json::put_double;
 
-/// Returns the expression that selects a column without loss.
-pub fn expression(column: &Column, name: &str) -> String {
+/// What precedes the coordinates of a point: SRID 0, little-endian, and the type.
+const POINT_HEADER: [u8; 9] = [0, 0, 0, 0, 1, 1, 0, 0, 0];
+
+/// Returns the expression that selects a column without loss. The values of a key go into positions,
+/// whose format is fixed.
+pub fn expression(column: &Column, name: &str, is_in_key: bool) -> String {
     match column.kind {
         _ if column.encoding.is_shown_as_text() => format!("CAST({name} AS BINARY)"),
+        // A point has the number's bits. Printing them costs the server as much as six other columns.
+        Kind::Float | Kind::Double if !is_in_key => format!("POINT({name}, 0)"),
         // A FLOAT is otherwise rounded to six digits.
         Kind::Float | Kind::Double => format!("{name} * 1e0"),
         Kind::Enum(_) | Kind::Set(_) => {
@@ -63,8 +69,12 @@ pub(crate) fn put_value(out: &mut Vec<u8>, column: &Column, text: &[u8]) -> Opti
     Some(Written::Exact)
 }
 
-pub(crate) fn real(text: &[u8]) -> Option<f64> {
-    str::from_utf8(text).ok()?.parse().ok()
+/// Parses either form of a FLOAT or DOUBLE.
+pub(crate) fn real(selected: &[u8]) -> Option<f64> {
+    match selected.strip_prefix(&POINT_HEADER) {
+        Some(coordinates) => coordinates.first_chunk().copied().map(f64::from_le_bytes),
+        None => str::from_utf8(selected).ok()?.parse().ok(),
+    }
 }
 
 /// Splits an ENUM or SET value into its number and its members.
