@@ -158,7 +158,9 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
         "d.child leftover-rows, d.dropped dropped, d.swapped renamed"
     );
 
-    node.succeeds(&words("sink set s --markers --on-stale resnapshot"));
+    node.succeeds(&words(
+        "sink set s --markers --on-stale resnapshot --resnapshot-interval 1s",
+    ));
     wait::until("all tables are live", || {
         stale(node).is_empty().then_some(())
     });
