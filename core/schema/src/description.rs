@@ -14,17 +14,24 @@ impl History {
         let Some(column) = column else {
             return self.now(name) == State::Absent;
         };
-        let had_name = |table: &&Name| {
-            let former = self.renames.former_names(table, u64::MAX).tables;
-            former.iter().any(|old| self.key(old) == self.key(name))
+        self.lacks_column(name, column)
+            && !self.may_have_column(|table| self.key(table) == self.key(name), column)
+    }
+
+    /// Whether a listed table may have this column, among those whose present or former name `matches`.
+    pub(crate) fn may_have_column(&self, matches: impl Fn(&Name) -> bool, column: &str) -> bool {
+        let has_matched = |table: &Name| {
+            self.renames.affect(table)
+                && self
+                    .renames
+                    .former_names(table, u64::MAX)
+                    .tables
+                    .iter()
+                    .any(&matches)
         };
-        let renamed = self
-            .tables
-            .keys()
-            .filter(|table| self.renames.affect(table));
-        std::iter::once(name)
-            .chain(renamed.filter(had_name))
-            .all(|table| self.lacks_column(table, column))
+        self.tables.keys().any(|table| {
+            (matches(table) || has_matched(table)) && !self.lacks_column(table, column)
+        })
     }
 
     fn lacks_column(&self, name: &Name, column: &str) -> bool {
@@ -130,6 +137,15 @@ mod tests {
             .expect("valid")
             .unmatched_exclusions(&history, &Selection::default());
         assert_eq!(unmatched, ["d.t", "d.t.typo"]);
+    }
+
+    #[test]
+    fn column_that_no_table_of_a_pattern_has_is_unmatched() {
+        let history = tracked(&[("t", "a INT"), ("u", "email TEXT")]);
+        let masks =
+            Selection::default().with_masks("d.*.email,d.*.emial,*.t.email,d.*.later*", "k");
+        let unmatched = masks.expect("valid").unmatched_wildcards(&history);
+        assert_eq!(unmatched, ["d.*.emial", "*.t.email"]);
     }
 
     #[test]

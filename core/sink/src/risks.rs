@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_api::schema::KnownTable;
+use kingbus_schema::{History, Selection};
 
 use crate::{Config, OnStale};
 
@@ -34,8 +35,12 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
     }
     for name in evidence.unmatched.iter().take(NAMED_MAX) {
         warnings.push(format!(
-            "{name} does not exist, so its pattern has no effect. Check its spelling."
+            "{name} does not exist, so its pattern has no effect. Check its spelling and case."
         ));
+    }
+    let is_set = |setting: &Option<String>| setting.as_ref().is_some_and(|text| !text.is_empty());
+    if is_set(&config.settings.mask_key) && !is_set(&config.settings.mask_columns) {
+        warnings.push("There is a mask key, but nothing is masked. Set --mask-columns.".to_owned());
     }
     if config.policy.on_stale == OnStale::Resnapshot {
         if !evidence.has_query_server {
@@ -50,6 +55,15 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Returns the patterns that may be typos, for [`Evidence::unmatched`].
+pub fn unmatched_patterns(selection: &Selection, history: &History) -> Vec<String> {
+    let tables: Vec<_> = history.tables().map(|(name, _)| name.clone()).collect();
+    let mut unmatched = selection.unmatched_exclusions(history, &Selection::default());
+    unmatched.extend(selection.unmatched_wildcards(history));
+    unmatched.extend(selection.unmatched_inclusion(&tables));
+    unmatched
 }
 
 fn of_source(evidence: &Evidence<'_>) -> Vec<String> {

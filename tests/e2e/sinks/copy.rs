@@ -113,6 +113,19 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
         "does not exist",
     );
     let added = stage.node().succeeds(&words(&format!(
+        "sink add typos --tables typo.* --exclude-columns d.*.typo --mask-key-file {} {}",
+        stage.scratch.path().join("copy.secret").display(),
+        consumer.options
+    )));
+    for warning in [
+        "typo.* does not exist",
+        "d.*.typo does not exist",
+        "nothing is masked",
+    ] {
+        assert!(added.contains(warning), "{added}");
+    }
+    stage.node().succeeds(&words("sink remove typos --yes"));
+    let added = stage.node().succeeds(&words(&format!(
         "sink add s --tables d.* --snapshot {}",
         consumer.options
     )));

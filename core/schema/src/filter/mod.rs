@@ -133,6 +133,20 @@ impl Selection {
         unmatched.collect()
     }
 
+    /// Returns the patterns that hide a column of several tables by name, but match none.
+    pub fn unmatched_wildcards(&self, history: &History) -> Vec<String> {
+        let hiding = self.columns.iter().filter(|rule| {
+            rule.treatment != Treatment::Include && rule.table.table_set().table().is_none()
+        });
+        let unmatched = hiding.filter_map(|rule| {
+            let column = rule.column.literal()?;
+            let matches = |(database, table): &Name| rule.table.matches(database, table);
+            (!history.may_have_column(matches, column))
+                .then(|| format!("{}.{column}", rule.table.text()))
+        });
+        unmatched.collect()
+    }
+
     /// Whether there are no patterns.
     pub fn is_all(&self) -> bool {
         *self == Selection::default()

@@ -142,7 +142,7 @@ impl TablePattern {
         TablePattern::new(glob(tables.database()), glob(tables.table()))
     }
 
-    fn table_set(&self) -> TableSet {
+    pub(super) fn table_set(&self) -> TableSet {
         match (self.database.literal(), self.table.literal()) {
             (None, _) => TableSet::All,
             (Some(database), None) => TableSet::Database(database.to_owned()),

@@ -7,7 +7,7 @@ use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::version::Version;
 use kingbus_cdc_runtime::sinks::config_of;
 use kingbus_failover::mysql::Observation;
-use kingbus_schema::{Selection, SourceTraits};
+use kingbus_schema::SourceTraits;
 use kingbus_sink::risks::{self, Evidence};
 use kingbus_sink::worker::Assignment;
 use kingbus_sink::{Config, tables};
@@ -43,7 +43,7 @@ pub(crate) async fn describe(
     let history = port.tracker.current(&node).await.unwrap_or_default();
     let unmatched = history
         .as_ref()
-        .map(|history| selection.unmatched_exclusions(history, &Selection::default()));
+        .map(|history| risks::unmatched_patterns(&selection, history));
     let known = history
         .map(|history| history.list(selection.clone(), selection, SourceTraits::of(&variables)));
     let evidence = Evidence {
