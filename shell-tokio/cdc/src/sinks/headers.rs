@@ -49,7 +49,8 @@ impl Headers {
         }
         let mut fixed: Vec<_> = custom
             .iter()
-            .map(|text| parse(text))
+            .zip(1..)
+            .map(|(text, number)| parse(text, number))
             .collect::<Result<_, _>>()?;
         for (name, value) in DEFAULTS {
             if fixed.iter().all(|(given, _)| given != name) {
@@ -95,8 +96,13 @@ impl Headers {
 }
 
 /// An error does not quote the text, which may be a secret.
-fn parse(text: &str) -> Result<(String, String), InvalidValue> {
-    let malformed = || InvalidValue::of("headers", "each must be NAME:VALUE, in one line of ASCII");
+fn parse(text: &str, number: usize) -> Result<(String, String), InvalidValue> {
+    let malformed = || {
+        InvalidValue::of(
+            "headers",
+            format!("header {number} must be NAME:VALUE, in one line of ASCII"),
+        )
+    };
     let (name, value) = text.split_once(':').ok_or_else(malformed)?;
     let name = name.trim().parse::<HeaderName>().map_err(|_| malformed())?;
     let value = value.trim();
@@ -160,7 +166,7 @@ fn malformed_or_reserved_header_is_refused_without_its_value() {
         "a:s3cret\r\nb:c",
         "Kingbus-Sink:s3cret",
     ] {
-        let error = parse(text).expect_err(text).to_string();
+        let error = parse(text, 1).expect_err(text).to_string();
         assert!(!error.contains("s3cret"), "{error}");
     }
 }

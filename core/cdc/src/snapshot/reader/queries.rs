@@ -131,6 +131,12 @@ impl Attempt {
             Call::Query(Query::Open(_)) if NO_TABLE.contains(&code) => {
                 self.found = Some(Found::NoTable)
             }
+            Call::Query(Query::Open((database, table))) if DENIED.contains(&code) => {
+                return Err(failure(ReadError::Denied {
+                    tables: format!("all columns of {database}.{table}"),
+                    user: self.server().user.clone(),
+                }));
+            }
             Call::Select(_) if is_outdated => self.found = Some(Found::Outdated),
             _ => return Err(failure(ReadError::Server { code, message })),
         }

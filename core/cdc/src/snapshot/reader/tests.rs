@@ -114,6 +114,19 @@ fn lagging_server_is_awaited_while_it_advances_unless_changes_wait() {
 }
 
 #[test]
+fn denied_column_is_reported_with_its_table_and_the_remedy() {
+    let read = request(Read::Layout(("d".to_owned(), "t".to_owned())));
+    let (outcome, _) = run(&mut Reader::default(), read, |call, _| {
+        matches!(call, Call::Query(Query::Open(_))).then(|| error(1142))
+    });
+    let text = outcome.expect_err("it is denied").text;
+    assert!(
+        text.contains("all columns of d.t") && text.contains("grant it"),
+        "{text}"
+    );
+}
+
+#[test]
 fn only_transient_errors_are_retried() {
     for (code, expected) in [
         (1317, (Some(ErrorCode::Unavailable), STALL_MS_MAX)),
