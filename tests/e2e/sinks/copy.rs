@@ -186,7 +186,8 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
     wait_delivered(node, "s");
     assert_eq!(stale(node), "d.quiet truncated");
     node.refuses(&words("sink ack s --tables d.typo"), "No stale table");
-    node.succeeds(&words("sink ack s --tables d.quiet"));
+    let acknowledged = node.succeeds(&words("sink ack s --tables d.quiet,d.typo"));
+    assert!(acknowledged.contains("d.quiet in sink"), "{acknowledged}");
     assert_eq!(stale(node), "");
 }
 

@@ -10,6 +10,7 @@ use kingbus_admin_api::request::{Endpoint, Id};
 use kingbus_admin_api::{Done, endpoints};
 use kingbus_api::sink_tables::{SinkTable, StaleReason, TableState};
 use kingbus_base::text::printable;
+use kingbus_schema::Selection;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -223,12 +224,27 @@ impl StaleArgs {
             .into_iter()
             .filter(|row| row.state == TableState::Stale)
             .map(|row| row.table);
-        let shown = self
+        // The node reports malformed patterns.
+        let given: Selection = self
             .tables
-            .clone()
-            .unwrap_or_else(|| Vec::from_iter(stale).join(", "));
+            .as_deref()
+            .unwrap_or_default()
+            .parse()
+            .unwrap_or_default();
+        let is_given = |name: &String| {
+            let tables = name
+                .parse::<Selection>()
+                .ok()
+                .and_then(|name| name.as_set());
+            tables.is_none_or(|tables| given.covers(&tables))
+        };
+        let mut shown = Vec::from_iter(stale.filter(is_given)).join(", ");
         if self.tables.is_none() && shown.is_empty() {
             return message(&format!("Sink '{name}' has no stale tables."));
+        }
+        if shown.is_empty() {
+            // A table has just become stale, or the source ignores case.
+            shown = self.tables.clone().unwrap_or_default();
         }
         node.client()?.call(
             &endpoint

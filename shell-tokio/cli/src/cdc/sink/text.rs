@@ -83,6 +83,7 @@ pub(super) fn details(
     let report = &status.report;
     let state = json!({
         "position": position,
+        "transactions after it": status.lag_transactions,
         "snapshot": snapshot,
         "snapshot error": status.snapshot_error,
         "tables added by snapshots": (!added_tables.is_empty()).then(|| added_tables.join(",")),
