@@ -65,6 +65,11 @@ impl Workload {
             let settings =
                 "SET NAMES utf8mb4, sql_mode = '', time_zone = '+00:00', foreign_key_checks = 0";
             sql.query_drop(settings).expect(settings);
+            if source.version().is_mariadb() {
+                // It can loop forever, as in an UPDATE of a CHAR(0) key.
+                sql.query_drop("SET max_statement_time = 30")
+                    .expect("a limit");
+            }
             sql
         });
         let mut workload = Workload {

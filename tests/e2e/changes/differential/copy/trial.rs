@@ -321,9 +321,18 @@ impl Trial {
 }
 
 /// Without a key, a snapshot needs InnoDB, and a MariaDB replica stops at a table with a spatial index.
+/// That replica also crashes at a key of no bytes.
 fn can_be_copied(table: &Table, version: Version) -> bool {
     let has = |part| table.definition.iter().any(|text| text.contains(part));
-    !table.key.is_empty() || has("ENGINE=InnoDB") && !(version.is_mariadb() && has("SPATIAL KEY"))
+    if table.key.is_empty() {
+        return has("ENGINE=InnoDB") && !(version.is_mariadb() && has("SPATIAL KEY"));
+    }
+    let mut key = table
+        .columns
+        .iter()
+        .filter(|column| table.key.contains(&column.name));
+    !version.is_mariadb()
+        || key.any(|column| !["char(0)", "binary(0)"].contains(&&*column.column_type))
 }
 
 fn covers(excused: &Excused, name: &Name) -> bool {
