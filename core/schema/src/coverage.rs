@@ -85,7 +85,7 @@ impl History {
 
         let tokens = statement.tokens();
         match Ddl::parse(&tokens, &statement.database) {
-            Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_) => {}
+            ddl if !ddl.affects_schema(statement.flavor) => {}
             Ddl::Unreadable => self.coverage.since = number,
             Ddl::Database { name, .. } | Ddl::DropDatabase(name) => {
                 self.note_ddl(number, &(name, String::new()));

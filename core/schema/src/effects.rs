@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kingbus_binlog::Flavor;
+
 use super::ddl::{Ddl, Name};
 use super::grammar::CASCADES;
 
@@ -111,9 +113,13 @@ impl Ddl<'_> {
         }
     }
 
-    /// Whether the schema history has to follow the statement.
-    pub fn affects_schema(&self) -> bool {
-        !matches!(self, Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_))
+    /// Whether the schema history has to follow the statement. MariaDB can choose another key when it
+    /// drops a partition.
+    pub fn affects_schema(&self, flavor: Flavor) -> bool {
+        match self {
+            Ddl::Rows(DdlKind::DropPartition, _) => flavor.is_mariadb(),
+            _ => !matches!(self, Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_)),
+        }
     }
 }
 

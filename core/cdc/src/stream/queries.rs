@@ -87,7 +87,7 @@ impl Decoder {
             ddl.fold_case();
         }
         self.report_ddl(&ddl, &statement);
-        if ddl.affects_schema() {
+        if ddl.affects_schema(statement.flavor) {
             self.tables.follow_ddl(&ddl, number);
             self.schema.define(number, &statement);
         }

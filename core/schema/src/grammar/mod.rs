@@ -43,6 +43,8 @@ pub(crate) struct Alteration<'a> {
     pub(crate) converts: Option<CharsetOption>,
     pub(crate) engine: Option<&'a str>,
     pub(crate) is_partitioned: Option<bool>,
+    /// It is an operation on partitions, such as adding one.
+    pub(crate) maintains_partitions: bool,
     /// One of `indexes` inherits `IF [NOT] EXISTS` from its column, so MariaDB skips it if its name is taken.
     pub(crate) has_conditional_key: bool,
     is_versioned: bool,
@@ -65,6 +67,13 @@ const NEUTRAL_CLAUSES: [&str; 6] = [
 ];
 
 impl<'a> Alteration<'a> {
+    pub(crate) fn of_partitions() -> Alteration<'a> {
+        Alteration {
+            maintains_partitions: true,
+            ..Alteration::default()
+        }
+    }
+
     /// Parses the part of CREATE TABLE after the name. It fails on a query, which can add columns.
     pub(crate) fn create_table(mut at: Cursor<'a>, statement: &Statement<'_>) -> Option<Self> {
         let mut alteration = Alteration::default();
@@ -126,7 +135,11 @@ impl<'a> Alteration<'a> {
     }
 
     fn clause(&mut self, at: &mut Cursor<'a>, statement: &Statement<'_>) -> Option<()> {
-        if at.take_any(&NEUTRAL_CLAUSES) || options::partition_maintenance(at)? {
+        if at.take_any(&NEUTRAL_CLAUSES) {
+            return Some(());
+        }
+        if options::partition_maintenance(at)? {
+            self.maintains_partitions = true;
             return Some(());
         }
         if at.take_any(&["ADD COLUMN", "ADD"]) {

@@ -14,6 +14,7 @@ use super::coverage::Coverage;
 use super::cursor::Cursor;
 use super::ddl::{Ddl, Name};
 use super::definition::{Definition, Scope};
+use super::effects::DdlKind;
 use super::foreign_keys::Reference;
 use super::grammar::{Alteration, CharsetOption, SEQUENCE, database_charset};
 use super::renames::Renames;
@@ -170,6 +171,12 @@ impl History {
             && statement.may_use_temporary_table
             && !matches!(ddl, Ddl::Drop(_) | Ddl::Create { like: None, .. });
         match &ddl {
+            Ddl::Rows(DdlKind::DropPartition, tables) if statement.flavor.is_mariadb() => {
+                for table in tables {
+                    let altered = self.altered(table, Some(Alteration::of_partitions()), statement);
+                    self.set(number, table, altered);
+                }
+            }
             Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_) => {}
             Ddl::Unreadable => self.forget_all(number),
             Ddl::Shadow(tables) => {

@@ -5,7 +5,7 @@
 //! * An index is a hash if it is too long for a B-tree, or has `USING HASH`. A hash is never
 //!   promoted. An ALTER forgets `USING HASH`, and measures the index again.
 //! * Indexes are sorted only when a table or an index is created, or when a column of the effective
-//!   primary key is dropped or becomes nullable.
+//!   primary key is dropped or becomes nullable. Some operations on partitions sort them too.
 //! * Hashes sort last, after nullable indexes, which follow those with a prefix. A prefix that
 //!   covers a whole BLOB does not count as one.
 
@@ -72,6 +72,8 @@ impl Rebuild {
             shown_hash: None,
             sorts: if adds_index {
                 Some(true)
+            } else if alteration.maintains_partitions {
+                None
             } else {
                 breaks_key.filter(|breaks| *breaks || alteration.indexes.is_empty())
             },

@@ -194,6 +194,32 @@ fn mariadb_measures_indexes_at_each_alter_but_seldom_sorts_them() {
 }
 
 #[test]
+fn key_is_unknown_if_an_operation_on_partitions_may_make_mariadb_sort_indexes() {
+    for (column, operation, expected) in [
+        ("b", "COMMENT 'c'", "a b ()"),
+        ("b", "COALESCE PARTITION 1", "unknown"),
+        ("b", "DROP PARTITION p", "unknown"),
+        ("a", "DROP PARTITION p", "a b (a)"),
+    ] {
+        let mut history = History::default();
+        let texts = [
+            "CREATE TABLE t (a INT UNIQUE, b INT UNIQUE)".to_owned(),
+            format!("ALTER TABLE t MODIFY {column} INT NOT NULL"),
+            format!("ALTER TABLE t {operation}"),
+        ];
+        for (number, text) in (1..).zip(&texts) {
+            let statement = Statement {
+                flavor: Flavor::MariaDb,
+                ..statement(text)
+            };
+            history.track(number, &statement);
+        }
+        assert_eq!(outline(table(&history)), expected, "{texts:?}");
+        assert_eq!(history.changed_at(&("d".into(), "t".into())), 3);
+    }
+}
+
+#[test]
 fn snapshot_of_mariadb_keeps_its_hashes_and_its_order() {
     for (indexes, key) in [
         ("UNIQUE (b)", "b"),
