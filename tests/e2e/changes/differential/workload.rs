@@ -148,7 +148,11 @@ impl Workload {
 
     pub fn finish(mut self) -> Vec<Checkpoint> {
         for database in self.generator.databases.clone() {
-            assert!(self.run_ddl(format!("DROP DATABASE {database}")));
+            if let Err(error) = self.ddl.query_drop(format!("DROP DATABASE {database}")) {
+                // MySQL 5.7 cannot drop a table whose definition it has corrupted.
+                eprintln!("the source cannot drop {database}: {error}");
+                resume_unwind(Box::new(SourceCrashed));
+            }
         }
         if !self.has_broken_table {
             self.tables.clear();

@@ -107,6 +107,16 @@ impl Trial {
         trial
     }
 
+    /// Continues on new servers, with the results so far.
+    pub fn restart(self, version: Version) -> Trial {
+        drop(self.set);
+        Trial {
+            live_altered: self.live_altered,
+            wrong: self.wrong,
+            ..Trial::start(version)
+        }
+    }
+
     pub fn source(&self) -> &Server {
         self.set
             .servers
