@@ -76,6 +76,13 @@ impl Change<'_> {
     pub(super) fn put_children(&self, out: &mut String, has_checks: bool) {
         for children in &self.table.children {
             let reference = &children.reference;
+            let cascades_back = has_checks
+                && children.key_change == KeyChange::Followed
+                && self.row.operation == Operation::Update
+                && self.row.changes_any(&reference.columns);
+            if cascades_back && self.plan.options.on_conflict != OnConflict::Stop {
+                self.put_taken_key(out, reference);
+            }
             // The checks after the statement know only the logged value.
             let may_remove_newer = !has_checks
                 && !self.is_unchecked()
@@ -103,10 +110,7 @@ impl Change<'_> {
                     self.has_children(reference, &parent, None),
                     table_label(&reference.key.child)
                 );
-            } else if has_checks
-                && children.key_change == KeyChange::Followed
-                && self.row.operation == Operation::Update
-                && self.row.changes_any(&reference.columns)
+            } else if cascades_back
                 && let Some(condition) =
                     nulls_descendants(&children.cascade, &[&reference.key], "child")
             {
@@ -117,6 +121,35 @@ impl Change<'_> {
                 );
             }
         }
+    }
+
+    /// InnoDB cascades before it notices that the old key is taken. If that duplicates a child, it fails with
+    /// error 1761, which IGNORE does not suppress.
+    fn put_taken_key(&self, out: &mut String, reference: &Reference) {
+        let table = &self.table.name;
+        put!(
+            out,
+            " WHEN (SELECT EXISTS (SELECT 1 FROM ",
+            table,
+            " AS other WHERE NOT ("
+        );
+        put!(out, &self.equals_parent("other", &self.table.identity), ")");
+        for &column in &reference.columns {
+            put!(out, " AND other.", self.name(column), " = ");
+            if self.row.changes(column) {
+                self.put_value(out, column, Image::Old);
+            } else {
+                put!(out, "parent.", self.name(column));
+            }
+        }
+        put!(
+            out,
+            " LOCK IN SHARE MODE) FROM ",
+            table,
+            " AS parent WHERE "
+        );
+        self.put_identity(out, Image::New);
+        out.push_str(" LIMIT 1 FOR UPDATE) THEN ': another row has its old key'");
     }
 
     fn must_be_childless(&self, children: &Children, has_checks: bool) -> bool {
