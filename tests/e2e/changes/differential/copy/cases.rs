@@ -20,7 +20,8 @@ pub struct Cases {
 }
 
 impl Cases {
-    pub fn play_round(&mut self, source: &Server, generator: &mut Generator) {
+    /// Returns whether the round may rightly make all tables stale.
+    pub fn play_round(&mut self, source: &Server, generator: &mut Generator) -> bool {
         for number in self.played.drain(..) {
             run(
                 source,
@@ -66,6 +67,7 @@ impl Cases {
             run(source, self.last_number, &script);
             self.prepared.push((self.last_number, action));
         }
+        source.version().is_mariadb() && format != "ROW"
     }
 }
 

@@ -42,6 +42,8 @@ pub struct Trial {
     altered: Vec<Name>,
     /// How many of those needed no repair.
     live_altered: usize,
+    /// The rounds that would count them, but whose statements leave no table live.
+    blind_rounds: usize,
     wrong: BTreeSet<Name>,
 }
 
@@ -98,6 +100,7 @@ impl Trial {
             tables: Tables::new(),
             altered: Vec::new(),
             live_altered: 0,
+            blind_rounds: 0,
             wrong: BTreeSet::new(),
         };
         trial.command(&format!(
@@ -112,6 +115,7 @@ impl Trial {
         drop(self.set);
         Trial {
             live_altered: self.live_altered,
+            blind_rounds: self.blind_rounds,
             wrong: self.wrong,
             ..Trial::start(version)
         }
@@ -145,7 +149,7 @@ impl Trial {
             return false;
         }
         let source = &self.set.servers[self.set.source_index()];
-        self.cases.play_round(source, &mut workload.generator);
+        let has_statements = self.cases.play_round(source, &mut workload.generator);
         if std::mem::take(&mut self.is_throttled) {
             self.command("sink set s --snapshot-rate 1000000");
         }
@@ -154,6 +158,7 @@ impl Trial {
             // On a slow machine, the first snapshot is still running.
             let mut stale = excused.clone();
             stale.retain(|_, reason| !reason.is_empty());
+            self.blind_rounds += usize::from(has_statements && stale.contains_key("*.*"));
             self.live_altered += self
                 .altered
                 .iter()
@@ -204,7 +209,7 @@ impl Trial {
         eprintln!("{} tables were live after random DDL", self.live_altered);
         assert!(self.wrong.is_empty(), "wrong copies: {:?}", self.wrong);
         assert!(
-            self.live_altered >= live_altered_min,
+            self.live_altered + self.blind_rounds >= live_altered_min,
             "too many tables were stale"
         );
     }
