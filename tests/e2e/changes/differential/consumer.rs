@@ -306,11 +306,17 @@ fn comparable<'a>(one: &'a Cell, other: &'a Cell) -> Option<(&'a Value, &'a Valu
         (&one.number, &other.plain),
         (&one.plain, &other.number),
     ];
-    bytes.filter(|(one, other)| one != other).or_else(|| {
-        pairs
-            .into_iter()
-            .find_map(|(one, other)| one.as_ref().zip(other.as_ref()))
-    })
+    // CONVERT TO can leave members shorter than a character, which the server prints as empty.
+    let are_empty = [one, other]
+        .iter()
+        .all(|cell| cell.plain == Some(json!("")));
+    bytes
+        .filter(|(one, other)| one != other && !are_empty)
+        .or_else(|| {
+            pairs
+                .into_iter()
+                .find_map(|(one, other)| one.as_ref().zip(other.as_ref()))
+        })
 }
 
 /// Applies a partial JSON update with one of the grammar's paths.
