@@ -15,7 +15,7 @@ pub struct SinkSettings {
     pub tables: Option<String>,
     /// Patterns of columns to leave out.
     pub exclude_columns: Option<String>,
-    /// `kingbus`, `debezium` or `maxwell`. Defaults to `debezium` for Kafka, and otherwise to `kingbus`.
+    /// `kingbus`, `debezium`, `maxwell` or `avro`. Defaults to `debezium` for Kafka, otherwise `kingbus`.
     pub format: Option<String>,
     /// Whether Debezium records carry their Kafka Connect schema.
     pub schema: Option<bool>,
@@ -51,7 +51,7 @@ pub struct SinkSettings {
     pub ssl_cert: Option<String>,
     /// Its private key. Never shown.
     pub ssl_key: Option<String>,
-    /// `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`.
     pub sasl_mechanism: Option<String>,
     /// The SASL user name.
     pub user: Option<String>,
@@ -84,10 +84,58 @@ pub struct SinkSettings {
     /// A webhook's additional headers, each as `NAME:VALUE`. Only their names are shown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<Vec<String>>,
-    /// The most records in one request; 0 for no limit.
+    /// The most records in one request or Kafka transaction; 0 for no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch_size: Option<u32>,
     /// How long a webhook may take to respond; defaults to `30s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<String>,
+    /// `at-least-once` (the default), or for Kafka `exactly-once`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delivery: Option<String>,
+    /// Whether Kafka transactions fence the sink's earlier producers; defaults to true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fencing: Option<bool>,
+    /// The start of the sink's `transactional.id`; defaults to `kingbus-`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transactional_id_prefix: Option<String>,
+    /// The compacted topic for an exactly-once sink's position; defaults to `{prefix}.kingbus-position`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub position_topic: Option<String>,
+    /// Whether DDL is sent to the DDL topic; defaults to true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ddl: Option<bool>,
+    /// The configuration of the topics that are created for tables, each as `NAME=VALUE`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic_config: Option<Vec<String>>,
+    /// librdkafka properties, each as `NAME=VALUE`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer_properties: Option<Vec<String>>,
+    /// The token endpoint for `OAUTHBEARER`. `user` and `password` are the client ID and secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oauth_token_url: Option<String>,
+    /// The scope of those tokens.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oauth_scope: Option<String>,
+    /// SASL extensions for `OAUTHBEARER`, as `NAME=VALUE,...`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oauth_extensions: Option<String>,
+    /// Whether keys, values, schemas and headers are those of Debezium with its default settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub debezium_compatible: Option<bool>,
+    /// When a key also names its table: `auto` if tables can share a topic, `always` or `never`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table_in_key: Option<String>,
+    /// The URL of the schema registry for the `avro` format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_registry: Option<String>,
+    /// The user name for that registry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub registry_user: Option<String>,
+    /// Its password. Never shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub registry_password: Option<String>,
+    /// The registry's CA certificates in PEM format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub registry_ca: Option<String>,
 }

@@ -1,27 +1,28 @@
-//! Validates a sink's settings, and derives the options of its stream.
+//! Validates a sink's settings, and merges changes into them.
 
-mod kafka;
 mod policy;
+mod producer;
+mod stream;
+mod topics;
 
 use std::fmt;
 use std::sync::Arc;
 
-use kingbus_api::input::named;
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
 use kingbus_cdc::StreamOptions;
-use kingbus_cdc::event::Encoding;
 use kingbus_cdc::resume::LinePosition;
 use kingbus_cdc::snapshot::SnapshotOptions;
 use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX};
-use kingbus_rows::{Decimals, Format};
-use kingbus_schema::{Name, Selection};
+use kingbus_schema::Name;
 use serde_json::{Map, Value, json};
 
-pub use self::kafka::Topics;
-use self::kafka::{is_legal, producer};
 pub use self::policy::{OnReject, OnStale, Policy};
+use self::producer::producer;
+use self::stream::stream_options;
+pub use self::topics::Topics;
+use self::topics::is_legal;
 use crate::worker::Assignment;
 use crate::{Partition, Route};
 
@@ -55,6 +56,24 @@ const SINCE_VERSION_5: [&str; 10] = [
     "batch_size",
     "timeout",
 ];
+const KAFKA_ONLY_SINCE_VERSION_5: [&str; 16] = [
+    "delivery",
+    "fencing",
+    "transactional_id_prefix",
+    "position_topic",
+    "ddl",
+    "topic_config",
+    "producer_properties",
+    "oauth_token_url",
+    "oauth_scope",
+    "oauth_extensions",
+    "debezium_compatible",
+    "table_in_key",
+    "schema_registry",
+    "registry_user",
+    "registry_password",
+    "registry_ca",
+];
 
 /// Valid settings.
 pub struct Config {
@@ -80,7 +99,7 @@ impl Config {
             if is_kafka {
                 !WEBHOOK_ONLY.contains(&key)
             } else {
-                !KAFKA_ONLY.contains(&key)
+                !KAFKA_ONLY.contains(&key) && !KAFKA_ONLY_SINCE_VERSION_5.contains(&key)
             }
         };
         if let Some(key) = given(&settings).keys().find(|key| !applies(key)) {
@@ -142,20 +161,6 @@ impl Config {
         })
     }
 
-    /// Whether both send a row to the same topic, in the same encoding.
-    pub(crate) fn has_same_records(&self, other: &Config) -> bool {
-        let [own, other] = [self, other].map(|Config { stream, topics, .. }| {
-            let schema_name = stream.with_schema.then_some(&stream.server_name);
-            (
-                stream.format,
-                stream.decimals,
-                schema_name,
-                topics.as_ref().map(|topics| &topics.template),
-            )
-        });
-        own == other
-    }
-
     pub(crate) fn skip_advice(&self) -> String {
         format!(
             "To skip it, which makes its tables stale, run `kingbus sink skip {}`",
@@ -175,10 +180,9 @@ impl fmt::Debug for Config {
 
 /// Returns the cluster version from which every node can read these settings.
 pub fn required_version(settings: &SinkSettings) -> Version {
-    if given(settings)
-        .keys()
-        .any(|key| SINCE_VERSION_5.contains(&key.as_str()))
-    {
+    let is_new =
+        |key: &str| SINCE_VERSION_5.contains(&key) || KAFKA_ONLY_SINCE_VERSION_5.contains(&key);
+    if given(settings).keys().any(|key| is_new(key)) {
         Version::FIFTH
     } else {
         Version::FOURTH
@@ -233,61 +237,4 @@ fn given(settings: &SinkSettings) -> Map<String, Value> {
     };
     all.retain(|_, value| !value.is_null());
     all
-}
-
-fn selection(settings: &SinkSettings) -> Result<Selection, InvalidValue> {
-    let text = |setting: &Option<String>| setting.clone().unwrap_or_default();
-    text(&settings.tables)
-        .parse::<Selection>()
-        .map_err(|error| InvalidValue::of("tables", error))?
-        .without_columns(&text(&settings.exclude_columns))
-        .map_err(|error| InvalidValue::of("exclude_columns", error))?
-        .only_columns(&text(&settings.include_columns))
-        .map_err(|error| InvalidValue::of("include_columns", error))?
-        .with_masks(&text(&settings.mask_columns), &text(&settings.mask_key))
-        .map_err(|error| InvalidValue::of("mask_columns", error))
-}
-
-fn stream_options(settings: &SinkSettings, prefix: &str) -> Result<StreamOptions, InvalidValue> {
-    let is_kafka = settings.kafka.is_some();
-    let format =
-        settings
-            .format
-            .as_deref()
-            .unwrap_or(if is_kafka { "debezium" } else { "kingbus" });
-    let format = format
-        .parse()
-        .map_err(|error| InvalidValue::of("format", error))?;
-    let with_schema = settings.schema == Some(true);
-    if (with_schema || settings.decimals.is_some()) && format != Format::Debezium {
-        return Err(InvalidValue::of(
-            "format",
-            "schema and decimals apply only to the debezium format",
-        ));
-    }
-    let modes = [
-        ("string", Decimals::String),
-        ("precise", Decimals::Precise),
-        ("double", Decimals::Double),
-    ];
-    Ok(StreamOptions {
-        filter: selection(settings)?,
-        // Accounts and their password hashes are not for a sink.
-        privileges: "!mysql.*".parse().expect("a pattern"),
-        format,
-        with_keys: true,
-        with_schema,
-        xa_at_commit: true,
-        tolerant: true,
-        splits_key_changes: is_kafka,
-        events: Some(if is_kafka && format == Format::Debezium {
-            Encoding::DebeziumRecord
-        } else {
-            Encoding::Line
-        }),
-        server_name: Some(prefix.to_owned()),
-        decimals: named(settings.decimals.as_deref().unwrap_or("string"), &modes)
-            .map_err(|error| InvalidValue::of("decimals", error))?,
-        ..StreamOptions::default()
-    })
 }

@@ -86,6 +86,7 @@ fn without_secrets(mut settings: SinkSettings, destination: &str) -> SinkSetting
     SinkSettings {
         url: settings.url.map(|_| destination.to_owned()),
         password: None,
+        registry_password: None,
         ssl_key: None,
         secret: None,
         mask_key: None,

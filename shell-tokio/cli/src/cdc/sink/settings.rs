@@ -32,7 +32,7 @@ pub struct SettingsArgs {
     /// File with the key of that hash; or set KINGBUS_SINK_MASK_KEY [default: generated]
     #[arg(long, value_name = "FILE")]
     mask_key_file: Option<PathBuf>,
-    /// kingbus, debezium or maxwell [default: debezium for Kafka, otherwise kingbus]
+    /// kingbus, debezium, maxwell or avro [default: debezium for Kafka, otherwise kingbus]
     #[arg(long, value_name = "NAME")]
     format: Option<String>,
     /// Add the Kafka Connect schema to the Debezium format
@@ -56,7 +56,7 @@ pub struct SettingsArgs {
     /// When the destination rejects a record: stop or skip [default: stop]
     #[arg(long, value_name = "ACTION")]
     on_reject: Option<String>,
-    /// Maximum records in one request [default: 0, as many as fit in 512 KiB]
+    /// Maximum records in one request or Kafka transaction [default: 0, as many as fit]
     #[arg(long, value_name = "RECORDS", value_parser = limit::<u32>)]
     batch_size: Option<u32>,
     /// File with the CA certificates of the destination [default: the system's]
@@ -84,12 +84,33 @@ pub struct SettingsArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Kafka")]
 struct KafkaArgs {
+    /// at-least-once or exactly-once [default: at-least-once]
+    #[arg(long, value_name = "GUARANTEE")]
+    delivery: Option<String>,
+    /// Use transactions, so that the broker fences earlier producers [default: true]
+    #[arg(long, value_name = "BOOL")]
+    fencing: Option<bool>,
+    /// Start of the transactional ID [default: kingbus-]
+    #[arg(long, value_name = "TEXT")]
+    transactional_id_prefix: Option<String>,
+    /// Compacted topic for an exactly-once sink's position [default: {prefix}.kingbus-position]
+    #[arg(long, value_name = "NAME")]
+    position_topic: Option<String>,
+    /// Write the keys, values, schemas and headers that Debezium writes by default
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    debezium_compatible: Option<bool>,
     /// Debezium's topic.prefix [default: the sink's name]
     #[arg(long, value_name = "NAME")]
     topic_prefix: Option<String>,
     /// Topic of a table [default: {prefix}.{database}.{table}]
     #[arg(long, value_name = "TEMPLATE")]
     topic: Option<String>,
+    /// Name the table in each key: auto if tables can share a topic, always or never [default: auto]
+    #[arg(long, value_name = "WHEN")]
+    table_in_key: Option<String>,
+    /// Send DDL to the DDL topic [default: true]
+    #[arg(long, value_name = "BOOL")]
+    ddl: Option<bool>,
     /// Topic for DDL [default: the prefix]
     #[arg(long, value_name = "NAME")]
     ddl_topic: Option<String>,
@@ -105,6 +126,12 @@ struct KafkaArgs {
     /// Replication factor of a created topic [default: the broker's]
     #[arg(long, value_name = "COUNT")]
     replication_factor: Option<u16>,
+    /// Setting of a table's created topic. Repeatable; replaces the earlier ones
+    #[arg(long, value_name = "NAME=VALUE")]
+    topic_config: Option<Vec<String>>,
+    /// librdkafka property. Repeatable; replaces the earlier ones
+    #[arg(long, value_name = "NAME=VALUE")]
+    producer_property: Option<Vec<String>>,
     /// Send a tombstone after each delete [default: true]
     #[arg(long, value_name = "BOOL")]
     tombstones: Option<bool>,
@@ -117,15 +144,36 @@ struct KafkaArgs {
     /// Use TLS. It is implied by --ssl-ca and --ssl-cert
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     tls: Option<bool>,
-    /// PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512
+    /// PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER
     #[arg(long, value_name = "NAME")]
     sasl_mechanism: Option<String>,
-    /// SASL user name
+    /// SASL user name, or OAuth client ID
     #[arg(long)]
     user: Option<String>,
-    /// File containing the SASL password; or set KINGBUS_SINK_PASSWORD with --user
+    /// File containing the SASL password or client secret; or set KINGBUS_SINK_PASSWORD with --user
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// Token endpoint for OAUTHBEARER
+    #[arg(long, value_name = "URL")]
+    oauth_token_url: Option<String>,
+    /// Scope of the tokens
+    #[arg(long, value_name = "SCOPE")]
+    oauth_scope: Option<String>,
+    /// SASL extensions for OAUTHBEARER
+    #[arg(long, value_name = "NAME=VALUE,...")]
+    oauth_extensions: Option<String>,
+    /// Schema registry for the avro format
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
+    /// User name for the registry
+    #[arg(long, value_name = "USER")]
+    registry_user: Option<String>,
+    /// File containing its password; or set KINGBUS_SINK_REGISTRY_PASSWORD with --registry-user
+    #[arg(long, value_name = "FILE")]
+    registry_password_file: Option<PathBuf>,
+    /// File with the CA certificates of the registry [default: the system's]
+    #[arg(long, value_name = "FILE")]
+    registry_ca: Option<PathBuf>,
 }
 
 impl SettingsArgs {
@@ -172,6 +220,26 @@ impl SettingsArgs {
             headers: self.header.map(read_headers).transpose()?,
             batch_size: self.batch_size,
             timeout: self.timeout,
+            topic_config: kafka.topic_config.map(without_blanks),
+            producer_properties: kafka.producer_property.map(without_blanks),
+            registry_ca: optional_text(&kafka.registry_ca, "--registry-ca")?,
+            registry_password: credential(
+                "registry-password",
+                kafka.registry_password_file,
+                kafka.registry_user.as_deref(),
+            )?,
+            delivery: kafka.delivery,
+            fencing: kafka.fencing,
+            transactional_id_prefix: kafka.transactional_id_prefix,
+            position_topic: kafka.position_topic,
+            ddl: kafka.ddl,
+            oauth_token_url: kafka.oauth_token_url,
+            oauth_scope: kafka.oauth_scope,
+            oauth_extensions: kafka.oauth_extensions,
+            debezium_compatible: kafka.debezium_compatible,
+            table_in_key: kafka.table_in_key,
+            schema_registry: kafka.schema_registry,
+            registry_user: kafka.registry_user,
         })
     }
 }
@@ -195,8 +263,13 @@ fn read_headers(given: Vec<String>) -> Result<Vec<String>> {
             None => headers.push(header),
         }
     }
-    headers.retain(|header| !header.trim().is_empty());
-    Ok(headers)
+    Ok(without_blanks(headers))
+}
+
+/// An empty list removes a setting.
+fn without_blanks(mut values: Vec<String>) -> Vec<String> {
+    values.retain(|value| !value.trim().is_empty());
+    values
 }
 
 /// Reads a user's password, or the key of a URL or of masks. An empty `owner` removes it.
