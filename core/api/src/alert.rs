@@ -134,6 +134,10 @@ pub enum Kind {
     SinkStale,
     /// A sink's snapshot fails and is being retried.
     SinkSnapshotStalled,
+    /// Kafka does not fence a sink's earlier producers.
+    SinkUnfenced,
+    /// A sink has dead letters that no operator has acknowledged.
+    SinkDeadLetters,
 }
 
 impl Kind {
@@ -160,6 +164,8 @@ impl Kind {
             | Kind::SinkStopped
             | Kind::SinkStale
             | Kind::SinkSnapshotStalled
+            | Kind::SinkUnfenced
+            | Kind::SinkDeadLetters
             | Kind::OverQuota
             | Kind::QuorumInOneZone
             | Kind::SourceShared
@@ -195,7 +201,7 @@ impl Kind {
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 51] = [
+    pub const ALL: [Kind; 53] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -247,6 +253,8 @@ impl Kind {
         Kind::SlowLink,
         Kind::SinkStale,
         Kind::SinkSnapshotStalled,
+        Kind::SinkUnfenced,
+        Kind::SinkDeadLetters,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.

@@ -343,6 +343,18 @@ impl Kind {
                 "Changes are still delivered, but existing rows are not. The snapshot is retried.",
                 "Fix the reported cause, or run `kingbus consumers snapshot NAME --cancel`.",
             ),
+            Kind::SinkUnfenced => (
+                "sink-unfenced",
+                Warning,
+                "Changes are still delivered, but a delayed request can leave a key with an older value.",
+                "Fix the reported cause, or accept the risk with `kingbus sink set NAME --fencing false`.",
+            ),
+            Kind::SinkDeadLetters => (
+                "sink-dead-letters",
+                Warning,
+                "Kafka has rejected records, so they are missing from their topics.",
+                "Read the dead-letter topic, fix the cause, and run `kingbus sink ack NAME`.",
+            ),
             Kind::OverQuota => (
                 "over-quota",
                 Critical,

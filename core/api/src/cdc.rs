@@ -71,6 +71,10 @@ pub struct SinkStatus {
     pub tables: Vec<SinkTable>,
     /// Why its snapshot is suspended.
     pub snapshot_error: Option<String>,
+    /// Why Kafka does not fence its earlier producers.
+    pub fencing_error: Option<String>,
+    /// The cause of its latest dead letter, until that is acknowledged.
+    pub dead_letter: Option<String>,
 }
 
 /// What the node that runs a sink reports about it. Counts restart when another node takes over.

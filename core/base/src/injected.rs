@@ -175,6 +175,7 @@ bugs! {
     SwappedRulesCached = "swapped-rules-cached": "A table map keeps its column rules after a rename.",
     ResetPinIgnored = "reset-pin-ignored": "A purge ignores a consumer that has just moved back.",
     AddedTableLive = "added-table-live": "A table that joins a sink without a snapshot is live.",
+    KafkaPositionIgnored = "kafka-position-ignored": "An exactly-once sink resumes at the stored position.",
 }
 
 /// Whether this bug is injected on this thread.

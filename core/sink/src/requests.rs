@@ -8,7 +8,7 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition, SinkUpdate};
-use kingbus_log::state::delivery::DeliveryChange;
+use kingbus_log::state::delivery::{DeliveryChange, Fencing};
 use kingbus_schema::{History, Selection, SourceTraits};
 
 use crate::Config;
@@ -50,6 +50,7 @@ pub fn configure(
     if !new.has_same_records(old) || reshaped.len() > MARKS_MAX {
         reshaped = vec![TableSet::All];
     }
+    let changes_rows = !reshaped.is_empty();
     let mut delivery = mark(stored, reshaped, StaleReason::Settings);
     delivery.extend(mark_added(
         stored,
@@ -58,8 +59,13 @@ pub fn configure(
     if !old_selection.gained_over(&new_selection).is_empty() {
         delivery.push(DeliveryChange::Narrow);
     }
+    let keeps_lines = !changes_rows && old_selection == new_selection;
+    if new.settings.kafka != old.settings.kafka {
+        delivery.push(DeliveryChange::SetFencing(Fencing::Untried));
+    }
     SinkUpdate {
         change: Some(SinkChange::Configure(definition)),
+        keeps_lines,
         delivery,
         expected_settings: Some(stored.sink.definition.settings.clone()),
         removed_tables: &stored.added_tables - &after.added_tables,
@@ -121,13 +127,19 @@ pub fn skip(stored: &Assignment) -> Result<SinkUpdate, Refusal> {
     })
 }
 
-/// Makes these stale tables live. One that becomes stale again in the meantime stays stale.
+/// Makes these stale tables live. One that becomes stale again in the meantime stays stale. If it is for
+/// all tables, it also acknowledges the dead letters.
 pub fn acknowledge(stored: &Assignment, selection: Selection) -> Result<SinkUpdate, Refusal> {
-    for_marks(stored, selection, |tables, serial| DeliveryChange::Reduce {
+    let clears_dead_letters = selection.is_all() && stored.delivery.dead_letter.is_some();
+    let mut update = for_marks(stored, selection, |tables, serial| DeliveryChange::Reduce {
         tables,
         serial,
         to: Vec::new(),
-    })
+    })?;
+    if clears_dead_letters {
+        update.delivery.push(DeliveryChange::SetDeadLetter(None));
+    }
+    Ok(update)
 }
 
 /// Has these stale tables read again. Unlike a snapshot request, it never adds tables to the sink.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
+use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Index, NodeId};
 use kingbus_base::version::Version;
@@ -113,6 +114,8 @@ pub struct SinkUpdate {
     pub removed_tables: BTreeSet<String>,
     /// A snapshot to request.
     pub snapshot: Option<Job>,
+    /// Whether the new settings number the lines of a transaction as the old ones did.
+    pub keeps_lines: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -250,6 +253,12 @@ impl ConsumerState {
 }
 
 impl Sink {
+    /// Returns a random number, since the settings are encrypted with a random nonce. The server UUID
+    /// would not do, because clusters with the same secret share it.
+    pub fn draw_id(&self) -> u64 {
+        Fingerprint::of(&self.definition.settings)
+    }
+
     pub fn should_run(&self) -> bool {
         !self.is_paused && self.failure.is_none()
     }
@@ -314,7 +323,9 @@ impl Cdc {
                 self.sinks.insert(name.clone(), sink);
                 self.save(consumers, name, at)?;
             }
-            CdcChange::Sink(name, change) => self.change_sink(consumers, name, change, index)?,
+            CdcChange::Sink(name, change) => {
+                self.change_sink(consumers, name, change, false, index)?
+            }
             CdcChange::UpdateSink(name, update) => {
                 self.update_sink(consumers, name, update, index)?
             }
@@ -356,12 +367,21 @@ impl Cdc {
                     state.requests.clear();
                 }
                 changes.push(DeliveryChange::SetObstacle(None));
+                changes.push(DeliveryChange::SetInDoubtAfter(None));
                 // It is no longer new, even if it was last claimed before version 5.
                 changes.push(DeliveryChange::AdvanceSequence { unix_us: 0 });
             }
+            Some(SinkChange::Rewind { .. }) => changes.push(DeliveryChange::SetInDoubtAfter(None)),
             Some(_) | None => {}
         }
         let delivery = self.deliveries.entry(name.clone()).or_default();
+        delivery.sink_id.get_or_insert_with(|| sink.draw_id());
+        let is_mark = |change: &DeliveryChange| matches!(change, DeliveryChange::Stale { .. });
+        if matches!(update.change, Some(SinkChange::Configure(_)) | None)
+            && changes.iter().any(is_mark)
+        {
+            delivery.note_outside_marks();
+        }
         changes
             .into_iter()
             .for_each(|change| delivery.apply(change));
@@ -373,7 +393,7 @@ impl Cdc {
             )?;
         }
         match update.change {
-            Some(change) => self.change_sink(consumers, name, change, index),
+            Some(change) => self.change_sink(consumers, name, change, update.keeps_lines, index),
             None => Ok(()),
         }
     }
@@ -383,10 +403,9 @@ impl Cdc {
     pub fn note_gap(&mut self, scn: Scn, index: Index) {
         for (name, sink) in &mut self.sinks {
             sink.epoch = index;
-            self.deliveries
-                .entry(name.clone())
-                .or_default()
-                .apply(skipped_until(scn));
+            let delivery = self.deliveries.entry(name.clone()).or_default();
+            delivery.apply(skipped_until(scn));
+            delivery.note_outside_marks();
         }
     }
 
@@ -395,14 +414,16 @@ impl Cdc {
         consumers: &mut Consumers,
         name: String,
         change: SinkChange,
+        keeps_lines: bool,
         index: Index,
     ) -> Result<(), Rejection> {
         let sink = self.sinks.get_mut(&name).ok_or(Rejection::NoSuchSink)?;
         match change {
             SinkChange::Configure(definition) => {
                 (sink.definition, sink.epoch, sink.failure) = (definition, index, None);
-                // Other settings may number the lines differently.
-                self.forget_lines(&name);
+                if !keeps_lines {
+                    self.forget_lines(&name);
+                }
             }
             SinkChange::Pause => sink.is_paused = true,
             SinkChange::Resume => (sink.is_paused, sink.failure) = (false, None),
@@ -478,6 +499,11 @@ impl Cdc {
     fn forget_lines(&mut self, name: &str) {
         if let Some(state) = self.consumers.get_mut(name) {
             state.lines = 0;
+        }
+        if let Some(delivery) = self.deliveries.get_mut(name)
+            && let Some(in_doubt) = &mut delivery.in_doubt
+        {
+            in_doubt.is_renumbered = true;
         }
     }
 }

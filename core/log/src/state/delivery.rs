@@ -30,6 +30,42 @@ pub struct Delivery {
     pub was_narrowed: bool,
     /// Whether the sink has passed row changes while no foreign keys were known.
     pub misses_cascades: bool,
+    /// A part of the transactional ID. It is set at the first update, and never changes.
+    pub sink_id: Option<u64>,
+    pub fencing: Fencing,
+    /// The cause of the latest dead letter, until an operator acknowledges it.
+    pub dead_letter: Option<String>,
+    /// Set while Kafka may have a later position of an exactly-once sink than the stored one.
+    pub in_doubt: Option<InDoubt>,
+}
+
+/// The result of the last attempt to fence a sink's earlier Kafka producers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fencing {
+    #[default]
+    Untried,
+    Active,
+    Unavailable(String),
+}
+
+/// The Kafka transactions that may have committed without their position being stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InDoubt {
+    /// The last one whose position is stored. The others are from the same epoch.
+    pub after: CommitId,
+    /// Whether new settings or a gap have made tables stale since then.
+    pub has_later_marks: bool,
+    /// Whether new settings number the lines of a transaction differently.
+    pub is_renumbered: bool,
+}
+
+/// Identifies a Kafka transaction of an exactly-once sink.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CommitId {
+    /// The [`Delivery::sequence`] of its epoch.
+    pub sequence: u64,
+    /// Counts from 1 in each epoch.
+    pub number: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,9 +100,28 @@ pub enum DeliveryChange {
     SetObstacle(Option<u64>),
     Skip(u64),
     Narrow,
+    SetFencing(Fencing),
+    SetDeadLetter(Option<String>),
+    SetInDoubtAfter(Option<CommitId>),
+}
+
+impl Fencing {
+    pub fn error(&self) -> Option<&String> {
+        match self {
+            Fencing::Untried | Fencing::Active => None,
+            Fencing::Unavailable(error) => Some(error),
+        }
+    }
 }
 
 impl Delivery {
+    /// Records that something other than the sink's own stream has made tables stale.
+    pub(super) fn note_outside_marks(&mut self) {
+        if let Some(in_doubt) = &mut self.in_doubt {
+            in_doubt.has_later_marks = true;
+        }
+    }
+
     pub fn apply(&mut self, change: DeliveryChange) {
         match change {
             DeliveryChange::Stale {
@@ -97,6 +152,15 @@ impl Delivery {
                 self.skipped.truncate(SKIPPED_MAX);
             }
             DeliveryChange::Narrow => self.was_narrowed = true,
+            DeliveryChange::SetFencing(fencing) => self.fencing = fencing,
+            DeliveryChange::SetDeadLetter(cause) => self.dead_letter = cause,
+            DeliveryChange::SetInDoubtAfter(commit) => {
+                self.in_doubt = commit.map(|after| InDoubt {
+                    after,
+                    has_later_marks: false,
+                    is_renumbered: false,
+                });
+            }
         }
     }
 }

@@ -59,7 +59,8 @@ pub(super) fn refusal(rejection: Rejection) -> Refusal {
         ),
         Rejection::LimitReached => Refusal::rejected(format!(
             "A limit is reached: {SINKS_MAX} sinks, {CONSUMERS_MAX} consumers, {REQUESTS_MAX} pending \
-             snapshots per consumer, or their total size. Remove unused ones."
+             snapshots per consumer, or their total size, which includes certificates. Remove unused \
+             ones, or give --ssl-ca only the destination's CA instead of a bundle."
         )),
         Rejection::Superseded => {
             Refusal::rejected("The sink was changed, or another node has taken it over.")

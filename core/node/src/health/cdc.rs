@@ -89,6 +89,8 @@ impl CdcHealth {
                 tables,
                 tracks_tables: applied.cluster_version >= Version::FIFTH,
                 snapshot_error: delivery.and_then(|delivery| delivery.snapshot_error.clone()),
+                fencing_error: delivery.and_then(|delivery| delivery.fencing.error().cloned()),
+                dead_letter: delivery.and_then(|delivery| delivery.dead_letter.clone()),
             }
         });
         all.collect()
@@ -113,19 +115,32 @@ impl CdcHealth {
         });
         let mut all: Vec<_> = of_sinks.chain(of_server).collect();
         for (name, delivery) in &applied.catalog.cdc.deliveries {
-            if let Some(text) = stale_text(delivery).filter(|_| !delivery.ignores_stale) {
-                all.push((
-                    Kind::SinkStale,
-                    name.clone(),
-                    format!("Sink '{name}': {text}"),
-                ));
-            }
-            if let Some(error) = &delivery.snapshot_error {
-                all.push((
+            let stale = stale_text(delivery).filter(|_| !delivery.ignores_stale);
+            for (kind, predicate, cause) in [
+                (Kind::SinkStale, "", stale.as_ref()),
+                (
                     Kind::SinkSnapshotStalled,
-                    name.clone(),
-                    format!("Sink '{name}': {error}"),
-                ));
+                    "",
+                    delivery.snapshot_error.as_ref(),
+                ),
+                (
+                    Kind::SinkUnfenced,
+                    " runs without fencing",
+                    delivery.fencing.error(),
+                ),
+                (
+                    Kind::SinkDeadLetters,
+                    " has dead letters",
+                    delivery.dead_letter.as_ref(),
+                ),
+            ] {
+                if let Some(cause) = cause {
+                    all.push((
+                        kind,
+                        name.clone(),
+                        format!("Sink '{name}'{predicate}: {cause}"),
+                    ));
+                }
             }
         }
         all
