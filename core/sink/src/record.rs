@@ -10,6 +10,8 @@ use kingbus_log::state::delivery::DeliveryChange;
 use kingbus_schema::Name;
 use serde_json::{Value, json};
 
+use crate::TopicRole;
+
 /// A dead letter includes a value up to this length.
 const DEAD_VALUE_BYTES_MAX: usize = 16 << 10;
 /// An error shows this much of a key.
@@ -27,7 +29,11 @@ pub struct Record {
     pub key: Bytes,
     /// A JSON object. Empty for a tombstone.
     pub value: Bytes,
+    /// Kafka headers in addition to the ID.
+    pub headers: Option<Arc<[Header]>>,
 }
+
+pub type Header = (&'static str, Bytes);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
@@ -45,6 +51,7 @@ pub struct Route {
     pub topic: String,
     pub table: Arc<Name>,
     pub partition: Partition,
+    pub is_dead_letter: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,8 +77,22 @@ impl Record {
         }
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        self.id.len() + self.key.len() + self.value.len()
+    pub fn bytes(&self) -> usize {
+        let headers = self.headers.iter().flat_map(|headers| headers.iter());
+        let header_bytes: usize = headers.map(|(name, value)| name.len() + value.len()).sum();
+        self.id.len() + self.key.len() + self.value.len() + header_bytes
+    }
+
+    pub fn topic_role(&self) -> TopicRole {
+        if self.route.is_dead_letter {
+            TopicRole::DeadLetters
+        } else if self.route.partition == Partition::First {
+            TopicRole::Ddl
+        } else if self.key.is_empty() {
+            TopicRole::KeylessTable
+        } else {
+            TopicRole::Table
+        }
     }
 
     /// Returns what identifies it when it is produced again. A marker cannot be skipped, because an end
@@ -110,8 +131,9 @@ impl Record {
         )
     }
 
-    pub(crate) fn dead_letter(&self, topic: &str, cause: &str) -> Record {
-        let value = (self.value.len() <= DEAD_VALUE_BYTES_MAX)
+    pub(crate) fn dead_letter(&self, topic: &str, cause: &str, bytes_max: usize) -> Record {
+        // Quoting can double the value's length, and the letter must not be too large itself.
+        let value = (self.value.len() <= DEAD_VALUE_BYTES_MAX.min(bytes_max / 4))
             .then(|| String::from_utf8_lossy(&self.value));
         let letter = json!({
             "id": self.id,
@@ -125,9 +147,18 @@ impl Record {
             topic: topic.to_owned(),
             table: self.route.table.clone(),
             partition: Partition::ByKey,
+            is_dead_letter: true,
+        };
+        // A compacted topic rejects records without a key.
+        let key = if self.key.is_empty() {
+            json!({ "id": self.id }).to_string().into()
+        } else {
+            self.key.clone()
         };
         Record {
             route: Arc::new(route),
+            key,
+            headers: None,
             value: letter.to_string().into(),
             ..self.clone()
         }

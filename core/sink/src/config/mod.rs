@@ -18,8 +18,8 @@ use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX};
 use kingbus_schema::Name;
 use serde_json::{Map, Value, json};
 
-pub use self::policy::{OnReject, OnStale, Policy};
-use self::producer::producer;
+pub use self::policy::{Guarantee, OnReject, OnStale, Policy};
+pub use self::producer::{ProducerConfig, Properties, TopicRole};
 use self::stream::stream_options;
 pub use self::topics::Topics;
 use self::topics::is_legal;
@@ -74,6 +74,13 @@ const KAFKA_ONLY_SINCE_VERSION_5: [&str; 16] = [
     "registry_password",
     "registry_ca",
 ];
+/// Each secret with a setting that says where it is sent.
+const SECRETS: [(&str, &str); 4] = [
+    ("password", "kafka"),
+    ("password", "oauth_token_url"),
+    ("registry_password", "schema_registry"),
+    ("headers", "url"),
+];
 
 /// Valid settings.
 pub struct Config {
@@ -83,7 +90,7 @@ pub struct Config {
     pub stream: StreamOptions,
     /// `None` for a webhook.
     pub topics: Option<Topics>,
-    pub producer: Vec<(&'static str, String)>,
+    pub producer: ProducerConfig,
 }
 
 impl Config {
@@ -123,7 +130,7 @@ impl Config {
             topics: is_kafka
                 .then(|| Topics::new(&settings, prefix))
                 .transpose()?,
-            producer: producer(name, &settings)?,
+            producer: ProducerConfig::new(name, &settings)?,
             policy: Policy::new(&settings)?,
             name: name.to_owned(),
             settings,
@@ -158,7 +165,13 @@ impl Config {
             topic,
             table,
             partition,
+            is_dead_letter: false,
         })
+    }
+
+    /// The position topic is always created, because the broker's default would not compact it.
+    pub fn creates_topic(&self, role: TopicRole) -> bool {
+        self.settings.create_topics == Some(true) || role == TopicRole::Position
     }
 
     pub(crate) fn skip_advice(&self) -> String {
@@ -189,6 +202,15 @@ pub fn required_version(settings: &SinkSettings) -> Version {
     }
 }
 
+/// Applies the defaults that would change the records of an existing sink.
+pub fn initialize(settings: &mut SinkSettings, cluster_version: Version) {
+    if settings.kafka.is_some() && cluster_version >= Version::FIFTH {
+        settings
+            .table_in_key
+            .get_or_insert_with(|| "auto".to_owned());
+    }
+}
+
 pub fn check_name(name: &str) -> Result<(), InvalidValue> {
     match name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(is_legal)
@@ -205,28 +227,25 @@ pub fn check_name(name: &str) -> Result<(), InvalidValue> {
 
 /// Applies changed settings to the stored ones.
 pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettings, InvalidValue> {
-    if stored.password.is_some()
-        && changed.password.is_none()
-        && changed.kafka.is_some()
-        && changed.kafka != stored.kafka
-    {
-        return Err(InvalidValue::of(
-            "password",
-            "missing. A stored password is never sent to other brokers",
-        ));
-    }
-    if stored.headers.is_some()
-        && changed.headers.is_none()
-        && changed.url.is_some()
-        && changed.url != stored.url
-    {
-        return Err(InvalidValue::of(
-            "headers",
-            "missing. Stored headers are never sent to another URL, so give them again or remove them",
-        ));
-    }
     let mut all = given(stored);
-    all.extend(given(changed));
+    let changed = given(changed);
+    for (secret, address) in SECRETS {
+        let moves = changed
+            .get(address)
+            .is_some_and(|new| all.get(address) != Some(new));
+        if moves && all.contains_key(secret) && !changed.contains_key(secret) {
+            let text = format!(
+                "missing. A stored secret is never sent to another address, so give it again with {address}, \
+                 or remove it"
+            );
+            return Err(InvalidValue::of(secret, text));
+        }
+    }
+    // The operator has not necessarily given it, so it must not prevent a change to a webhook.
+    if changed.get("kafka").is_some_and(|brokers| brokers == "") {
+        all.remove("table_in_key");
+    }
+    all.extend(changed);
     all.retain(|_, value| *value != "" && *value != json!([]));
     Ok(serde_json::from_value(all.into()).expect("the fields have kept their types"))
 }

@@ -11,6 +11,8 @@ const RESNAPSHOT_INTERVAL_MS_MIN: u64 = 1_000;
 
 #[derive(Clone, Debug)]
 pub struct Policy {
+    pub guarantee: Guarantee,
+    pub sends_ddl: bool,
     pub on_stale: OnStale,
     pub resnapshot_interval_ms: u64,
     pub has_markers: bool,
@@ -18,6 +20,15 @@ pub struct Policy {
     pub batch_records_max: usize,
     /// For a webhook's response.
     pub timeout_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Guarantee {
+    /// At least once. Only the lease keeps two nodes from sending.
+    Unfenced,
+    /// At least once, in Kafka transactions if the broker allows them.
+    Fenced,
+    ExactlyOnce,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +70,8 @@ impl Policy {
         ];
         let on_reject = [("stop", OnReject::Stop), ("skip", OnReject::Skip)];
         Ok(Policy {
+            guarantee: guarantee(settings)?,
+            sends_ddl: settings.ddl != Some(false),
             on_stale: choice("on_stale", &settings.on_stale, &on_stale)?,
             resnapshot_interval_ms,
             has_markers: settings.markers == Some(true),
@@ -70,6 +83,24 @@ impl Policy {
             timeout_ms,
         })
     }
+}
+
+fn guarantee(settings: &SinkSettings) -> Result<Guarantee, InvalidValue> {
+    let all = [
+        ("at-least-once", Guarantee::Fenced),
+        ("exactly-once", Guarantee::ExactlyOnce),
+    ];
+    let guarantee = choice("delivery", &settings.delivery, &all)?;
+    if settings.kafka.is_some() && settings.fencing != Some(false) {
+        return Ok(guarantee);
+    }
+    if guarantee == Guarantee::ExactlyOnce {
+        return Err(InvalidValue::of(
+            "fencing",
+            "must be true for exactly-once delivery",
+        ));
+    }
+    Ok(Guarantee::Unfenced)
 }
 
 /// The first value is the default.

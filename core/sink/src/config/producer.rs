@@ -1,22 +1,34 @@
-//! Derives the producer properties of a Kafka sink.
+//! Derives the librdkafka properties of a Kafka sink, and the settings of the topics that it creates.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use kingbus_api::input::{named, size};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::invalid::InvalidValue;
 
-/// A broker closes the connection at a request of 100 MiB.
-const RECORD_BYTES: std::ops::RangeInclusive<u64> = 1 << 10..=96 << 20;
+use super::topics::is_legal;
 
-/// The librdkafka properties that the guarantee depends on, and those that bound its delays.
-const PRODUCER: [(&str, &str); 12] = [
+/// A broker closes the connection at a request of 100 MiB.
+const RECORD_BYTES: RangeInclusive<u64> = 1 << 10..=96 << 20;
+const DEFAULT_RECORD_BYTES: usize = 1 << 20;
+/// For the headers of a record and of its batch.
+const FRAMING_BYTES: usize = 1 << 10;
+
+/// The properties that the guarantee depends on, and those that bound delays and memory.
+const DEFAULTS: [(&str, &str); 14] = [
     ("acks", "all"),
     // Its retries keep the order of a partition.
     ("enable.idempotence", "true"),
-    ("message.timeout.ms", "0"),
+    // The library reports the broker's error only once it gives up.
+    ("retries", "8"),
     // As the Java client, except that the records of a table without a key share one partition.
     ("partitioner", "murmur2"),
     ("sticky.partitioning.linger.ms", "0"),
-    ("linger.ms", "1"),
+    // The end of a batch flushes the queue.
+    ("linger.ms", "20"),
+    ("queue.buffering.max.messages", "0"),
+    ("delivery.report.only.error", "true"),
     ("socket.nagle.disable", "true"),
     ("socket.keepalive.enable", "true"),
     ("reconnect.backoff.max.ms", "2000"),
@@ -25,25 +37,162 @@ const PRODUCER: [(&str, &str); 12] = [
     ("log_level", "0"),
 ];
 
-pub(super) fn producer(
-    name: &str,
-    settings: &SinkSettings,
-) -> Result<Vec<(&'static str, String)>, InvalidValue> {
-    let one_of = |key, text: &str, all: &[&'static str]| {
-        let pairs: Vec<_> = all.iter().map(|one| (*one, *one)).collect();
-        named(text, &pairs).map_err(|error| InvalidValue::of(key, error))
+/// The properties that an operator may set, or their prefixes. Others would weaken the guarantee, hold
+/// secrets, or have the node read files and run programs.
+const TUNABLE: [&str; 21] = [
+    "allow.auto.create.topics",
+    "batch.*",
+    "broker.address.*",
+    "client.*",
+    "compression.level",
+    "connections.max.idle.ms",
+    "enable.ssl.certificate.verification",
+    "linger.ms",
+    "max.in.flight*",
+    "metadata.max.age.ms",
+    "metadata.recovery.*",
+    "reconnect.backoff.*",
+    "request.timeout.ms",
+    "retry.backoff.*",
+    "socket.*",
+    "ssl.cipher.suites",
+    "ssl.curves.list",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.sigalgs.list",
+    "topic.metadata.*",
+    "transaction.timeout.ms",
+];
+
+pub type Properties = BTreeMap<String, String>;
+
+pub struct ProducerConfig {
+    /// They include secrets.
+    pub properties: Properties,
+    pub record_bytes_max: usize,
+    pub oauth_extensions: Properties,
+    transactional_id_prefix: String,
+    topic_config: Properties,
+}
+
+/// What a topic is for, which decides how it is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicRole {
+    Table,
+    KeylessTable,
+    Ddl,
+    DeadLetters,
+    Position,
+}
+
+impl ProducerConfig {
+    pub(super) fn new(name: &str, settings: &SinkSettings) -> Result<ProducerConfig, InvalidValue> {
+        check_topic_creation(settings)?;
+        let record_bytes_max = record_bytes_max(settings)?;
+        let compression = one_of(
+            "compression",
+            settings.compression.as_deref().unwrap_or("lz4"),
+            &["lz4", "zstd", "snappy", "gzip", "none"],
+        )?;
+        let mut properties = security(settings)?;
+        let own = [
+            (
+                "bootstrap.servers",
+                settings.kafka.clone().unwrap_or_default(),
+            ),
+            ("client.id", format!("kingbus-{name}")),
+            ("compression.type", compression.to_owned()),
+            // A topic's limit applies to a whole batch.
+            ("batch.size", record_bytes_max.min(1_000_000).to_string()),
+            // The sink checks its own limit, which does not apply to position records.
+            (
+                "message.max.bytes",
+                (record_bytes_max.max(DEFAULT_RECORD_BYTES) + FRAMING_BYTES).to_string(),
+            ),
+        ];
+        properties.extend(own.map(|(key, value)| (key.to_owned(), value)));
+        properties.extend(DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        properties.extend(tuning(settings)?);
+
+        let prefix = settings
+            .transactional_id_prefix
+            .as_deref()
+            .unwrap_or("kingbus-");
+        if !prefix.chars().all(is_legal) || prefix.len() > 128 {
+            return Err(InvalidValue::of(
+                "transactional_id_prefix",
+                "use up to 128 letters, digits, dots, dashes and underscores",
+            ));
+        }
+        let extensions = settings
+            .oauth_extensions
+            .iter()
+            .flat_map(|list| list.split(','));
+        Ok(ProducerConfig {
+            properties,
+            record_bytes_max,
+            oauth_extensions: parse_pairs("oauth_extensions", extensions)?,
+            transactional_id_prefix: format!("{prefix}{name}"),
+            topic_config: parse_pairs("topic_config", settings.topic_config.iter().flatten())?,
+        })
+    }
+
+    pub fn transactional_id(&self, sink_id: u64) -> String {
+        format!("{}-{sink_id:016x}", self.transactional_id_prefix)
+    }
+
+    /// Returns the configuration of a new topic.
+    pub fn topic_config(&self, role: TopicRole) -> Properties {
+        let mut config = self.topic_config.clone();
+        if !matches!(role, TopicRole::Table | TopicRole::KeylessTable) {
+            config.retain(|key, _| key == "min.insync.replicas");
+        }
+        if self.record_bytes_max > DEFAULT_RECORD_BYTES {
+            let bytes = self.record_bytes_max + FRAMING_BYTES;
+            config
+                .entry("max.message.bytes".to_owned())
+                .or_insert(bytes.to_string());
+        }
+        let cleanup = match role {
+            TopicRole::Table => return config,
+            // Compaction rejects records without a key, and would remove DDL and dead letters.
+            TopicRole::KeylessTable | TopicRole::Ddl | TopicRole::DeadLetters => "delete",
+            TopicRole::Position => "compact",
+        };
+        config.insert("cleanup.policy".to_owned(), cleanup.to_owned());
+        config
+    }
+}
+
+fn security(settings: &SinkSettings) -> Result<Properties, InvalidValue> {
+    let mechanism = sasl_mechanism(settings)?;
+    let has_tls = settings
+        .tls
+        .unwrap_or(settings.ssl_ca.is_some() || settings.ssl_cert.is_some());
+    let protocol = match (mechanism, has_tls) {
+        (None, false) => "plaintext",
+        (None, true) => "ssl",
+        (Some(_), false) => "sasl_plaintext",
+        (Some(_), true) => "sasl_ssl",
     };
-    let compression = one_of(
-        "compression",
-        settings.compression.as_deref().unwrap_or("lz4"),
-        &["lz4", "zstd", "snappy", "gzip", "none"],
-    )?;
+    let all = [
+        ("security.protocol", Some(protocol)),
+        ("ssl.ca.pem", settings.ssl_ca.as_deref()),
+        ("ssl.certificate.pem", settings.ssl_cert.as_deref()),
+        ("ssl.key.pem", settings.ssl_key.as_deref()),
+        ("sasl.mechanism", mechanism),
+        ("sasl.username", settings.user.as_deref()),
+        ("sasl.password", settings.password.as_deref()),
+    ];
+    Ok(all
+        .into_iter()
+        .filter_map(|(key, value)| Some((key.to_owned(), value?.to_owned())))
+        .collect())
+}
+
+fn sasl_mechanism(settings: &SinkSettings) -> Result<Option<&'static str>, InvalidValue> {
+    let known = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
     let mechanism = match (&settings.sasl_mechanism, &settings.user, &settings.password) {
-        (Some(text), Some(_), Some(_)) => Some(one_of(
-            "sasl_mechanism",
-            text,
-            &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"],
-        )?),
+        (Some(text), Some(_), Some(_)) => Some(one_of("sasl_mechanism", text, &known)?),
         (None, None, None) => None,
         _ => {
             return Err(InvalidValue::of(
@@ -52,11 +201,40 @@ pub(super) fn producer(
             ));
         }
     };
-    let record_bytes = size::parse(settings.max_record_size.as_deref().unwrap_or("1MiB"))
-        .map_err(|error| InvalidValue::of("max_record_size", error))?;
-    if !RECORD_BYTES.contains(&record_bytes) {
+    let is_oauth = mechanism == Some("OAUTHBEARER");
+    if is_oauth && settings.oauth_token_url.is_none() {
+        return Err(InvalidValue::of(
+            "oauth_token_url",
+            "missing. OAUTHBEARER gets its tokens there",
+        ));
+    }
+    for (key, value) in [
+        ("oauth_token_url", &settings.oauth_token_url),
+        ("oauth_scope", &settings.oauth_scope),
+        ("oauth_extensions", &settings.oauth_extensions),
+    ] {
+        if value.is_some() && !is_oauth {
+            return Err(InvalidValue::of(
+                key,
+                "applies only to the sasl_mechanism OAUTHBEARER",
+            ));
+        }
+    }
+    Ok(mechanism)
+}
+
+fn record_bytes_max(settings: &SinkSettings) -> Result<usize, InvalidValue> {
+    let Some(text) = &settings.max_record_size else {
+        return Ok(DEFAULT_RECORD_BYTES);
+    };
+    let bytes = size::parse(text).map_err(|error| InvalidValue::of("max_record_size", error))?;
+    if !RECORD_BYTES.contains(&bytes) {
         return Err(InvalidValue::of("max_record_size", "must be 1KiB to 96MiB"));
     }
+    Ok(bytes as usize)
+}
+
+fn check_topic_creation(settings: &SinkSettings) -> Result<(), InvalidValue> {
     for (key, count) in [
         ("partitions", settings.partitions),
         ("replication_factor", settings.replication_factor),
@@ -68,36 +246,52 @@ pub(super) fn producer(
             ));
         }
     }
-    let protocol = match (
-        mechanism,
-        settings
-            .tls
-            .unwrap_or(settings.ssl_ca.is_some() || settings.ssl_cert.is_some()),
-    ) {
-        (None, false) => "plaintext",
-        (None, true) => "ssl",
-        (Some(_), false) => "sasl_plaintext",
-        (Some(_), true) => "sasl_ssl",
+    if settings.topic_config.is_some() && settings.create_topics != Some(true) {
+        return Err(InvalidValue::of("topic_config", "needs create_topics"));
+    }
+    Ok(())
+}
+
+fn tuning(settings: &SinkSettings) -> Result<Properties, InvalidValue> {
+    let properties = parse_pairs(
+        "producer_properties",
+        settings.producer_properties.iter().flatten(),
+    )?;
+    let is_tunable = |name: &str| {
+        TUNABLE
+            .iter()
+            .any(|pattern| match pattern.strip_suffix('*') {
+                Some(prefix) => name.starts_with(prefix),
+                None => name == *pattern,
+            })
     };
-    let (client, record_bytes) = (format!("kingbus-{name}"), record_bytes.to_string());
-    let own = [
-        ("bootstrap.servers", settings.kafka.as_deref()),
-        ("client.id", Some(&*client)),
-        ("compression.type", Some(compression)),
-        ("message.max.bytes", Some(&*record_bytes)),
-        ("security.protocol", Some(protocol)),
-        ("ssl.ca.pem", settings.ssl_ca.as_deref()),
-        ("ssl.certificate.pem", settings.ssl_cert.as_deref()),
-        ("ssl.key.pem", settings.ssl_key.as_deref()),
-        ("sasl.mechanism", mechanism),
-        ("sasl.username", settings.user.as_deref()),
-        ("sasl.password", settings.password.as_deref()),
-    ];
-    let own = own
-        .into_iter()
-        .filter_map(|(key, value)| Some((key, value?)));
-    Ok(own
-        .chain(PRODUCER)
-        .map(|(key, value)| (key, value.to_owned()))
-        .collect())
+    if let Some(name) = properties.keys().find(|name| !is_tunable(name)) {
+        let text = format!(
+            "{name} cannot be set. These librdkafka properties can: {}",
+            TUNABLE.join(", ")
+        );
+        return Err(InvalidValue::of("producer_properties", text));
+    }
+    Ok(properties)
+}
+
+fn parse_pairs(
+    key: &str,
+    pairs: impl Iterator<Item = impl AsRef<str>>,
+) -> Result<Properties, InvalidValue> {
+    let mut properties = Properties::new();
+    for pair in pairs {
+        let (name, value) = pair.as_ref().split_once('=').unwrap_or_default();
+        let [name, value] = [name, value].map(str::trim);
+        if name.is_empty() || !name.chars().all(is_legal) || value.contains(char::is_control) {
+            return Err(InvalidValue::of(key, "give each as NAME=VALUE"));
+        }
+        properties.insert(name.to_owned(), value.to_owned());
+    }
+    Ok(properties)
+}
+
+fn one_of(key: &str, text: &str, all: &[&'static str]) -> Result<&'static str, InvalidValue> {
+    let pairs: Vec<_> = all.iter().map(|name| (*name, *name)).collect();
+    named(text, &pairs).map_err(|error| InvalidValue::of(key, error))
 }
