@@ -25,6 +25,10 @@ impl BatchSize {
         }
     }
 
+    pub(crate) fn configured(&self) -> usize {
+        self.configured
+    }
+
     pub(crate) fn limit(&self) -> usize {
         self.limit
     }
@@ -50,9 +54,9 @@ impl BatchSize {
         self.successes = 0;
     }
 
-    /// Batches grow from a single record, which finds the one at fault.
-    pub(crate) fn rejected(&mut self) {
-        self.limit = 1;
+    /// Batches grow from a single record, which finds the one at fault. `good` records come before it.
+    pub(crate) fn isolate(&mut self, good: usize) {
+        self.limit = good.max(1);
     }
 }
 

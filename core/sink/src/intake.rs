@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
-use kingbus_api::stream_position::{Progress, StreamPosition};
+use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
@@ -93,7 +93,11 @@ impl Intake {
                     self.snapshot_delay = None;
                 }
                 let changes = self.reads.take(milestones, self.scn, stored, outbox)?;
-                self.advance(progress, changes, outbox);
+                outbox.push_advance(Advance {
+                    is_boundary: true,
+                    progress,
+                    ..self.advance(changes)
+                });
             }
             Event::Stale {
                 scn,
@@ -123,11 +127,9 @@ impl Intake {
                 self.mark(tables, StaleReason::Skipped, scn, outbox);
             }
             Event::AwaitingSchema(_) => {}
-            Event::MissesCascades(misses) => self.advance(
-                None,
-                vec![DeliveryChange::SetMissesCascades(misses)],
-                outbox,
-            ),
+            Event::MissesCascades(misses) => {
+                outbox.push_advance(self.advance(vec![DeliveryChange::SetMissesCascades(misses)]))
+            }
             Event::Warning(text) => self.warning = Some(text),
             Event::SnapshotWaiting(text) => self.snapshot_delay = Some(text),
             Event::Failed(refusal) => return Err(refusal.into()),
@@ -168,7 +170,8 @@ impl Intake {
                 outbox,
             );
         }
-        if !is_withheld {
+        let is_unwanted = kind == ChangeKind::Notice && !self.config.policy.sends_ddl;
+        if !is_withheld && !is_unwanted {
             self.push_records(change, outbox);
         }
         if kind != ChangeKind::Read {
@@ -178,7 +181,7 @@ impl Intake {
             );
             self.scn = Scn(scn.0 - 1);
             self.lines = line;
-            self.advance(None, Vec::new(), outbox);
+            outbox.push_advance(self.advance(Vec::new()));
         }
         Ok(())
     }
@@ -235,6 +238,7 @@ impl Intake {
             id,
             key,
             value,
+            headers: None,
         };
         let has_tombstones = self
             .config
@@ -266,28 +270,20 @@ impl Intake {
 
     fn mark(&mut self, tables: TableSet, reason: StaleReason, scn: Scn, outbox: &mut Outbox) {
         self.last_mark = Some((tables.clone(), reason));
-        self.advance(
-            None,
-            vec![DeliveryChange::Stale {
-                tables,
-                reason,
-                scn,
-            }],
-            outbox,
-        );
+        outbox.push_advance(self.advance(vec![DeliveryChange::Stale {
+            tables,
+            reason,
+            scn,
+        }]));
     }
 
-    fn advance(
-        &self,
-        progress: Option<Box<Progress>>,
-        changes: Vec<DeliveryChange>,
-        outbox: &mut Outbox,
-    ) {
-        outbox.push_advance(Advance {
+    fn advance(&self, changes: Vec<DeliveryChange>) -> Advance {
+        Advance {
             scn: self.scn,
             lines: self.lines,
-            progress,
+            is_boundary: false,
+            progress: None,
             changes,
-        });
+        }
     }
 }

@@ -3,8 +3,8 @@
 //! A node may send for [`LEASE_MS`] after it has proposed a renewal that the log accepted. A claim ends the
 //! epoch, so no earlier renewal can outlast the claim by more than that, and the new holder waits that long.
 //!
-//! A paused process can still send after its time. It then rewinds the sink, so that the newer values follow
-//! its stale ones.
+//! A paused process can still send after its time. Unless the destination fences it, it then rewinds the
+//! sink, so that the newer values follow its stale ones.
 
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_log::state::delivery::DeliveryChange;
@@ -16,7 +16,7 @@ pub const LEASE_MS: u64 = 3_000;
 pub const TRANSIT_MS_MAX: u64 = 1_000;
 const RENEWAL_MS: u64 = 1_000;
 /// With this many unstored changes, the sink renews at once and waits.
-const CHANGES_MAX: usize = 512;
+pub(crate) const CHANGES_MAX: usize = 512;
 
 /// One node's time as the holder of a sink. Times are milliseconds on its monotonic clock.
 #[derive(Debug)]
@@ -25,9 +25,14 @@ pub(crate) struct Lease {
     renewed_ms: Option<u64>,
     /// The renewal whose result is not known.
     proposed: Option<(u64, Acknowledged)>,
+    /// Whether that renewal is too early to allow sending.
+    is_proposal_outdated: bool,
+    is_urgent: bool,
     acknowledged: Acknowledged,
     stored: StreamPosition,
     is_sending: bool,
+    /// Whether the destination rejects that request once another node has taken over.
+    is_fenced: bool,
     /// When a request ended after the lease, unless a later renewal shows that there was no other holder.
     overran_ms: Option<u64>,
 }
@@ -53,19 +58,20 @@ impl Lease {
         Lease {
             renewed_ms: None,
             proposed: None,
-            acknowledged: Acknowledged {
-                position: position.clone(),
-                changes: Vec::new(),
-            },
+            is_proposal_outdated: false,
+            is_urgent: false,
+            acknowledged: Acknowledged::at(position.clone()),
             stored: position,
             is_sending: false,
+            is_fenced: false,
             overran_ms: None,
         }
     }
 
     /// Starts a request if the lease allows it, and has time left for a renewal.
-    pub(crate) fn try_send(&mut self, now_ms: u64) -> bool {
+    pub(crate) fn try_send(&mut self, is_fenced: bool, now_ms: u64) -> bool {
         assert!(!self.is_sending, "one request at a time");
+        self.is_fenced = is_fenced;
         self.is_sending = self.holds_at(now_ms + RENEWAL_MS);
         self.is_sending
     }
@@ -74,7 +80,7 @@ impl Lease {
     pub(crate) fn sent(&mut self, now_ms: u64) {
         assert!(self.is_sending, "a request was in flight");
         self.is_sending = false;
-        if !self.holds_at(now_ms) {
+        if !self.holds_at(now_ms) && !self.is_fenced {
             self.overran_ms = Some(now_ms);
         }
     }
@@ -93,33 +99,43 @@ impl Lease {
     }
 
     pub(crate) fn advance(&mut self, advance: Advance) {
-        let position = &mut self.acknowledged.position;
-        assert!(
-            (advance.scn.number(), advance.lines) >= (position.scn.number(), position.lines),
-            "a position only advances"
-        );
-        position.scn = advance.scn;
-        position.lines = advance.lines;
-        if let Some(progress) = advance.progress {
-            position.progress = Some(*progress);
-        }
-        advance
+        self.acknowledged.advance(advance);
+    }
+
+    /// Moves to a position that the destination turns out to have reached.
+    pub(crate) fn adopt(&mut self, reached: Acknowledged) {
+        self.acknowledged.position = reached.position;
+        reached
             .changes
             .into_iter()
             .for_each(|change| self.add(change));
     }
 
-    /// Adds a change to the next renewal. A mark replaces an earlier one with the same reason.
+    /// Adds a change to the next renewal.
     pub(crate) fn add(&mut self, change: DeliveryChange) {
-        let changes = &mut self.acknowledged.changes;
-        if let DeliveryChange::Stale { tables, reason, .. } = &change {
-            let new = (tables, reason);
-            changes.retain(|earlier| match earlier {
-                DeliveryChange::Stale { tables, reason, .. } => (tables, reason) != new,
-                _ => true,
-            });
-        }
-        changes.push(change);
+        self.acknowledged.add(change);
+    }
+
+    /// Forbids sending until the log has accepted a renewal that is proposed after this call.
+    pub(crate) fn require_renewal(&mut self) {
+        assert!(!self.is_sending);
+        self.renewed_ms = None;
+        self.is_proposal_outdated = true;
+    }
+
+    /// Whether a crash would lose changes that the next position record does not restore.
+    pub(crate) fn has_unstored_changes(&self) -> bool {
+        let proposed = self
+            .proposed
+            .iter()
+            .flat_map(|(_, renewal)| &renewal.changes);
+        let mut all = proposed.chain(&self.acknowledged.changes);
+        all.any(|change| !matches!(change, DeliveryChange::SetInDoubtAfter(_)))
+    }
+
+    /// Makes the next renewal due at once, unless one is outstanding.
+    pub(crate) fn renew_early(&mut self) {
+        self.is_urgent = self.proposed.is_none();
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -128,7 +144,8 @@ impl Lease {
 
     /// Returns what to store, if a renewal is due. An idle sink writes nothing to the log.
     pub(crate) fn propose(&mut self, now_ms: u64, has_records: bool) -> Option<Acknowledged> {
-        let is_due = self.is_full()
+        let is_due = self.is_urgent
+            || self.is_full()
             || self
                 .renewed_ms
                 .is_none_or(|last| now_ms >= last + RENEWAL_MS);
@@ -145,13 +162,17 @@ impl Lease {
             changes: std::mem::take(changes),
         };
         self.proposed = Some((now_ms, renewal.clone()));
+        self.is_proposal_outdated = false;
+        self.is_urgent = false;
         Some(renewal)
     }
 
     /// Records that the log has accepted the renewal.
     pub(crate) fn renewed(&mut self) {
         let (proposed_ms, renewal) = self.proposed.take().expect("one was proposed");
-        self.renewed_ms = Some(proposed_ms);
+        if !self.is_proposal_outdated {
+            self.renewed_ms = Some(proposed_ms);
+        }
         self.stored = renewal.position;
         self.overran_ms.take_if(|ms| *ms < proposed_ms + LEASE_MS);
     }
@@ -163,7 +184,7 @@ impl Lease {
     }
 
     pub(crate) fn end(self) -> Ending {
-        if self.is_sending || self.overran_ms.is_some() {
+        if self.is_sending && !self.is_fenced || self.overran_ms.is_some() {
             Ending::Rewind(self.stored)
         } else if self
             .proposed
@@ -178,5 +199,52 @@ impl Lease {
     fn holds_at(&self, ms: u64) -> bool {
         self.renewed_ms
             .is_some_and(|renewed| ms < renewed + LEASE_MS)
+    }
+}
+
+impl Acknowledged {
+    pub(crate) fn at(position: StreamPosition) -> Acknowledged {
+        Acknowledged {
+            position,
+            changes: Vec::new(),
+        }
+    }
+
+    pub(crate) fn advance(&mut self, advance: Advance) {
+        let position = &mut self.position;
+        assert!(
+            (advance.scn.number(), advance.lines) >= (position.scn.number(), position.lines),
+            "a position only advances"
+        );
+        position.scn = advance.scn;
+        position.lines = advance.lines;
+        if let Some(progress) = advance.progress {
+            position.progress = Some(*progress);
+        }
+        advance
+            .changes
+            .into_iter()
+            .for_each(|change| self.add(change));
+    }
+
+    fn add(&mut self, change: DeliveryChange) {
+        self.changes.retain(|earlier| !supersedes(&change, earlier));
+        self.changes.push(change);
+    }
+}
+
+fn supersedes(change: &DeliveryChange, earlier: &DeliveryChange) -> bool {
+    use DeliveryChange::{SetDeadLetter, SetInDoubtAfter, Stale};
+    match (change, earlier) {
+        (
+            Stale { tables, reason, .. },
+            Stale {
+                tables: earlier_tables,
+                reason: earlier_reason,
+                ..
+            },
+        ) => tables == earlier_tables && reason == earlier_reason,
+        (SetDeadLetter(_), SetDeadLetter(_)) | (SetInDoubtAfter(_), SetInDoubtAfter(_)) => true,
+        _ => false,
     }
 }

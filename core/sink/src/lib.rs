@@ -11,11 +11,14 @@
 
 #![forbid(unsafe_code)]
 
+mod batch;
 mod batch_size;
 mod config;
 mod intake;
 mod lease;
+pub mod needs;
 mod outbox;
+mod position_record;
 mod reads;
 mod record;
 mod repairs;
@@ -24,8 +27,11 @@ pub mod risks;
 pub mod tables;
 pub mod worker;
 
-pub use config::{Config, OnReject, OnStale, Policy, Topics, check_name, merge, required_version};
+pub use batch::{Batch, Failure, Outcome};
+pub use config::{
+    Config, Guarantee, OnReject, OnStale, Policy, ProducerConfig, Properties, TopicRole, Topics,
+    check_name, initialize, merge, required_version,
+};
 pub use lease::{LEASE_MS, TRANSIT_MS_MAX};
-pub use outbox::{Batch, Failure, Outcome};
-pub use record::{Partition, Record, RecordKind, Route};
+pub use record::{Header, Partition, Record, RecordKind, Route};
 pub use worker::Worker;

@@ -8,41 +8,22 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::delivery::DeliveryChange;
 
-use crate::Record;
 use crate::batch_size::BatchSize;
+use crate::lease::CHANGES_MAX;
+use crate::{Batch, Config, Failure, Guarantee, Outcome, Record, RecordKind};
 
+/// For a webhook, and the least for Kafka.
 const BATCH_BYTES_MAX: usize = 512 << 10;
-/// The next batch is collected while one is in flight.
-const BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
+/// A Kafka transaction waits for several round trips, however large it is.
+const KAFKA_BATCH_BYTES_MAX: usize = 16 << 20;
+/// A node's Kafka sinks share this, because an outage fills all their outboxes at once.
+const KAFKA_BATCHES_BYTES_MAX: usize = 64 << 20;
+/// The estimated memory of a Kafka record besides its content.
+const KAFKA_RECORD_BYTES: usize = 256;
 /// The estimated memory of a [`DeliveryChange`].
 const CHANGE_BYTES: usize = 256;
 const BACKOFF: Backoff = Backoff::new(250, 15_000);
 const RETRY_AFTER_MS_MAX: u64 = 3_600_000;
-
-#[derive(Clone, Debug)]
-pub struct Batch {
-    /// Within an epoch, only a retry of the same records has the same number.
-    pub number: u64,
-    pub records: Vec<Record>,
-}
-
-/// The result of a batch. An error has the number of records before the first one that failed.
-pub type Outcome = Result<(), (usize, Failure)>;
-
-#[derive(Clone, Debug)]
-pub enum Failure {
-    Transient {
-        text: String,
-        retry_after_ms: u64,
-    },
-    /// The destination may need a smaller batch.
-    TimedOut {
-        text: String,
-        retry_after_ms: u64,
-    },
-    /// The destination will never accept some record of the batch.
-    Rejected(String),
-}
 
 /// What follows a batch.
 pub(crate) enum Next {
@@ -51,13 +32,16 @@ pub(crate) enum Next {
     Retry(String),
     /// This record was rejected on its own, and has been removed from the outbox.
     Rejected(Record, String),
+    Stop(String),
 }
 
 /// What may be stored once all earlier records are acknowledged. It is stored in one step.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Advance {
     pub(crate) scn: Scn,
     pub(crate) lines: u64,
+    /// Whether it is between two transactions of the source, or two chunks of a snapshot.
+    pub(crate) is_boundary: bool,
     /// Set if it has changed.
     pub(crate) progress: Option<Box<Progress>>,
     pub(crate) changes: Vec<DeliveryChange>,
@@ -71,69 +55,60 @@ pub(crate) struct Outbox {
     records_done: u64,
     bytes: usize,
     size: BatchSize,
+    batch_bytes_max: usize,
+    is_kafka: bool,
+    /// Whether batches end at boundaries, where size allows.
+    keeps_transactions_whole: bool,
+    /// The number of records before the last boundary.
+    last_boundary: u64,
+    /// Batches ignore boundaries up to here, to isolate a rejected record.
+    split_until: u64,
     batch_number: u64,
     /// The length of the batch that is in flight or will be repeated, or 0.
     batch_len: usize,
+    is_transaction: bool,
     sent_ms: u64,
     backoff_ms: u64,
     retry_ms: u64,
 }
 
-impl Failure {
-    pub fn transient(text: impl Into<String>) -> Failure {
-        Failure::Transient {
-            text: text.into(),
-            retry_after_ms: 0,
-        }
-    }
-
-    /// Judges a webhook's response. Only a status that blames the body rejects it.
-    pub fn of_status(status: u16, reason: &str, retry_after_ms: u64) -> Option<Failure> {
-        let mut text = format!("HTTP status {status}");
-        if !reason.is_empty() {
-            text += &format!(" ({reason})");
-        }
-        match status {
-            200..300 => None,
-            300..400 => Some(Failure::transient(text + "; redirects are not followed")),
-            400 | 413 | 422 => Some(Failure::Rejected(text)),
-            // Gateways also use 502 and 503 for a backend that took too long. 524 is Cloudflare's.
-            408 | 502..=504 | 524 => Some(Failure::TimedOut {
-                text,
-                retry_after_ms,
-            }),
-            _ => Some(Failure::Transient {
-                text,
-                retry_after_ms,
-            }),
-        }
-    }
-}
-
 impl Outbox {
-    pub(crate) fn new(batch_records_max: usize) -> Outbox {
+    pub(crate) fn new(config: &Config) -> Outbox {
         Outbox {
             records: VecDeque::new(),
             advances: VecDeque::new(),
             records_done: 0,
             bytes: 0,
-            size: BatchSize::new(batch_records_max),
+            size: BatchSize::new(config.policy.batch_records_max),
+            batch_bytes_max: BATCH_BYTES_MAX,
+            is_kafka: config.topics.is_some(),
+            keeps_transactions_whole: config.policy.guarantee == Guarantee::ExactlyOnce,
+            last_boundary: 0,
+            split_until: 0,
             batch_number: 0,
             batch_len: 0,
+            is_transaction: false,
             sent_ms: 0,
             backoff_ms: 0,
             retry_ms: 0,
         }
     }
 
+    pub(crate) fn share_memory(&mut self, kafka_sinks: usize) {
+        if self.is_kafka {
+            let share = KAFKA_BATCHES_BYTES_MAX / kafka_sinks.max(1);
+            self.batch_bytes_max = share.clamp(BATCH_BYTES_MAX, KAFKA_BATCH_BYTES_MAX);
+        }
+    }
+
     pub(crate) fn push(&mut self, record: Record) {
-        self.bytes += record.bytes();
+        self.bytes += weight(&record, self.is_kafka);
         self.records.push_back(record);
     }
 
     /// Puts a record in the place of the one that has just been rejected.
     pub(crate) fn replace_rejected(&mut self, record: Record) {
-        self.bytes += record.bytes();
+        self.bytes += weight(&record, self.is_kafka);
         self.records_done -= 1;
         self.records.push_front(record);
     }
@@ -145,6 +120,10 @@ impl Outbox {
         if let Some((_, last)) = self.advances.pop_back_if(is_superseded) {
             advance.progress = advance.progress.or(last.progress);
         }
+        if advance.is_boundary {
+            self.last_boundary = after;
+        }
+        advance.is_boundary = self.last_boundary == after;
         self.bytes += advance.changes.len() * CHANGE_BYTES;
         self.advances.push_back((after, advance));
     }
@@ -158,12 +137,20 @@ impl Outbox {
         Some(advance)
     }
 
+    /// The next batch is collected while one is in flight.
     pub(crate) fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX
+        self.bytes >= 2 * self.batch_bytes_max
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.advances.is_empty()
+    /// Whether nothing can be sent or stored until the stream yields more.
+    pub(crate) fn is_drained(&self) -> bool {
+        !self.has_batch() && self.advances_within(0).next().is_none()
+    }
+
+    pub(crate) fn starts_with_dead_letter(&self) -> bool {
+        self.records
+            .front()
+            .is_some_and(|record| record.route.is_dead_letter)
     }
 
     pub(crate) fn is_retrying(&self) -> bool {
@@ -172,26 +159,29 @@ impl Outbox {
 
     /// Whether there are records to send now, or in flight.
     pub(crate) fn is_due(&self, now_ms: u64) -> bool {
-        !self.records.is_empty() && now_ms >= self.retry_ms
+        self.has_batch() && now_ms >= self.retry_ms
     }
 
-    pub(crate) fn start_batch(&mut self, now_ms: u64) -> Batch {
+    pub(crate) fn start_batch(&mut self, is_transaction: bool, now_ms: u64) -> Batch {
         if self.batch_len == 0 {
-            let mut bytes = 0;
-            for record in self.records.iter().take(self.size.limit()) {
-                bytes += record.bytes();
-                self.batch_len += 1;
-                if bytes >= BATCH_BYTES_MAX {
-                    break;
-                }
-            }
+            self.batch_len = self.next_len();
             self.batch_number += 1;
         }
+        self.is_transaction = is_transaction;
         self.sent_ms = now_ms;
         Batch {
             number: self.batch_number,
             records: self.records.range(..self.batch_len).cloned().collect(),
+            is_transaction,
+            position_record: None,
         }
+    }
+
+    /// Returns the advances that commit with that batch. Of those after its last record, the first is enough.
+    pub(crate) fn batch_advances(&self) -> impl Iterator<Item = &Advance> {
+        let inside = self.advances_within(self.batch_len - 1).count();
+        let all = self.advances_within(self.batch_len).take(inside + 1);
+        all.map(|(_, advance)| advance)
     }
 
     /// Takes the result of that batch, and returns how many records it has acknowledged. All records after a
@@ -199,16 +189,16 @@ impl Outbox {
     pub(crate) fn finish_batch(&mut self, outcome: Outcome, now_ms: u64) -> (usize, Next) {
         let len = std::mem::take(&mut self.batch_len);
         let elapsed_ms = now_ms - self.sent_ms;
-        let Some((succeeded, failure)) =
-            outcome.err().filter(|_| !injected(Bug::FailedRecordPassed))
+        let Some((failed, failure)) = outcome.err().filter(|_| !injected(Bug::FailedRecordPassed))
         else {
             self.remove(len);
             self.size.succeeded(len, elapsed_ms);
             self.backoff_ms = 0;
             return (len, Next::Send);
         };
-        assert!(succeeded < len, "a record of the batch has failed");
-        self.remove(succeeded);
+        assert!(failed < len, "a record of the batch has failed");
+        let acknowledged = if self.is_transaction { 0 } else { failed };
+        self.remove(acknowledged);
         let next = match failure {
             Failure::TimedOut {
                 text,
@@ -225,23 +215,105 @@ impl Outbox {
                 text,
                 retry_after_ms,
             } => {
-                if succeeded == 0 {
+                if self.is_kafka {
+                    // Otherwise, each attempt would append the whole batch to the topics that work.
+                    self.size.isolate(self.prefix_len(failed - acknowledged));
+                } else if acknowledged == 0 {
                     self.batch_len = len;
                 }
                 self.retry(text, retry_after_ms, now_ms)
             }
-            Failure::Rejected(_) if len > 1 => {
-                self.size.rejected();
+            Failure::Fatal(cause) => match self.prefix_len(failed - acknowledged) {
+                0 => Next::Stop(cause),
+                good => {
+                    self.size.isolate(good);
+                    Next::Send
+                }
+            },
+            Failure::Rejected(_) if len > self.with_tombstone(1) => {
+                if self.prefix_len(len - 1) == 0 {
+                    self.split_until = self.split_until.max(self.records_done + len as u64);
+                }
+                self.size.isolate(self.prefix_len(failed - acknowledged));
                 Next::Send
             }
             Failure::Rejected(cause) => {
+                self.records.swap(0, failed);
                 let record = self.records[0].clone();
                 self.remove(1);
                 self.backoff_ms = 0;
                 Next::Rejected(record, cause)
             }
         };
-        (succeeded, next)
+        (acknowledged, next)
+    }
+
+    fn has_batch(&self) -> bool {
+        let is_complete = !self.keeps_transactions_whole
+            || self.last_boundary.max(self.split_until) > self.records_done
+            || self.bytes >= self.batch_bytes_max
+            || self.records.len() >= self.size.configured();
+        is_complete && !self.records.is_empty()
+    }
+
+    fn next_len(&self) -> usize {
+        let wanted = self.size.limit();
+        if !self.keeps_transactions_whole {
+            return self.fitting_len(wanted);
+        }
+        let mut len_max = self.fitting_len(self.size.configured());
+        if let suspects @ 1.. = self.split_until.saturating_sub(self.records_done) {
+            len_max = len_max.min(wanted).min(suspects as usize);
+        }
+        let mut boundary = None;
+        let mut changes = 0;
+        for (len, advance) in self.advances_within(len_max).filter(|(len, _)| *len > 0) {
+            changes += advance.changes.len();
+            if advance.is_boundary {
+                boundary = Some(len);
+            }
+            if boundary >= Some(wanted) || changes >= CHANGES_MAX {
+                return boundary.unwrap_or(len);
+            }
+        }
+        boundary.unwrap_or_else(|| self.with_tombstone(len_max))
+    }
+
+    fn fitting_len(&self, len_max: usize) -> usize {
+        let mut bytes = 0;
+        let fits = |record: &&Record| {
+            let has_room = bytes < self.batch_bytes_max;
+            bytes += weight(record, self.is_kafka);
+            has_room
+        };
+        self.records.iter().take(len_max).take_while(fits).count()
+    }
+
+    /// There is no position between a delete and its tombstone, so they must commit together.
+    fn with_tombstone(&self, len: usize) -> usize {
+        let splits_them = self.keeps_transactions_whole
+            && self.records[len - 1].kind == RecordKind::Delete
+            && self.advances_within(len).all(|(after, _)| after < len);
+        len + usize::from(splits_them)
+    }
+
+    /// Returns the length of the longest batch that has at most this many records.
+    fn prefix_len(&self, len_max: usize) -> usize {
+        if !self.keeps_transactions_whole {
+            return len_max;
+        }
+        let boundaries = self
+            .advances_within(len_max)
+            .filter(|(_, advance)| advance.is_boundary);
+        boundaries.last().map_or(0, |(len, _)| len)
+    }
+
+    /// Returns the advances that this many records complete, each with the number that it needs.
+    fn advances_within(&self, len_max: usize) -> impl Iterator<Item = (usize, &Advance)> {
+        self.advances
+            .iter()
+            .map(|(after, advance)| (after.saturating_sub(self.records_done) as usize, advance))
+            .take_while(move |(len, _)| *len <= len_max)
     }
 
     fn retry(&mut self, error: String, retry_after_ms: u64, now_ms: u64) -> Next {
@@ -254,8 +326,12 @@ impl Outbox {
         self.bytes -= self
             .records
             .drain(..count)
-            .map(|record| record.bytes())
+            .map(|record| weight(&record, self.is_kafka))
             .sum::<usize>();
         self.records_done += count as u64;
     }
+}
+
+fn weight(record: &Record, is_kafka: bool) -> usize {
+    record.bytes() + if is_kafka { KAFKA_RECORD_BYTES } else { 0 }
 }

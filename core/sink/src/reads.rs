@@ -80,7 +80,10 @@ impl Reads {
             self.take_one(milestone, scn, stored);
         }
         for marker in self.markers.drain(..) {
-            outbox.push(marker.record(scn, &self.config));
+            // A group's marker would go to the DDL topic.
+            if marker.tables.table().is_some() || self.config.policy.sends_ddl {
+                outbox.push(marker.record(scn, &self.config));
+            }
         }
         Ok(std::mem::take(&mut self.changes))
     }
@@ -266,6 +269,7 @@ impl Marker {
             id: format!("{generation}/{op}"),
             key,
             value,
+            headers: None,
         }
     }
 }

@@ -34,7 +34,7 @@ enum Phase {
 /// Why an epoch ends. An obstacle is the fingerprint of what an operator could skip.
 #[derive(Debug)]
 pub(crate) enum End {
-    /// An operator or an election has ended it, or it has used up its numbers.
+    /// An operator or an election has ended it, it has used up its numbers, or Kafka was ahead of it.
     Superseded,
     /// The next epoch tries again.
     Interrupted {
@@ -80,14 +80,22 @@ impl Epoch {
         match (input, &mut self.phase) {
             (Input::Proposed(result), _) => self.renewed(result, activity),
             (Input::Opened(Ok(config)), Phase::Opening) => {
-                let pipeline = Pipeline::new(config, &self.claimed, self.is_new, now_ms);
-                pipeline.adopt_settings(&self.claimed, &mut self.lease);
+                let pipeline =
+                    Pipeline::new(config, &self.claimed, self.is_new, &mut self.lease, now_ms);
                 self.phase = Phase::Open(Box::new(pipeline));
             }
             (Input::Opened(Err(refusal)), Phase::Opening) => self.stop(refusal.into()),
             (Input::Events(events), Phase::Open(pipeline)) => {
                 pipeline.take(events, &self.claimed, activity)
             }
+            (Input::Fenced(result), Phase::Open(pipeline)) => {
+                if let Err(end) =
+                    pipeline.fenced(result, &self.claimed, &mut self.lease, now_ms, activity)
+                {
+                    self.stop(end);
+                }
+            }
+            (Input::KafkaSinks(count), Phase::Open(pipeline)) => pipeline.share_memory(count),
             (Input::Stalled(text), Phase::Open(_)) => activity.fail(&text),
             (Input::Sent(outcome), Phase::Open(pipeline)) => {
                 self.lease.sent(now_ms);
@@ -100,6 +108,10 @@ impl Epoch {
                 ) {
                     self.stop(end);
                 }
+            }
+            (Input::Disconnected(failure), Phase::Open(pipeline)) => {
+                pipeline.disconnected();
+                self.step(Input::Sent(Err(failure)), now_ms, activity);
             }
             (Input::Closed, Phase::Closing) => self.phase = Phase::Closed,
             (_, Phase::Opening | Phase::Open(_) | Phase::Closing | Phase::Closed) => {
@@ -128,7 +140,7 @@ impl Epoch {
         }
         match &mut self.phase {
             Phase::Open(pipeline) if self.end.is_none() => {
-                pipeline.send(&mut self.lease, now_ms, activity);
+                pipeline.send(&self.claimed, &mut self.lease, now_ms, activity);
                 pipeline.repair(&self.claimed, repairs, now_ms, activity);
                 let has_records = pipeline.has_records(now_ms);
                 self.renew(has_records, now_ms, activity);
@@ -137,6 +149,9 @@ impl Epoch {
             Phase::Opening | Phase::Open(_)
                 if self.end.is_some() && (must_abort || !self.lease.is_sending()) =>
             {
+                if let Phase::Open(pipeline) = &mut self.phase {
+                    pipeline.close(&mut self.lease);
+                }
                 activity.outputs.push_back(Output::Close);
                 self.phase = Phase::Closing;
             }

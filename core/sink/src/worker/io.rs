@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_base::types::{Index, NodeId};
@@ -15,7 +16,7 @@ use kingbus_schema::{Selection, SourceTraits};
 
 use crate::lease::Acknowledged;
 use crate::tables::selection_of;
-use crate::{Batch, Config, Outcome};
+use crate::{Batch, Config, Failure, Outcome};
 
 /// The longest time between two inputs.
 pub const TICK_MS: u64 = 100;
@@ -27,22 +28,40 @@ pub enum Input {
     Observed(Option<Box<Assignment>>),
     Proposed(Result<(), Refusal>),
     Opened(Result<Arc<Config>, Refusal>),
+    /// How many Kafka sinks the node runs, in all its streams. Only while the sink is open.
+    KafkaSinks(usize),
     /// Only while the worker [wants them](super::Worker::wants_events).
     Events(Vec<Event>),
-    /// The batch in flight takes too long, for this reason.
+    /// With the last committed position record of an exactly-once sink.
+    Fenced(Result<Option<Bytes>, FenceError>),
+    /// A `Fence` or `Send` takes too long, for this reason.
     Stalled(String),
     Sent(Outcome),
+    /// Instead of `Sent`, if a transaction has failed and its producer is gone. Unless a record was
+    /// rejected, the transaction may have committed.
+    Disconnected((usize, Failure)),
     Closed,
 }
 
-/// The first four are answered by the input of the same name, and one of each is outstanding at most.
+#[derive(Clone, Debug)]
+pub enum FenceError {
+    /// The broker does not allow transactions, or not to this account.
+    Denied(String),
+    /// The brokers respond, but none of them coordinates transactions.
+    NoCoordinator(String),
+    Failed(String),
+}
+
+/// The first five are answered by the input of the same name, and one of each is outstanding at most.
 #[derive(Debug)]
 pub enum Output {
     Propose(Box<Proposal>),
     /// Decrypt the settings, and open the change stream and the destination.
     Open(Box<Assignment>),
+    /// Replace the Kafka producer by a transactional one, which fences all earlier ones.
+    Fence,
     Send(Batch),
-    /// Give up any `Open` or `Send`, end the stream, and answer once nothing more can be sent.
+    /// Give up any `Open`, `Fence` or `Send`, end the stream, and answer once nothing more can be sent.
     Close,
     /// Pass these jobs to the stream. They may be dropped.
     Reread(Vec<Job>),
@@ -136,6 +155,11 @@ impl Assignment {
             selection.widen(selection_of(patterns));
         }
         selection.for_source(self.folds_case)
+    }
+
+    /// Returns what distinguishes it from sinks with the same name in other clusters and streams.
+    pub fn sink_id(&self) -> u64 {
+        self.delivery.sink_id.unwrap_or_else(|| self.sink.draw_id())
     }
 
     /// Returns a number that is higher in each epoch, also before cluster version 5.

@@ -11,6 +11,7 @@ mod activity;
 mod epoch;
 mod io;
 mod pipeline;
+mod producer;
 
 use kingbus_api::cdc::SinkReport;
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -26,7 +27,7 @@ pub(crate) use self::activity::shortened;
 pub(crate) use self::epoch::End;
 use self::epoch::Epoch;
 use self::io::Step;
-pub use self::io::{Assignment, Input, Output, Proposal, TICK_MS};
+pub use self::io::{Assignment, FenceError, Input, Output, Proposal, TICK_MS};
 use crate::lease::{Acknowledged, Ending, LEASE_MS, TRANSIT_MS_MAX};
 use crate::repairs::Repairs;
 
@@ -309,13 +310,9 @@ impl Worker {
 }
 
 fn proposal(step: Step, position: StreamPosition, sink: &Assignment) -> Box<Proposal> {
-    let acknowledged = Acknowledged {
-        position,
-        changes: Vec::new(),
-    };
     Box::new(Proposal {
         step,
-        acknowledged,
+        acknowledged: Acknowledged::at(position),
         cluster_version: sink.cluster_version,
     })
 }

@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::Event;
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
 
 use super::activity::{Activity, shortened};
-use super::{Assignment, End, Output};
+use super::producer::Producer;
+use super::{Assignment, End, FenceError, Output};
 use crate::intake::Intake;
-use crate::lease::Lease;
+use crate::lease::{Acknowledged, Lease};
 use crate::outbox::{Next, Outbox};
 use crate::reads::Reads;
 use crate::repairs::Repairs;
@@ -22,7 +25,9 @@ pub(super) struct Pipeline {
     config: Arc<Config>,
     intake: Intake,
     outbox: Outbox,
+    producer: Producer,
     opened_ms: u64,
+    opened_at: Scn,
     has_advanced: bool,
     awaits_schema: bool,
     /// The serial number of the last stale mark that it has seen.
@@ -36,26 +41,26 @@ impl Pipeline {
         config: Arc<Config>,
         claimed: &Assignment,
         is_new: bool,
+        lease: &mut Lease,
         now_ms: u64,
     ) -> Pipeline {
+        // The log's state machine cannot read the settings.
+        let ignores_stale = config.policy.on_stale == OnStale::Ignore;
+        if claimed.delivery.ignores_stale != ignores_stale {
+            lease.add(DeliveryChange::IgnoreStale(ignores_stale));
+        }
         let reads = Reads::new(config.clone(), claimed, is_new);
         Pipeline {
             intake: Intake::new(config.clone(), &claimed.position, reads),
-            outbox: Outbox::new(config.policy.batch_records_max),
+            outbox: Outbox::new(&config),
+            producer: Producer::new(&config, claimed, lease),
             config,
             opened_ms: now_ms,
+            opened_at: claimed.position.scn,
             has_advanced: false,
             awaits_schema: false,
             last_mark: 0,
             end: None,
-        }
-    }
-
-    /// Brings the stored state in line with the settings, which the nodes cannot read.
-    pub(super) fn adopt_settings(&self, claimed: &Assignment, lease: &mut Lease) {
-        let ignores_stale = self.config.policy.on_stale == OnStale::Ignore;
-        if claimed.delivery.ignores_stale != ignores_stale {
-            lease.add(DeliveryChange::IgnoreStale(ignores_stale));
         }
     }
 
@@ -80,12 +85,16 @@ impl Pipeline {
         }
     }
 
+    pub(super) fn share_memory(&mut self, kafka_sinks: usize) {
+        self.outbox.share_memory(kafka_sinks);
+    }
+
     pub(super) fn wants_events(&self) -> bool {
         self.end.is_none() && !self.outbox.is_full()
     }
 
     pub(super) fn has_records(&self, now_ms: u64) -> bool {
-        self.outbox.is_due(now_ms)
+        self.producer.is_ready() && self.outbox.is_due(now_ms)
     }
 
     pub(super) fn take(
@@ -125,38 +134,88 @@ impl Pipeline {
         activity: &mut Activity,
     ) -> Result<(), End> {
         self.reduce_marks(stored, lease);
-        let before = lease.position().scn;
+        if self.producer.is_in_doubt() {
+            return Ok(());
+        }
         while !lease.is_full()
             && let Some(advance) = self.outbox.pop_advance()
         {
             lease.advance(advance);
         }
-        if !self.has_advanced && lease.position().scn != before {
+        if !self.has_advanced && lease.position().scn != self.opened_at {
             self.has_advanced = true;
             if stored.delivery.obstacle.is_some() {
                 lease.add(DeliveryChange::SetObstacle(None));
             }
         }
-        if self.outbox.is_empty() {
+        if self.outbox.is_drained() {
             if let Some(end) = self.end.take() {
                 return Err(end);
             }
             let is_working = self.has_advanced || now_ms >= self.opened_ms + IDLE_RECOVERY_MS;
-            if is_working && !self.awaits_schema {
+            if is_working && !self.awaits_schema && self.producer.is_ready() {
                 activity.recover();
             }
         }
         Ok(())
     }
 
-    pub(super) fn send(&mut self, lease: &mut Lease, now_ms: u64, activity: &mut Activity) {
-        // With a full lease, a rejected record's mark could overtake the advances before it.
-        let is_ready = self.outbox.is_due(now_ms) && !lease.is_sending() && !lease.is_full();
-        if is_ready && lease.try_send(now_ms) {
-            activity
-                .outputs
-                .push_back(Output::Send(self.outbox.start_batch(now_ms)));
+    pub(super) fn fenced(
+        &mut self,
+        result: Result<Option<Bytes>, FenceError>,
+        stored: &Assignment,
+        lease: &mut Lease,
+        now_ms: u64,
+        activity: &mut Activity,
+    ) -> Result<(), End> {
+        match result {
+            Ok(record) => self
+                .producer
+                .fenced(record, stored, lease, &self.config.name)?,
+            Err(error) => self.producer.fence_failed(error, lease, now_ms, activity),
         }
+        Ok(())
+    }
+
+    pub(super) fn send(
+        &mut self,
+        stored: &Assignment,
+        lease: &mut Lease,
+        now_ms: u64,
+        activity: &mut Activity,
+    ) {
+        if lease.is_sending() {
+            return;
+        }
+        self.producer.fence_if_due(stored, now_ms, activity);
+        // With a full lease, a rejected record's mark could overtake the advances before it.
+        if !self.has_records(now_ms) || lease.is_full() {
+            return;
+        }
+        if self.producer.is_exactly_once() && lease.has_unstored_changes() {
+            return lease.renew_early();
+        }
+        let is_transaction = self.producer.is_transactional();
+        if !lease.try_send(is_transaction, now_ms) {
+            return;
+        }
+        let mut batch = self.outbox.start_batch(is_transaction, now_ms);
+        if self.producer.is_exactly_once() {
+            let mut reached = Acknowledged::at(lease.position().clone());
+            for advance in self.outbox.batch_advances() {
+                reached.advance(advance.clone());
+            }
+            batch.position_record = Some(self.producer.position_record(reached));
+        }
+        activity.outputs.push_back(Output::Send(batch));
+    }
+
+    pub(super) fn disconnected(&mut self) {
+        self.producer.disconnected();
+    }
+
+    pub(super) fn close(&mut self, lease: &mut Lease) {
+        self.producer.close(lease);
     }
 
     pub(super) fn sent(
@@ -167,14 +226,31 @@ impl Pipeline {
         now_ms: u64,
         activity: &mut Activity,
     ) -> Result<(), End> {
+        let has_committed = outcome.is_ok() && self.producer.is_exactly_once();
+        let committed_advances = has_committed.then(|| self.outbox.batch_advances().count());
+        let has_dead_letter = self.outbox.starts_with_dead_letter();
         let (acknowledged, next) = self.outbox.finish_batch(outcome, now_ms);
         activity.report.records += acknowledged as u64;
+        activity.report.dead_letters += u64::from(has_dead_letter && acknowledged > 0);
+        // What has committed together is stored together, even if the lease is full.
+        if let Some(count) = committed_advances {
+            for _ in 0..count {
+                lease.advance(self.outbox.pop_advance().expect("its records are done"));
+            }
+            self.producer.committed(lease);
+        }
         match next {
             Next::Send => activity.report.error = None,
             Next::Retry(error) => activity.fail(&error),
+            Next::Stop(text) => {
+                return Err(End::Failed {
+                    text,
+                    obstacle: None,
+                });
+            }
             Next::Rejected(record, cause) => {
                 let loss = record.loss();
-                self.reject(record, &cause, stored, activity)?;
+                self.reject(record, &cause, stored, lease, activity)?;
                 if let Some(mark) = loss {
                     lease.add(mark);
                 }
@@ -208,6 +284,7 @@ impl Pipeline {
         record: Record,
         cause: &str,
         stored: &Delivery,
+        lease: &mut Lease,
         activity: &mut Activity,
     ) -> Result<(), End> {
         let text = format!("the destination rejected {}: {cause}", record.describe());
@@ -225,9 +302,12 @@ impl Pipeline {
             ),
             (Some(_), Some(topic)) => {
                 activity.warn(&format!("sends a dead letter: {text}"));
-                activity.report.dead_letters += 1;
-                self.outbox
-                    .replace_rejected(record.dead_letter(topic, cause));
+                lease.add(DeliveryChange::SetDeadLetter(Some(shortened(&text))));
+                self.outbox.replace_rejected(record.dead_letter(
+                    topic,
+                    cause,
+                    config.producer.record_bytes_max,
+                ));
                 return Ok(());
             }
             (Some(obstacle), None)
@@ -237,11 +317,10 @@ impl Pipeline {
                 activity.warn(&format!("skips a record: {text}"));
                 return Ok(());
             }
-            (Some(_), None) if config.topics.is_some() => {
-                format!(
-                    ", or set --max-record-size or --dead-letter-topic. {}",
-                    config.skip_advice()
-                )
+            (Some(_), None)
+                if config.topics.is_some() && config.settings.dead_letter_topic.is_none() =>
+            {
+                format!(", or set --dead-letter-topic. {}", config.skip_advice())
             }
             (Some(_), None) => format!(". {}", config.skip_advice()),
         };
