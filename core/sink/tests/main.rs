@@ -4,3 +4,4 @@ mod records;
 mod support;
 mod tables;
 mod takeovers;
+mod transactions;

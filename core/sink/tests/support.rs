@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::stream_position::{Progress, StreamPosition};
 use kingbus_base::sealed::Sealed;
@@ -11,7 +12,7 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Event};
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkDefinition};
-use kingbus_sink::worker::{Assignment, Input, Output, Proposal, TICK_MS};
+use kingbus_sink::worker::{Assignment, FenceError, Input, Output, Proposal, TICK_MS};
 use kingbus_sink::{Config, Failure, Record, Worker};
 use serde_json::Value;
 
@@ -30,7 +31,11 @@ pub struct Node {
     pub delivered: Vec<Record>,
     /// The table patterns of its repairs.
     pub rereads: Vec<String>,
-    now_ms: u64,
+    /// The record IDs of each Kafka transaction.
+    pub transactions: Vec<String>,
+    pub position_record: Option<Bytes>,
+    pub fence_error: Option<FenceError>,
+    pub now_ms: u64,
 }
 
 impl Log {
@@ -87,6 +92,9 @@ impl Node {
             rejected_key: None,
             delivered: Vec::new(),
             rereads: Vec::new(),
+            transactions: Vec::new(),
+            position_record: None,
+            fence_error: None,
             now_ms: 0,
         }
     }
@@ -124,9 +132,18 @@ impl Node {
                     Input::Sent(Err((0, Failure::Rejected(String::new()))))
                 }
                 Output::Send(batch) => {
+                    if batch.is_transaction {
+                        let ids = Vec::from_iter(batch.records.iter().map(|record| &*record.id));
+                        self.transactions.push(ids.join(" "));
+                        self.position_record = batch.position_record;
+                    }
                     self.delivered.extend(batch.records);
                     Input::Sent(Ok(()))
                 }
+                Output::Fence => Input::Fenced(match &self.fence_error {
+                    Some(error) => Err(error.clone()),
+                    None => Ok(self.position_record.clone()),
+                }),
                 Output::Close => Input::Closed,
                 Output::Reread(jobs) => {
                     self.rereads.extend(jobs.into_iter().map(|job| job.tables));

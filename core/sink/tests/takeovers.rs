@@ -56,6 +56,7 @@ impl Node {
                 self.read = claimed.position.scn.0;
                 Input::Opened(Ok(world.log.config.clone()))
             }
+            Some(Output::Fence) => unreachable!("fencing is off"),
             Some(Output::Close) => {
                 self.response = None;
                 Input::Closed
@@ -112,7 +113,7 @@ impl Node {
 fn simulate(steps: &[(u16, u64)]) {
     let mut world = World {
         now_ms: 0,
-        log: Log::new(json!({ "kafka": "broker" }), None),
+        log: Log::new(json!({ "kafka": "broker", "fencing": false }), None),
         committed: 0,
         network: Vec::new(),
         received: Vec::new(),
