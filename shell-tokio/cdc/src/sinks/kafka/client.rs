@@ -1,0 +1,397 @@
+//! Creates librdkafka's clients, and makes a producer's blocking calls in steps that can be cancelled.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use kingbus_sink::Config;
+use kingbus_sink::worker::FenceError;
+use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
+use rdkafka::consumer::{BaseConsumer, ConsumerContext};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::metadata::Metadata;
+use rdkafka::producer::{
+    BaseRecord, DeliveryResult, Producer as _, ProducerContext, ThreadedProducer,
+};
+use rdkafka::{ClientConfig, ClientContext};
+
+use super::error::Error;
+use super::native::Native;
+use super::oauth::TokenSource;
+use crate::sinks::error::SinkError;
+
+/// A wait checks this often whether it has been cancelled.
+pub(super) const STEP: Duration = Duration::from_millis(200);
+/// For a single request, which cannot be cancelled.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Enough for the election of a new coordinator.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a sink's clients have in common.
+pub(super) struct Connector {
+    pub(super) config: Arc<Config>,
+    pub(super) transactional_id: String,
+    tokens: Option<TokenSource>,
+    is_cancelled: AtomicBool,
+    /// The latest error of a connection since the last success.
+    connection_error: Mutex<Option<Error>>,
+}
+
+pub(super) struct Producer(ThreadedProducer<Callbacks>);
+
+/// Collects what the library reports about one client.
+pub(super) struct Callbacks {
+    connector: Arc<Connector>,
+    failed: Mutex<Option<FailedRecords>>,
+    transaction_error: Mutex<Option<Error>>,
+    are_brokers_down: AtomicBool,
+    has_lost_coordinator: AtomicBool,
+}
+
+pub(super) struct FailedRecords {
+    /// The index of the first one.
+    pub(super) first: usize,
+    /// The index and error of the first one that is not a mere consequence, if there is one.
+    pub(super) cause: (usize, Error),
+}
+
+impl Connector {
+    pub(super) fn new(config: Arc<Config>, sink_id: u64, tokens: Option<TokenSource>) -> Connector {
+        Connector {
+            transactional_id: config.producer.transactional_id(sink_id),
+            config,
+            tokens,
+            is_cancelled: AtomicBool::new(false),
+            connection_error: Mutex::default(),
+        }
+    }
+
+    pub(super) fn validate(self: &Arc<Self>) -> Result<(), SinkError> {
+        let offline = [
+            ("bootstrap.servers", ""),
+            ("transactional.id", &self.transactional_id),
+        ];
+        self.create::<ThreadedProducer<_>>(&offline).map(drop)
+    }
+
+    pub(super) fn producer(
+        self: &Arc<Self>,
+        transactional_id: Option<&str>,
+    ) -> Result<Producer, Error> {
+        let property =
+            transactional_id.map_or(("message.timeout.ms", "0"), |id| ("transactional.id", id));
+        let producer = Producer(self.create(&[property]).map_err(setup_failed)?);
+        producer.keep_alive()?;
+        Ok(producer)
+    }
+
+    /// Returns a consumer of committed records, which needs no rights on a group.
+    pub(super) fn consumer(self: &Arc<Self>) -> Result<BaseConsumer<Callbacks>, Error> {
+        self.create(&[
+            // The library insists on a group, although it never joins it.
+            ("group.id", &self.transactional_id),
+            ("isolation.level", "read_committed"),
+            ("enable.auto.commit", "false"),
+            ("auto.offset.reset", "earliest"),
+            ("fetch.wait.max.ms", "50"),
+            ("fetch.queue.backoff.ms", "10"),
+            ("queued.max.messages.kbytes", "4096"),
+        ])
+        .map_err(setup_failed)
+    }
+
+    /// Gives a client the current OAuth token. Fails if the sink is closing.
+    pub(super) fn keep_alive(&self, client: &Native<'_>) -> Result<(), Error> {
+        if self.is_cancelled.load(Ordering::Relaxed) {
+            return Err(Code::Interrupted.into());
+        }
+        let Some(tokens) = &self.tokens else {
+            return Ok(());
+        };
+        let token = tokens.current()?;
+        client
+            .set_token(
+                &token.value,
+                token.expires_unix_s as i64 * 1_000,
+                &self.config.producer.oauth_extensions,
+            )
+            .map_err(|error| error.context("cannot use the OAuth token or --oauth-extensions"))
+    }
+
+    pub(super) fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn stall_reason(&self) -> String {
+        match &*lock(&self.connection_error) {
+            Some(error) => error.to_string(),
+            None => {
+                "it is waiting for the brokers, which have not reported an error so far".to_owned()
+            }
+        }
+    }
+
+    /// Replaces a time-out by the error of the connection behind it.
+    pub(super) fn explain(&self, error: Error) -> Error {
+        let cause = lock(&self.connection_error).clone();
+        cause.filter(|_| error.is_unreachable()).unwrap_or(error)
+    }
+
+    fn create<C: FromClientConfigAndContext<Callbacks>>(
+        self: &Arc<Self>,
+        extra: &[(&str, &str)],
+    ) -> Result<C, SinkError> {
+        let mut config = ClientConfig::from_iter(self.config.producer.properties.clone());
+        for (key, value) in extra {
+            config.set(*key, *value);
+        }
+        config.set_log_level(RDKafkaLogLevel::Info);
+        let callbacks = Callbacks {
+            connector: self.clone(),
+            failed: Mutex::default(),
+            transaction_error: Mutex::default(),
+            are_brokers_down: AtomicBool::new(false),
+            has_lost_coordinator: AtomicBool::new(false),
+        };
+        config
+            .create_with_context(callbacks)
+            .map_err(|error| match error {
+                // Its full text has the value, which may be a secret.
+                KafkaError::ClientConfig(_, reason, key, _) => {
+                    SinkError::ClientSetting { key, reason }
+                }
+                other => SinkError::Client(other),
+            })
+    }
+}
+
+impl Producer {
+    pub(super) fn connector(&self) -> &Arc<Connector> {
+        &self.0.context().connector
+    }
+
+    pub(super) fn native(&self) -> Native<'_> {
+        Native::of(self.0.client())
+    }
+
+    pub(super) fn keep_alive(&self) -> Result<(), Error> {
+        self.connector().keep_alive(&self.native())
+    }
+
+    /// Waits until a broker has responded, or all have failed.
+    pub(super) fn connect(&self, timeout: Duration) -> Result<(), Error> {
+        let deadline = Instant::now() + timeout;
+        loop {
+            self.keep_alive()?;
+            if self.native().controller(STEP).is_some() {
+                *lock(&self.connector().connection_error) = None;
+                return Ok(());
+            }
+            if Instant::now() >= deadline
+                || self
+                    .0
+                    .context()
+                    .are_brokers_down
+                    .swap(false, Ordering::Relaxed)
+            {
+                let settings = &self.connector().config.settings;
+                let silence =
+                    Error::of_connection(Code::AllBrokersDown, "no broker responds", settings);
+                return Err(self.connector().explain(silence));
+            }
+        }
+    }
+
+    /// The broker may create the topic.
+    pub(super) fn metadata(&self, topic: &str) -> Result<Metadata, Error> {
+        self.keep_alive()?;
+        let metadata = self.0.client().fetch_metadata(Some(topic), REQUEST_TIMEOUT);
+        metadata.map_err(|error| self.connector().explain(error.into()))
+    }
+
+    /// Fences the earlier producers with the same transactional ID, and ends their transaction.
+    pub(super) fn init_transactions(&self, timeout: Duration) -> Result<(), FenceError> {
+        let Err(error) = self.resume(timeout, || self.0.init_transactions(STEP)) else {
+            return Ok(());
+        };
+        let connector = self.connector();
+        let advice = match error.code {
+            Code::TransactionalIdAuthorizationFailed | Code::ClusterAuthorizationFailed => {
+                format!(
+                    "Grant Write on the transactional IDs that start with {}",
+                    connector.transactional_id
+                )
+            }
+            Code::InvalidTransactionTimeout => {
+                "Lower the producer property transaction.timeout.ms".to_owned()
+            }
+            Code::UnsupportedFeature | Code::UnsupportedVersion => {
+                "Use brokers that support transactions".to_owned()
+            }
+            Code::OperationTimedOut | Code::CoordinatorNotAvailable
+                if lock(&connector.connection_error).is_none() =>
+            {
+                return Err(FenceError::NoCoordinator(format!(
+                    "no broker coordinates transactions: {error}. Check that there are as many brokers as \
+                     their transaction.state.log.replication.factor and transaction.state.log.min.isr"
+                )));
+            }
+            _ => return Err(FenceError::Failed(connector.explain(error).to_string())),
+        };
+        Err(FenceError::Denied(error.advise(&advice).to_string()))
+    }
+
+    pub(super) fn begin(&self) -> Result<(), Error> {
+        Ok(self.0.begin_transaction()?)
+    }
+
+    /// Queues a record, whose opaque value is its index. Returns false if it has failed.
+    pub(super) fn produce(&self, record: BaseRecord<'_, [u8], [u8], usize>) -> bool {
+        let Err((error, record)) = self.0.send(record) else {
+            return true;
+        };
+        self.0.context().fail(record.delivery_opaque, error.into());
+        false
+    }
+
+    /// Waits until each queued record has been acknowledged or has failed.
+    pub(super) fn flush(&self) -> Result<Option<FailedRecords>, Error> {
+        while !self.native().flush(STEP) {
+            self.keep_alive()?;
+        }
+        let failed = lock(&self.0.context().failed).take();
+        if failed.is_none() {
+            *lock(&self.connector().connection_error) = None;
+        }
+        Ok(failed)
+    }
+
+    /// After an error, the outcome is unknown, and the producer must not be used again.
+    pub(super) fn commit(&self) -> Result<(), Error> {
+        let has_lost_coordinator = &self.0.context().has_lost_coordinator;
+        has_lost_coordinator.store(false, Ordering::Relaxed);
+        self.resume(COMMIT_TIMEOUT, || self.0.commit_transaction(STEP))
+            .map_err(|error| {
+                self.connector()
+                    .explain(error)
+                    .context("cannot commit a Kafka transaction")
+            })?;
+        // The library has then repeated its request. A request does not say which transaction it is for,
+        // so the first one could still arrive, and commit a part of this producer's next transaction.
+        if has_lost_coordinator.load(Ordering::Relaxed) {
+            let text = "the connection to the transaction coordinator broke during a commit";
+            return Err(Error::new(Code::BrokerTransportFailure, text));
+        }
+        Ok(())
+    }
+
+    /// Returns why the library has discarded records.
+    pub(super) fn last_error(&self) -> Option<Error> {
+        let fatal = self
+            .0
+            .client()
+            .fatal_error()
+            .map(|(code, reason)| Error::new(code, &reason));
+        fatal.or_else(|| lock(&self.0.context().transaction_error).take())
+    }
+
+    /// Spares consumers the wait until the next producer or the broker aborts the transaction.
+    pub(super) fn abort(self) {
+        let _ = self.resume(REQUEST_TIMEOUT, || self.0.abort_transaction(STEP));
+    }
+
+    /// Repeats a transactional call, which continues where it has timed out.
+    fn resume(&self, timeout: Duration, call: impl Fn() -> KafkaResult<()>) -> Result<(), Error> {
+        let deadline = Instant::now() + timeout;
+        loop {
+            self.keep_alive()?;
+            match call() {
+                Err(KafkaError::Transaction(error))
+                    if error.is_retriable() && Instant::now() < deadline => {}
+                result => return Ok(result?),
+            }
+        }
+    }
+}
+
+impl Callbacks {
+    fn fail(&self, index: usize, error: Error) {
+        let mut failed = lock(&self.failed);
+        let Some(FailedRecords { first, cause }) = &mut *failed else {
+            *failed = Some(FailedRecords {
+                first: index,
+                cause: (index, error),
+            });
+            return;
+        };
+        *first = index.min(*first);
+        if (error.is_consequence(), index) < (cause.1.is_consequence(), cause.0) {
+            *cause = (index, error);
+        }
+    }
+
+    fn connection_failed(&self, code: Code, reason: &str) {
+        let error = Error::of_connection(code, reason, &self.connector.config.settings);
+        *lock(&self.connector.connection_error) = Some(error);
+    }
+}
+
+impl ClientContext for Callbacks {
+    /// The library only logs why a transaction has failed, and that the other side has closed a connection.
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, line: &str) {
+        let reason = line
+            .split_once("]: ")
+            .map_or(line, |(_thread, reason)| reason);
+        match facility {
+            "TXNERR" => *lock(&self.transaction_error) = Some(Error::new(Code::State, reason)),
+            "FAIL" => {
+                self.has_lost_coordinator
+                    .fetch_or(line.contains("TxnCoordinator"), Ordering::Relaxed);
+                if level as i32 > RDKafkaLogLevel::Error as i32 {
+                    self.connection_failed(Code::BrokerTransportFailure, reason);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        match error.rdkafka_error_code() {
+            Some(Code::AllBrokersDown) => self.are_brokers_down.store(true, Ordering::Relaxed),
+            Some(
+                code @ (Code::BrokerTransportFailure
+                | Code::Resolve
+                | Code::Authentication
+                | Code::SSL
+                | Code::BadMessage
+                | Code::OperationTimedOut),
+            ) => {
+                self.connection_failed(code, reason);
+            }
+            // Other errors are also returned by the calls that they concern.
+            Some(_) | None => {}
+        }
+    }
+}
+
+impl ProducerContext for Callbacks {
+    type DeliveryOpaque = usize;
+
+    /// Only the broker's error code is available. In librdkafka 2.16, `rd_kafka_message_produce_errstr`
+    /// returns its message after it has been freed.
+    fn delivery(&self, result: &DeliveryResult<'_>, index: usize) {
+        if let Err((error, _)) = result {
+            self.fail(index, error.clone().into());
+        }
+    }
+}
+
+impl ConsumerContext for Callbacks {}
+
+fn setup_failed(error: SinkError) -> Error {
+    Error::new(Code::Fail, &error.to_string())
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
