@@ -2,7 +2,7 @@
 
 use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::secret::WrongSecret;
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::error::KafkaError;
 
 /// Why a sink cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -15,17 +15,8 @@ pub enum SinkError {
     Client(KafkaError),
     #[error("its settings are from a newer version. Upgrade this node")]
     NewerVersion,
-    #[error("the Kafka client refuses the value of {key}")]
-    ClientSetting { key: String },
-    #[error("the node is shutting down")]
-    ShuttingDown,
-    #[error("the topic {topic} is missing or not accessible. Create it, or set --create-topics")]
-    NoPartitions { topic: String },
-    #[error("cannot create topics: {error}")]
-    CreateTopics { error: KafkaError },
-    #[error("cannot create the topic {topic}: {code}")]
-    CreateTopic {
-        topic: String,
-        code: RDKafkaErrorCode,
-    },
+    #[error("the Kafka client refuses {key}: {reason}")]
+    ClientSetting { key: String, reason: String },
+    #[error("cannot start a thread: {0}")]
+    Thread(std::io::Error),
 }

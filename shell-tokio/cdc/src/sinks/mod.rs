@@ -1,5 +1,6 @@
 //! Runs the sinks while this node is the leader, and reports on them.
 
+mod destination;
 pub mod error;
 mod headers;
 mod kafka;
@@ -8,12 +9,13 @@ mod runner;
 mod webhook;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_api::cdc::{CdcReport, SinkReport};
+use kingbus_api::doctor::Diagnosis;
 use kingbus_api::search::SearchKey;
 use kingbus_api::sink_settings::SinkSettings;
-use kingbus_base::invalid::InvalidValue;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
@@ -21,14 +23,14 @@ use kingbus_log::state::cdc::{Sink, SinkDefinition};
 use kingbus_node::io::Event;
 use kingbus_platform::os::timestamp;
 use kingbus_platform::secret::{Keys, Secret};
+use kingbus_sink::Config;
+use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::Assignment;
-use kingbus_sink::{Batch, Config, Outcome};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::kafka::Kafka;
+use self::destination::Destination;
 use self::runner::Link;
-use self::webhook::Webhook;
 use crate::changes::Streams;
 use crate::sinks::error::SinkError;
 
@@ -40,11 +42,6 @@ struct Slot {
     report: watch::Receiver<Option<(SinkReport, Scn)>>,
     reported_records: u64,
     records_per_s: u64,
-}
-
-enum Destination {
-    Kafka(Kafka),
-    Webhook(Box<Webhook>),
 }
 
 pub async fn run(streams: Streams) {
@@ -132,31 +129,10 @@ impl Slot {
     }
 }
 
-impl Destination {
-    /// Fails if the settings are unusable. It does not wait for the destination.
-    async fn new(config: &Config, sequence: u64) -> Result<Destination, InvalidValue> {
-        Ok(match config.topics {
-            Some(_) => Destination::Kafka(Kafka::new(config)),
-            None => Destination::Webhook(Box::new(Webhook::new(config, sequence).await?)),
-        })
-    }
-
-    /// Sends a batch. `stalls` gets the reason now and then while it takes too long.
-    async fn send(&mut self, batch: &Batch, stalls: &watch::Sender<String>) -> Outcome {
-        match self {
-            Destination::Kafka(kafka) => kafka.send(&batch.records, stalls).await,
-            Destination::Webhook(webhook) => {
-                webhook.send(batch).await.map_err(|failure| (0, failure))
-            }
-        }
-    }
-
-    /// Returns once nothing more can be sent.
-    async fn close(&mut self) {
-        if let Destination::Kafka(kafka) = self {
-            kafka.disconnect().await;
-        }
-    }
+/// Checks a sink's destination without changing it.
+pub async fn test(config: Config, needs: Needs, sink_id: u64) -> Result<Vec<Diagnosis>, SinkError> {
+    let destination = Destination::new(&Arc::new(config), sink_id, 0).await?;
+    Ok(destination.test(needs).await)
 }
 
 /// Validates and encrypts a sink's settings.
@@ -164,13 +140,13 @@ pub async fn define(
     name: &str,
     mut settings: SinkSettings,
     keys: &Keys,
-) -> Result<(SinkDefinition, Config), SinkError> {
+) -> Result<(SinkDefinition, Arc<Config>), SinkError> {
     settings.kafka = settings.kafka.as_deref().map(kafka::brokers).transpose()?;
-    let config = Config::new(name, settings)?;
-    let destination = match Destination::new(&config, 0).await? {
-        Destination::Kafka(kafka) => kafka.check().await?,
-        Destination::Webhook(webhook) => webhook.origin(),
-    };
+    let config = Arc::new(Config::new(name, settings)?);
+    let destination = Destination::new(&config, 0, 0)
+        .await?
+        .validate(&config)
+        .await?;
     let settings = keys.seal(&Secret::new(serde_json::json!(config.settings).to_string()));
     Ok((
         SinkDefinition {

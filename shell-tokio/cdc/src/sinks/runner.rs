@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::{Destination, config_of};
+use super::{Destination, config_of, kafka};
 use crate::changes::{EventStream, Reader, Streams};
 
 /// A sink's connection with its supervisor.
@@ -41,11 +41,13 @@ struct Runner {
     worker: Worker,
     events: Option<EventStream>,
     destination: Option<Arc<Mutex<Destination>>>,
+    /// What the worker has been told in this epoch.
+    kafka_sinks: usize,
     proposing: Operation<Input>,
     opening: Operation<Result<Opened, Refusal>>,
-    /// A send or a close.
+    /// A call of the destination.
     calling: Operation<Input>,
-    /// Why the batch in flight is slow. It is closed while there is none.
+    /// Why that call is slow. It is closed while there is none.
     stalls: watch::Receiver<String>,
 }
 
@@ -76,6 +78,7 @@ impl Runner {
             is_supervised: true,
             events: None,
             destination: None,
+            kafka_sinks: 0,
             proposing: None,
             opening: None,
             calling: None,
@@ -97,6 +100,11 @@ impl Runner {
     }
 
     async fn next_input(&mut self) -> Input {
+        let kafka_sinks = kafka::open_sinks();
+        if self.destination.is_some() && self.kafka_sinks != kafka_sinks {
+            self.kafka_sinks = kafka_sinks;
+            return Input::KafkaSinks(kafka_sinks);
+        }
         let events = self.events.as_mut().filter(|_| self.worker.wants_events());
         let is_calling = self.calling.is_some();
         tokio::select! {
@@ -139,16 +147,21 @@ impl Runner {
             Output::Open(claimed) => {
                 self.opening = Some(Box::pin(open(self.link.clone(), claimed)))
             }
-            Output::Send(batch) => {
-                let destination = self.destination.clone().expect("it has been opened");
-                let stalls = watch::Sender::default();
-                self.stalls = stalls.subscribe();
+            Output::Fence => {
+                let (destination, stalls) = self.start_call();
                 self.calling = Some(Box::pin(async move {
-                    Input::Sent(destination.lock().await.send(&batch, &stalls).await)
+                    destination.lock().await.fence(&stalls).await
+                }));
+            }
+            Output::Send(batch) => {
+                let (destination, stalls) = self.start_call();
+                self.calling = Some(Box::pin(async move {
+                    destination.lock().await.send(batch, &stalls).await
                 }));
             }
             Output::Close => {
                 self.events = None;
+                self.kafka_sinks = 0;
                 self.opening = None;
                 self.stalls.mark_unchanged();
                 let destination = self.destination.take();
@@ -167,12 +180,22 @@ impl Runner {
             Output::Warning(text) => warn!("{text}"),
         }
     }
+
+    fn start_call(&mut self) -> (Arc<Mutex<Destination>>, watch::Sender<String>) {
+        let stalls = watch::Sender::default();
+        self.stalls = stalls.subscribe();
+        (
+            self.destination.clone().expect("it has been opened"),
+            stalls,
+        )
+    }
 }
 
 async fn open(link: Link, claimed: Box<Assignment>) -> Result<Opened, Refusal> {
     let Link { streams, name, .. } = link;
     let config = config_of(&name, &claimed.sink, &streams.keys).map_err(Refusal::unavailable)?;
-    let destination = Destination::new(&config, claimed.sequence())
+    let config = Arc::new(config);
+    let destination = Destination::new(&config, claimed.sink_id(), claimed.sequence())
         .await
         .map_err(Refusal::unavailable)?;
     let client = format!("sink {name}");
@@ -187,7 +210,7 @@ async fn open(link: Link, claimed: Box<Assignment>) -> Result<Opened, Refusal> {
     };
     let executed = streams.executed_through(claimed.position.scn).await?;
     let events = streams.open_events(reader, executed, options).await?;
-    Ok((Arc::new(config), events, destination))
+    Ok((config, events, destination))
 }
 
 /// Waits for an operation, or for ever if there is none. Cancel safe.

@@ -1,0 +1,217 @@
+//! Fences a sink's earlier producers, and sends its batches. Every call blocks.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kingbus_sink::worker::FenceError;
+use kingbus_sink::{Batch, Failure, Guarantee, Outcome, Partition, Record};
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::BaseRecord;
+
+use super::client::{Connector, FailedRecords, Producer};
+use super::error::Error;
+use super::positions;
+use super::topics::Topic;
+
+/// The header with a record's ID.
+const ID_HEADER: &str = "kingbus.id";
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
+/// Enough for a cluster's first transaction, for which it creates its transaction log.
+const INIT_TIMEOUT: Duration = Duration::from_secs(15);
+const PREPARED_TOPICS_MAX: usize = 100_000;
+
+pub(super) struct Session {
+    connector: Arc<Connector>,
+    producer: Option<Producer>,
+    prepared_topics: HashSet<String>,
+}
+
+impl Session {
+    pub(super) fn new(connector: Arc<Connector>) -> Session {
+        Session {
+            connector,
+            producer: None,
+            prepared_topics: HashSet::new(),
+        }
+    }
+
+    pub(super) fn has_producer(&self) -> bool {
+        self.producer.is_some()
+    }
+
+    pub(super) fn idle(&mut self) {
+        if let Some(producer) = &self.producer {
+            // The next batch reports the error.
+            let _ = producer.keep_alive();
+        }
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        self.producer = None;
+        self.prepared_topics.clear();
+    }
+
+    /// Returns the last position record of an exactly-once sink.
+    pub(super) fn fence(&mut self) -> Result<Option<Bytes>, FenceError> {
+        self.disconnect();
+        let failed = |error: Error| FenceError::Failed(error.to_string());
+        let producer = self
+            .connect(Some(&self.connector.transactional_id))
+            .map_err(failed)?;
+        producer.init_transactions(INIT_TIMEOUT)?;
+        let position_record = match self.connector.config.policy.guarantee {
+            Guarantee::ExactlyOnce => positions::read_last(&producer).map_err(failed)?,
+            Guarantee::Fenced | Guarantee::Unfenced => None,
+        };
+        self.producer = Some(producer);
+        Ok(position_record)
+    }
+
+    pub(super) fn send(&mut self, batch: &Batch) -> Outcome {
+        if self.producer.is_none() {
+            assert!(!batch.is_transaction, "the sink has fenced");
+            self.producer = Some(self.connect(None).map_err(transient)?);
+        }
+        let prepared = self.prepare(&batch.records);
+        let records = match &prepared {
+            Ok(()) => &batch.records,
+            Err(_) if batch.is_transaction => return prepared,
+            Err((failed, _)) => &batch.records[..*failed],
+        };
+        let producer = self.producer.take().expect("it has connected");
+        if let Err(failure) = deliver(&producer, records, batch) {
+            // Its sequence numbers have a gap, and its requests may still arrive.
+            if batch.is_transaction {
+                producer.abort();
+            }
+            self.prepared_topics.clear();
+            return Err(failure);
+        }
+        self.producer = Some(producer);
+        prepared
+    }
+
+    fn connect(&self, transactional_id: Option<&str>) -> Result<Producer, Error> {
+        let producer = self.connector.producer(transactional_id)?;
+        producer.connect(CONNECT_TIMEOUT)?;
+        Ok(producer)
+    }
+
+    /// Finds the first record that is bound to fail, which is much cheaper than a new producer.
+    fn prepare(&mut self, records: &[Record]) -> Outcome {
+        let producer = self.producer.as_ref().expect("it has connected");
+        producer.keep_alive().map_err(transient)?;
+        if self.prepared_topics.len() > PREPARED_TOPICS_MAX {
+            self.prepared_topics.clear();
+        }
+        let bytes_max = self.connector.config.producer.record_bytes_max;
+        for (index, record) in records.iter().enumerate() {
+            let bytes = record.bytes();
+            if bytes > bytes_max {
+                let text = format!("it has {bytes} bytes, but --max-record-size is {bytes_max}");
+                return Err((index, Failure::Rejected(text)));
+            }
+            let repeats_route = index > 0 && Arc::ptr_eq(&records[index - 1].route, &record.route);
+            if !repeats_route && !self.prepared_topics.contains(&record.route.topic) {
+                topic_of(producer, record)
+                    .prepare()
+                    .map_err(|error| (index, error.into_failure()))?;
+                self.prepared_topics.insert(record.route.topic.clone());
+            }
+        }
+        Ok(())
+    }
+}
+
+fn deliver(producer: &Producer, records: &[Record], batch: &Batch) -> Outcome {
+    if batch.is_transaction {
+        producer.begin().map_err(transient)?;
+    }
+    // It goes first, so that its partition joins the transaction in the same request as the others.
+    if let Some(value) = &batch.position_record {
+        positions::produce(
+            producer,
+            &producer.connector().transactional_id,
+            value,
+            records.len(),
+        );
+    }
+    for (index, record) in records.iter().enumerate() {
+        let produce = |partition| producer.produce(message(record, index, partition));
+        let is_queued = match record.route.partition {
+            Partition::ByKey => produce(None),
+            Partition::First => produce(Some(0)),
+            Partition::Every => (0..topic_of(producer, record).partitions().map_err(transient)?)
+                .map(Some)
+                .all(produce),
+        };
+        if !is_queued {
+            break;
+        }
+    }
+    match producer.flush().map_err(transient)? {
+        Some(failed) => Err(blame(producer, records, failed, batch.is_transaction)),
+        None if batch.is_transaction => producer.commit().map_err(transient),
+        None => Ok(()),
+    }
+}
+
+fn blame(
+    producer: &Producer,
+    records: &[Record],
+    failed: FailedRecords,
+    is_transaction: bool,
+) -> (usize, Failure) {
+    let (index, error) = failed.cause;
+    if error.is_consequence() {
+        return transient(producer.last_error().unwrap_or(error));
+    }
+    let Some(record) = records.get(index) else {
+        return transient(positions::topic(producer).explain(error));
+    };
+    let failure = topic_of(producer, record).explain(error).into_failure();
+    (if is_transaction { index } else { failed.first }, failure)
+}
+
+fn message(
+    record: &Record,
+    index: usize,
+    partition: Option<i32>,
+) -> BaseRecord<'_, [u8], [u8], usize> {
+    let [key, payload] = [&record.key, &record.value]
+        .map(|bytes| Some(&bytes[..]).filter(|bytes| !bytes.is_empty()));
+    let own = record.headers.as_deref().unwrap_or_default();
+    let mut headers = OwnedHeaders::new_with_capacity(own.len() + 1);
+    for (key, value) in own {
+        headers = headers.insert(Header {
+            key,
+            value: Some(&value[..]),
+        });
+    }
+    headers = headers.insert(Header {
+        key: ID_HEADER,
+        value: Some(&record.id),
+    });
+    BaseRecord {
+        key,
+        payload,
+        headers: Some(headers),
+        partition,
+        ..BaseRecord::with_opaque_to(&record.route.topic, index)
+    }
+}
+
+fn topic_of<'a>(producer: &'a Producer, record: &'a Record) -> Topic<'a> {
+    Topic {
+        producer,
+        name: &record.route.topic,
+        role: record.topic_role(),
+    }
+}
+
+fn transient(error: Error) -> (usize, Failure) {
+    (0, Failure::transient(error.to_string()))
+}
