@@ -124,6 +124,7 @@ pub const REMOVE_SINK: Endpoint<Id, (), (), Done> = at("DELETE /v1/sinks/{name}"
 pub const PAUSE_SINK: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/pause");
 pub const RESUME_SINK: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/resume");
 pub const RESET_SINK: Endpoint<Id, (), SinkReset, Done> = at("POST /v1/sinks/{name}/reset");
+pub const TEST_SINK: Endpoint<Id, (), (), Vec<Diagnosis>> = at("POST /v1/sinks/{name}/test");
 pub const SKIP_RECORD: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/skip");
 pub const REPAIR_STALE: Endpoint<Id, (), StaleSelection, Done> = at("POST /v1/sinks/{name}/repair");
 pub const ACKNOWLEDGE_STALE: Endpoint<Id, (), StaleSelection, Done> =

@@ -474,6 +474,11 @@ fn row_routes() -> Vec<Route> {
             "Moves a sink's position, or restarts its snapshot",
         ),
         declared(
+            endpoints::TEST_SINK,
+            sinks::test,
+            "Checks the connection, rights and topics that a sink needs",
+        ),
+        declared(
             endpoints::SKIP_RECORD,
             sinks::skip,
             "Skips the record that a sink is stuck at",

@@ -39,7 +39,7 @@ pub(crate) fn run(node: &NodeArgs) -> Result<u8> {
     Ok(if has_failed { FAILED } else { 0 })
 }
 
-fn text(all: &[Diagnosis]) -> String {
+pub(crate) fn text(all: &[Diagnosis]) -> String {
     let mut out = String::new();
     for group in all.chunk_by(|a, b| a.subject == b.subject) {
         let _ = writeln!(out, "{}", printable(&group[0].subject));

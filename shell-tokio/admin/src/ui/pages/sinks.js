@@ -59,7 +59,8 @@ function sinkTable(sinks) {
 }
 
 /** @param {Schema<'SinkDetails'>} sink */
-function details({ status: { name, node, report }, position, snapshot, settings }) {
+function details({ status, position, snapshot, settings }) {
+  const { name, node, report } = status;
   const given = Object.entries(settings).filter(([, value]) => value !== null);
   return panel(`Sink ${name}`, null, facts([
     ['Runs on', node && `Node ${node}`],
@@ -68,6 +69,8 @@ function details({ status: { name, node, report }, position, snapshot, settings 
     ['Delivered', count(report.records, 'record')],
     ['Failed attempts', number(report.errors)],
     ['Dead letters', number(report.dead_letters)],
+    ['Latest dead letter', status.dead_letter],
+    ['Not fenced', status.fencing_error],
     ['Settings', given.map(([setting, value]) => h('div', { class: 'mono' }, `${setting} = ${value}`))],
   ]));
 }

@@ -8,18 +8,21 @@ use axum::response::Response;
 use kingbus_admin_api::Done;
 use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection};
 use kingbus_api::cdc::SinkStatus;
+use kingbus_api::doctor::Diagnosis;
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
+use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::sinks;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition};
 use kingbus_mysql_port::query::not_configured;
 use kingbus_platform::os;
-use kingbus_schema::{History, Selection};
-use kingbus_sink::{Config, check_name, merge, requests, required_version};
+use kingbus_schema::{History, Selection, SourceTraits};
+use kingbus_sink::needs::Needs;
+use kingbus_sink::{Config, check_name, initialize, merge, requests, required_version};
 
 use super::sink_details::{describe, load};
 use super::{change_range, inspection};
@@ -49,12 +52,14 @@ pub(crate) async fn add(port: Port, body: JsonBody<NewSink>) -> Result<Json<Sink
     check_name(&name)?;
     checked_history(&port, &settings).await?;
     let mut settings = merge(&SinkSettings::default(), &settings)?;
+    let cluster_version = port.node().await?.current_status().await?.cluster_version;
+    initialize(&mut settings, Version(cluster_version));
     let generates = settings.url.is_some() && settings.secret.is_none();
     let generated = generates.then(|| settings.secret.insert(random_key()).clone());
     let (definition, config) = define(&port, &name, settings).await?;
     let streams = port.streams().await?;
     let position = resolve(&streams, after.as_deref().unwrap_or("latest")).await?;
-    let start = checkpoint(&streams, position, snapshot.then_some(config)).await?;
+    let start = checkpoint(&streams, position, snapshot.then_some(&config)).await?;
     let source = inspect_source(&port).await;
     streams
         .node
@@ -98,13 +103,30 @@ pub(crate) async fn reset(
         None if snapshot => stored.position.clone(),
         None => return Err("give after, snapshot, or both".into()),
     };
-    let start = checkpoint(&streams, position, snapshot.then_some(config)).await?;
+    let start = checkpoint(&streams, position, snapshot.then_some(&config)).await?;
     port.change_cdc(CdcChange::of_sink(
         &name,
         requests::reset(&stored, start),
         stored.cluster_version,
     ))
     .await
+}
+
+pub(crate) async fn test(
+    port: Port,
+    Path(name): Path<String>,
+) -> Result<Json<Vec<Diagnosis>>, Failure> {
+    let (stored, config) = load(&port, &name).await?;
+    let history = port
+        .tracker
+        .current(&*port.node().await?)
+        .await
+        .unwrap_or_default();
+    let selection = stored.selection(&config);
+    let tables =
+        history.map(|history| history.list(selection.clone(), selection, SourceTraits::default()));
+    let needs = Needs::of(&config, &stored, &tables.unwrap_or_default());
+    Ok(Json(sinks::test(config, needs, stored.sink_id()).await?))
 }
 
 pub(crate) async fn skip(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Failure> {
@@ -166,7 +188,7 @@ async fn define(
     port: &Port,
     name: &str,
     mut settings: SinkSettings,
-) -> Result<(SinkDefinition, Config), Failure> {
+) -> Result<(SinkDefinition, Arc<Config>), Failure> {
     if settings.mask_columns.is_some() {
         settings.mask_key.get_or_insert_with(random_key);
     }
@@ -233,12 +255,12 @@ async fn resolve(streams: &Streams, after: &str) -> Result<StreamPosition, Failu
 async fn checkpoint(
     streams: &Streams,
     mut position: StreamPosition,
-    snapshot: Option<Config>,
+    snapshot: Option<&Config>,
 ) -> Result<Checkpoint, Refusal> {
     streams.executed_through(position.scn).await?;
     if let Some(config) = snapshot {
         streams
-            .check_snapshot(&Job::default(), config.stream)
+            .check_snapshot(&Job::default(), config.stream.clone())
             .await?;
         position.progress = Some(Progress::initial());
     }

@@ -8,6 +8,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection};
 use kingbus_admin_api::request::{Endpoint, Id};
 use kingbus_admin_api::{Done, endpoints};
+use kingbus_api::doctor::{Diagnosis, Verdict};
 use kingbus_api::sink_tables::{SinkTable, StaleReason, TableState};
 use kingbus_base::text::printable;
 use kingbus_schema::Selection;
@@ -19,8 +20,11 @@ pub(crate) use self::text::describe;
 use self::text::{consequences, details, list};
 use crate::client::node_args::NodeArgs;
 use crate::client::{Json, is_unset, note};
+use crate::cluster::doctor;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{done, message, response};
+
+const CHECKS_SHOWN_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub enum SinkCommand {
@@ -45,6 +49,8 @@ pub enum SinkCommand {
         #[command(flatten)]
         settings: Box<SettingsArgs>,
     },
+    /// Check the connection, rights and topics that a Kafka sink needs. Exits with 1 if a check fails
+    Test(Named),
     /// Stop delivering until the sink is resumed
     Pause(Named),
     /// Continue a paused or stopped sink at its position
@@ -63,7 +69,7 @@ pub enum SinkCommand {
     Skip(Named),
     /// Read stale tables again. Removing old rows at the destination needs --markers
     Repair(StaleArgs),
-    /// Acknowledge stale tables, after you have repaired the destination or accepted the difference
+    /// Acknowledge stale tables and dead letters, once you have repaired or accepted the difference
     #[command(alias = "acknowledge")]
     Ack(StaleArgs),
     /// Remove a sink and its position. Topics are kept
@@ -108,10 +114,11 @@ impl SinkCommand {
             SinkCommand::List(node) => response(node.client()?.call(&endpoints::SINKS)?, list),
             SinkCommand::Show(sink) => response(sink.details()?, details),
             SinkCommand::Add {
-                sink: Named { node, name },
+                sink,
                 start,
                 settings,
             } => {
+                let Named { node, name } = &sink;
                 let body = NewSink {
                     name: name.clone(),
                     after: start.after,
@@ -126,6 +133,9 @@ impl SinkCommand {
                     .filter_map(Value::as_str)
                 {
                     warn(warning);
+                }
+                if body.settings.kafka.is_some() {
+                    sink.warn_of_failed_checks();
                 }
                 let secret = generated_secret(&added.value)
                     .map(|key| format!("Signing secret, shown only now: {key}"));
@@ -147,6 +157,7 @@ impl SinkCommand {
                 }
                 Ok(())
             }
+            SinkCommand::Test(sink) => sink.test(),
             SinkCommand::Pause(sink) => sink.change(endpoints::PAUSE_SINK, "Paused"),
             SinkCommand::Resume(sink) => sink.change(endpoints::RESUME_SINK, "Resumed"),
             SinkCommand::Reset {
@@ -209,6 +220,13 @@ impl StaleArgs {
                 status.name
             ));
         }
+        if self.tables.is_none() && status.dead_letter.is_some() {
+            let request = endpoints::ACKNOWLEDGE_STALE.body(&StaleSelection::default());
+            return self.sink.change(
+                request,
+                "Acknowledged the dead letters and all stale tables of",
+            );
+        }
         self.change(status.tables, endpoints::ACKNOWLEDGE_STALE, "Acknowledged")
     }
 
@@ -265,6 +283,44 @@ impl Named {
     fn change(&self, endpoint: Endpoint<Id, (), (), Done>, verb: &str) -> Result<()> {
         self.node.client()?.call(&endpoint.of(&self.name))?;
         message(&format!("{verb} sink '{}'.", self.name))
+    }
+
+    fn checks(&self) -> Result<Json<Vec<Diagnosis>>> {
+        Ok(self
+            .node
+            .client()?
+            .call(&endpoints::TEST_SINK.of(&self.name))?)
+    }
+
+    fn test(&self) -> Result<()> {
+        let checks = self.checks()?;
+        let has_failed = checks
+            .parse()?
+            .iter()
+            .any(|check| check.verdict == Verdict::Failed);
+        response(checks, |all| doctor::text(&all))?;
+        if has_failed {
+            bail!("Sink '{}' has failed a check.", self.name);
+        }
+        Ok(())
+    }
+
+    /// The sink has been added, whatever the checks find.
+    fn warn_of_failed_checks(&self) {
+        let mut checks = match self.checks().and_then(|checks| Ok(checks.parse()?)) {
+            Ok(checks) => checks,
+            Err(error) => return warn(&format!("The destination was not tested: {error:#}")),
+        };
+        checks.retain(|check| matches!(check.verdict, Verdict::Warning | Verdict::Failed));
+        for check in checks.iter().take(CHECKS_SHOWN_MAX) {
+            warn(&check.text);
+        }
+        if checks.len() > CHECKS_SHOWN_MAX {
+            warn(&format!(
+                "`kingbus sink test {}` shows more problems.",
+                self.name
+            ));
+        }
     }
 
     fn standing(&self, consequence: &str) -> Result<String> {

@@ -92,6 +92,8 @@ pub(super) fn details(
         "records": report.records,
         "failed attempts": report.errors,
         "dead letters": report.dead_letters,
+        "latest dead letter": status.dead_letter,
+        "not fenced": status.fencing_error,
     });
     let lines = |fields: Value| -> String {
         let line = |(name, value): (&String, &Value)| match value {
