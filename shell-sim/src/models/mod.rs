@@ -1,5 +1,6 @@
 //! Models of everything outside the core. They have no clock or event queue, so all simulations share them.
 
+pub mod broker;
 pub mod bucket;
 pub mod bugs;
 pub mod connection;

@@ -89,6 +89,7 @@ pub use self::readers::a_wrong_position_is_refused::{
 };
 pub use self::readers::acknowledgements_are_reported::acknowledgements_are_reported;
 pub use self::readers::clients_are_understood::clients_are_understood;
+pub use self::readers::each_change_commits_once::OnceCheck;
 pub use self::readers::honest_purge::{check_cause_of_refusal, check_unknown_position};
 pub use self::readers::missing_gtids_are_reported::missing_gtids_are_reported;
 pub use self::readers::no_gap_no_repeat::{ReplicaProgress, ReplicaStream, check_dump_is_complete};

@@ -7,6 +7,7 @@ pub(crate) mod a_node_serves_only_while_current;
 pub(crate) mod a_wrong_position_is_refused;
 pub(crate) mod acknowledgements_are_reported;
 pub(crate) mod clients_are_understood;
+pub(crate) mod each_change_commits_once;
 pub(crate) mod honest_purge;
 pub(crate) mod missing_gtids_are_reported;
 pub(crate) mod no_gap_no_repeat;

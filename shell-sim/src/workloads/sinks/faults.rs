@@ -21,6 +21,8 @@ pub(super) enum SinkFault {
     LosesReplies,
     /// It rejects the rows with this key.
     Rejects(u64),
+    /// Kafka aborts each transaction before it commits.
+    TransactionTimeout,
     QueryLag(u64),
     QueryDown,
     QueryDenied,
@@ -32,6 +34,7 @@ syntax! {
     "destination-refuses" [] => Refuses,
     "destination-loses-replies" [] => LosesReplies,
     "destination-rejects" [key] => Rejects(key),
+    "kafka-transactions-time-out" [] => TransactionTimeout,
     "query-server-lag" [ms] => QueryLag(ms),
     "query-server-down" [] => QueryDown,
     "query-server-denies" [] => QueryDenied,
@@ -62,6 +65,37 @@ impl Outages {
         }
     }
 
+    pub(super) fn loses_replies(&self) -> bool {
+        self.0.contains(&SinkFault::LosesReplies)
+    }
+
+    pub(super) fn times_out_transactions(&self) -> bool {
+        self.0.contains(&SinkFault::TransactionTimeout)
+    }
+
+    /// Returns how long a request without records takes. It can outlast a takeover.
+    pub(super) fn request_us(&self, rng: &mut Rng) -> u64 {
+        let is_slow = self
+            .0
+            .iter()
+            .any(|fault| matches!(fault, SinkFault::Slow(_)));
+        let us_max = if is_slow && rng.chance(300_000) {
+            6_000_000
+        } else {
+            5_000
+        };
+        rng.range(1, us_max)
+    }
+
+    /// Returns the index of the first record that is rejected.
+    pub(super) fn rejected(&self, batch: &Batch) -> Option<usize> {
+        batch.records.iter().position(|record| {
+            self.0
+                .iter()
+                .any(|fault| matches!(fault, SinkFault::Rejects(id) if record.key == key(*id)))
+        })
+    }
+
     /// Removes the records that the destination does not apply. Returns how long it takes, and the outcome.
     pub(super) fn judge(&self, batch: &mut Batch, rng: &mut Rng) -> (u64, Outcome) {
         let records = &mut batch.records;
@@ -76,17 +110,23 @@ impl Outages {
                     return (us, Err((failed, Failure::transient("refused"))));
                 }
                 SinkFault::Rejects(id) => {
-                    let key = format!(r#"{{"id":{id}}}"#);
-                    if records.iter().any(|record| record.key == key) {
+                    if records.iter().any(|record| record.key == key(*id)) {
                         records.clear();
                         return (us, Err((0, Failure::Rejected("a bad row".to_owned()))));
                     }
                 }
-                SinkFault::QueryLag(_) | SinkFault::QueryDown | SinkFault::QueryDenied => {}
+                SinkFault::TransactionTimeout
+                | SinkFault::QueryLag(_)
+                | SinkFault::QueryDown
+                | SinkFault::QueryDenied => {}
             }
         }
         (us, Ok(()))
     }
+}
+
+fn key(id: u64) -> String {
+    format!(r#"{{"id":{id}}}"#)
 }
 
 pub(super) fn extend(schedule: &mut Schedule, rng: &mut Rng) {
@@ -111,6 +151,17 @@ pub(super) fn extend(schedule: &mut Schedule, rng: &mut Rng) {
         schedule.faults.push(Fault::new(
             rng.below(settings.faults_ms),
             rng.range(100, 4_000),
+            what,
+        ));
+    }
+    if SINK.get(settings) == 2 {
+        SINK.set(settings, *rng.pick(&[2, 3, 4, 4, 4]));
+    }
+    if SINK.get(settings) > 2 && rng.chance(300_000) {
+        let what = What::of_workload(SinkFault::TransactionTimeout);
+        schedule.faults.push(Fault::new(
+            rng.below(settings.faults_ms),
+            rng.range(100, 2_000),
             what,
         ));
     }

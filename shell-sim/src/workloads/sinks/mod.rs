@@ -4,6 +4,7 @@ mod faults;
 mod feed;
 mod operator;
 mod runner;
+mod transactions;
 
 use kingbus_api::status::Status;
 use kingbus_base::version::Version;
@@ -17,6 +18,7 @@ use kingbus_sink::worker::Assignment;
 use self::faults::{Outages, SinkFault};
 use self::operator::Operator;
 use self::runner::Runner;
+use self::transactions::Kafka;
 use super::Registration;
 use crate::engine::probe::Rate;
 use crate::engine::trace::Note;
@@ -24,15 +26,15 @@ use crate::engine::{AppliedEntry, Env, PerNode, Workload};
 use crate::models::destination::Destination;
 use crate::models::query_server::QueryServer;
 use crate::models::tables::Tables;
-use crate::oracles::{CopyCheck, Verdict};
+use crate::oracles::{CopyCheck, OnceCheck, Verdict, Violation};
 use crate::rng::Rng;
 use crate::schedule::{Fault, FaultSyntax, Setting};
 
-/// 1 for a webhook, 2 for Kafka.
+/// 1 for a webhook, 2 for Kafka without fencing, 3 with it, 4 for exactly-once delivery.
 const SINK: Setting = Setting {
     name: "sink",
     default: 0,
-    max: 2,
+    max: 4,
 };
 /// The share of transactions that change rows without complete row events.
 const IRREGULAR_PPM: Setting = Setting {
@@ -54,7 +56,9 @@ pub const WORKLOAD: Registration = Registration {
     probes: &[
         ("copy_compared", Rate::Expected),
         ("copy_swept", Rate::Expected),
+        ("sink_commit_in_doubt", Rate::Expected),
         ("sink_record_skipped", Rate::Expected),
+        ("sink_request_fenced", Rate::Expected),
         ("sink_request_overtaken", Rate::Rare),
         ("sink_resumed_inside_a_table", Rate::Expected),
         ("sink_resumed_inside_a_transaction", Rate::Expected),
@@ -72,6 +76,8 @@ pub const WORKLOAD: Registration = Registration {
                 runners: PerNode::default(),
                 operator: Operator::new(env.seed),
                 check: CopyCheck::default(),
+                once: OnceCheck::default(),
+                kafka: Kafka::default(),
                 rng: Rng::new(env.seed, "sink", 0),
             });
         }
@@ -85,6 +91,8 @@ struct Sinks {
     runners: PerNode<Option<Runner>>,
     operator: Operator,
     check: CopyCheck,
+    once: OnceCheck,
+    kafka: Kafka,
     rng: Rng,
 }
 
@@ -168,6 +176,16 @@ impl Workload for Sinks {
                 .for_each(|name| env.probes.hit(name));
         }
         env.note(Note::Text(format!("sink: {}", describe(&stored))));
+        self.once.applied(&stored, &config, entry.row.index);
+        // The operator would reset the sink, which excuses duplicates.
+        if let Some(failure) = stored
+            .sink
+            .failure
+            .as_ref()
+            .filter(|text| text.contains("position topic"))
+        {
+            return Err(Violation::new("each_change_commits_once", failure.clone()));
+        }
         let compared = self
             .check
             .check(&stored, &config, &outside.tables, &outside.destination)?;

@@ -89,9 +89,12 @@ impl Operator {
 
     fn add(&mut self, env: &mut Env<'_>, node: usize, status: &Status) -> CdcChange {
         let mut settings = match SINK.get(env.settings) {
-            1 => json!({ "url": "http://destination", "resnapshot_interval": "1s" }),
-            _ => json!({ "kafka": "destination", "resnapshot_interval": "1s" }),
+            1 => json!({ "url": "http://destination" }),
+            2 => json!({ "kafka": "destination", "fencing": false }),
+            3 => json!({ "kafka": "destination" }),
+            _ => json!({ "kafka": "destination", "delivery": "exactly-once" }),
         };
+        settings["resnapshot_interval"] = "1s".into();
         for (name, value) in self.settings() {
             settings[name] = value;
         }

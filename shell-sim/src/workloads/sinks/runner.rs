@@ -15,13 +15,24 @@ use super::feed::Feed;
 use super::{NAME, Sinks};
 use crate::engine::trace::Note;
 use crate::engine::{Channel, Env, ProcessId, refusal};
+use crate::models::broker::ProducerEpoch;
 
 pub(super) struct Runner {
     worker: Worker,
     pub(super) feed: Option<Feed>,
     /// The sequence of the last request.
     sequence: (u64, u64),
-    is_sending: bool,
+    is_calling: bool,
+    pub(super) epoch: Index,
+    pub(super) producer: ProducerEpoch,
+}
+
+/// A worker's call of the destination.
+#[derive(Clone, Copy)]
+pub(super) struct Call {
+    pub(super) node: usize,
+    pub(super) process: ProcessId,
+    sequence: (u64, u64),
 }
 
 impl Sinks {
@@ -39,7 +50,9 @@ impl Sinks {
             worker: Worker::new(NAME, NodeId(status.node)),
             feed: None,
             sequence: (0, 0),
-            is_sending: false,
+            is_calling: false,
+            epoch: Index(0),
+            producer: ProducerEpoch::default(),
         });
         ask(
             env,
@@ -68,10 +81,13 @@ impl Sinks {
             if !self.runner(node).worker.wants_events() {
                 return;
             }
-            match self.decode(env, node) {
-                events if events.is_empty() => return,
-                events => input = Input::Events(events),
+            let events = self.decode(env, node);
+            if events.is_empty() {
+                return;
             }
+            let epoch = self.runner(node).epoch;
+            self.once.decoded(epoch, &events);
+            input = Input::Events(events);
         }
     }
 
@@ -101,12 +117,15 @@ impl Sinks {
             }
             Output::Open(claimed) => {
                 self.runner(node).sequence = (claimed.sequence(), 0);
+                self.runner(node).epoch = claimed.sink.epoch;
                 self.open(env, node, claimed);
             }
+            Output::Fence => self.fence(env, node),
+            Output::Send(batch) if batch.is_transaction => self.transact(env, node, batch),
             Output::Send(batch) => self.send(env, node, batch),
             Output::Close => {
                 let runner = self.runner(node);
-                runner.is_sending = false;
+                runner.is_calling = false;
                 runner.feed.take().expect("it was opened").close(env);
                 later(
                     env,
@@ -129,55 +148,76 @@ impl Sinks {
     }
 
     fn send(&mut self, env: &mut Env<'_>, node: usize, mut batch: Batch) {
-        let process = env.process(node);
-        let runner = self.runner(node);
-        runner.sequence.1 += 1;
-        runner.is_sending = true;
-        let sequence = runner.sequence;
-        let finish = move |this: &mut Self, env: &mut Env<'_>, outcome| {
-            let runner = this.runner(node);
-            if runner.is_sending && runner.sequence == sequence {
-                runner.is_sending = false;
-                this.step(env, node, Input::Sent(outcome));
-            }
-        };
-        later(
-            env,
-            process,
-            Channel::Local,
-            TIMEOUT_US,
-            move |this, env| {
-                finish(
-                    this,
-                    env,
-                    Err((
-                        0,
-                        Failure::TimedOut {
-                            text: "timed out".to_owned(),
-                            retry_after_ms: 0,
-                        },
-                    )),
-                );
-            },
-        );
+        let call = self.start_call(env, node, Input::Sent(Err((0, timed_out()))));
         let (us, outcome) = self.outages.judge(&mut batch, &mut self.rng);
         env.send(node, Channel::ToService, us, move |this: &mut Self, env| {
             let destination = &mut this.outside.as_mut().expect("there is a sink").destination;
-            if destination.admits(sequence) {
-                let swept: usize = batch
-                    .records
-                    .iter()
-                    .map(|record| destination.apply(record))
-                    .sum();
-                env.probes.hit_if(swept > 0, "copy_swept");
+            if destination.admits(call.sequence) {
+                this.consume(env, &batch);
             } else {
                 env.probes.hit("sink_request_overtaken");
             }
-            later(env, process, Channel::FromService, 1, move |this, env| {
-                finish(this, env, outcome)
-            });
+            reply(env, call, Input::Sent(outcome));
             Ok(())
         });
+    }
+
+    pub(super) fn consume(&mut self, env: &mut Env<'_>, batch: &Batch) {
+        let destination = &mut self.outside.as_mut().expect("there is a sink").destination;
+        let swept: usize = batch
+            .records
+            .iter()
+            .map(|record| destination.apply(record))
+            .sum();
+        env.probes.hit_if(swept > 0, "copy_swept");
+    }
+
+    pub(super) fn start_call(&mut self, env: &mut Env<'_>, node: usize, on_timeout: Input) -> Call {
+        let runner = self.runner(node);
+        runner.sequence.1 += 1;
+        runner.is_calling = true;
+        let call = Call {
+            node,
+            process: env.process(node),
+            sequence: runner.sequence,
+        };
+        later(
+            env,
+            call.process,
+            Channel::Local,
+            TIMEOUT_US,
+            move |this, env| this.finish(env, call, on_timeout),
+        );
+        call
+    }
+
+    pub(super) fn awaits(&mut self, call: Call) -> bool {
+        let runner = self.runner(call.node);
+        runner.is_calling && runner.sequence == call.sequence
+    }
+
+    pub(super) fn finish(&mut self, env: &mut Env<'_>, call: Call, result: Input) {
+        if self.awaits(call) {
+            self.runner(call.node).is_calling = false;
+            self.step(env, call.node, result);
+        }
+    }
+}
+
+pub(super) fn reply(env: &mut Env<'_>, call: Call, result: Input) {
+    later(
+        env,
+        call.process,
+        Channel::FromService,
+        1,
+        move |this, env| this.finish(env, call, result),
+    );
+}
+
+pub(super) fn timed_out() -> Failure {
+    Failure::TimedOut {
+        text: "timed out".to_owned(),
+        retry_after_ms: 0,
     }
 }
 
