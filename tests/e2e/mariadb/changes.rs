@@ -4,7 +4,7 @@ use kingbus_harness::cdc::{self, Churn, Copy, Stage, lines};
 use kingbus_harness::check::checksums;
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version;
-use kingbus_harness::{kafka, ports, wait};
+use kingbus_harness::{kafka, wait};
 use serde_json::json;
 
 use crate::sinks::{compacted, words};
@@ -70,15 +70,12 @@ pub fn snapshot_sink_and_undo_are_exact(version: Version) {
         Copy::of(&changes("--snapshot --tables k.*")).differences(source),
         [""; 0]
     );
-    let port = ports::free();
-    let (_broker, brokers) = (
-        kafka::start_broker(&stage.scratch, port, port),
-        format!("127.0.0.1:{port}"),
-    );
+    let broker = kafka::Broker::start(&stage.scratch, &[]);
+    let brokers = broker.address();
     let churn = Churn::start(vec![source.port()]);
     node.succeeds(&words(&format!(
         "sink add s --kafka {brokers} --tables k.* --snapshot --snapshot-rate 500 --create-topics \
-         --partitions 1 --replication-factor 1"
+         --delivery exactly-once"
     )));
     wait::until("the snapshot is complete", || {
         node.text("/consumers/0/snapshot")

@@ -11,7 +11,6 @@ use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version;
 use kingbus_harness::process::Process;
 use kingbus_harness::{http, kafka, ports, wait};
-use rdkafka::mocking::MockCluster;
 use serde_json::Value;
 
 use super::{wait_delivered, words};
@@ -195,9 +194,11 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
 fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes() {
     let stage = Stage::start("markers", 1, Versions::all(Version::V8_0), &[]);
     let node = stage.node();
-    let mock = MockCluster::new(1).expect("a cluster");
-    let brokers = mock.bootstrap_servers();
-    mock.create_topic("s.d.t", 3, 1).expect("a topic");
+    let broker = kafka::Broker::shared();
+    let brokers = broker.address();
+    let topic = kafka::unique("markers");
+    broker.create_topic(&format!("{topic}.d.t"), 3, &[]);
+    let records = || broker.records(&format!("{topic}.d.t"));
     stage.run(&[
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY, v TEXT, unlisted CHAR(7) DEFAULT 'private')",
@@ -206,7 +207,7 @@ fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes
     let key = stage.scratch.path().join("mask.key");
     fs::write(&key, "sesame\n").expect("written");
     node.succeeds(&words(&format!(
-        "sink add s --kafka {brokers} --tables d.t --markers --on-stale resnapshot \
+        "sink add s --kafka {brokers} --topic-prefix {topic} --tables d.t --markers --on-stale resnapshot \
          --include-columns d.t.id,d.t.v --mask-columns d.t.v --mask-key-file {}",
         key.display()
     )));
@@ -216,11 +217,13 @@ fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes
     stage.run(&["TRUNCATE d.t"]);
     stage.run(&["INSERT INTO d.t (id, v) VALUES (1, 'private'), (2, 'private')"]);
     wait::until("live changes arrive", || {
-        (kafka::records(&brokers, "s.d.t").len() == 2).then_some(())
+        (records().len() == 2).then_some(())
     });
     stage.run(&["GRANT SELECT ON d.* TO reader"]);
     wait::until("the table is live", || stale(node).is_empty().then_some(()));
-    let records = kafka::records(&brokers, "s.d.t");
+    let records = wait::until("the end markers are visible", || {
+        Some(records()).filter(|all| all.len() >= 10)
+    });
     assert_eq!(records.len(), 2 + 2 + 2 * 3);
     for partition in 0..3 {
         let values = records

@@ -123,7 +123,7 @@ fn snapshot_gets_past_a_timeout_and_a_rejected_row_and_headers_stay_secret() {
     assert!(!(shown + &node.log()).contains("s3cret"));
     node.refuses(
         &words("sink set w --url http://127.0.0.1:1/"),
-        "never sent to another URL",
+        "never sent to another address",
     );
     node.succeeds(&words("sink skip w"));
     wait_delivered(node, "w");
