@@ -6,7 +6,7 @@ use super::charsets::{char_bytes_max, is_same_name, is_utf8};
 use super::grammar::{ColumnClause, Shape};
 use super::members;
 use super::statement::{Author, Statement};
-use crate::Encoding;
+use crate::{ColumnDefault, Encoding};
 
 /// A longer VARCHAR becomes a TEXT type.
 const VARCHAR_BYTES_MAX: u32 = 65_535;
@@ -25,6 +25,8 @@ pub struct Column {
     /// Set for [`Family::Text`], if known.
     pub(crate) string_type: Option<StringType>,
     pub(crate) attributes: Attributes,
+    #[serde(skip)]
+    pub default: Option<Box<ColumnDefault>>,
 }
 
 /// A column type, at the granularity that a table map can confirm.
@@ -79,6 +81,7 @@ impl Column {
             nullable: clause.nullable,
             string_type: None,
             attributes: clause.attributes,
+            default: clause.default.clone().map(Box::new),
         };
         match &clause.data_type.shape {
             Shape::Plain(text) => (column.column_type, column.charset) = (Some(text.clone()), None),
@@ -189,21 +192,11 @@ impl Column {
     }
 
     fn set_members(&mut self, members: Vec<String>) {
-        let escapes = [
-            ('\\', r"\\"),
-            ('\'', "''"),
-            ('\0', r"\0"),
-            ('\n', r"\n"),
-            ('\r', r"\r"),
-        ];
         let literal = |member: &String| {
             if self.is_binary() && !member.chars().all(members::is_in_bmp) {
                 return format!("x'{}'", hex::encode(member));
             }
-            let text = escapes.iter().fold(member.clone(), |text, (c, escaped)| {
-                text.replace(*c, escaped)
-            });
-            format!("'{text}'")
+            format!("'{}'", members::escape_as_shown(member))
         };
         let list = members.iter().map(literal).collect::<Vec<_>>().join(",");
         let name = if self.family == Family::Set {
@@ -224,6 +217,10 @@ impl Column {
 
     pub(crate) fn has_all_members(&self) -> bool {
         self.members().all(|member| member.is_some())
+    }
+
+    pub fn is_auto_increment(&self) -> bool {
+        self.attributes.is_auto_increment
     }
 
     fn is_binary(&self) -> bool {

@@ -25,7 +25,7 @@ const GENERATED_KEY_SINCE: u32 = 80_030;
 pub struct Definition {
     pub columns: Vec<Column>,
     /// The default for columns without their own.
-    pub(crate) charset: Option<String>,
+    pub charset: Option<String>,
     pub(crate) indexes: Indexes,
     pub(crate) foreign_keys: ForeignKeys,
     /// A storage engine other than InnoDB was named.
@@ -36,6 +36,8 @@ pub struct Definition {
     /// It has or had a generated column. The stored forms before cluster version 5 lose this.
     #[serde(skip)]
     pub(crate) has_generated: bool,
+    #[serde(skip)]
+    pub(crate) lacks_defaults: bool,
 }
 
 /// What the result of DDL depends on, apart from the table's definition.
@@ -146,6 +148,7 @@ impl Definition {
                 .map_or(self.has_other_engine, is_other_engine),
             is_partitioned: alteration.is_partitioned.unwrap_or(self.is_partitioned),
             is_partial: self.is_partial,
+            lacks_defaults: self.lacks_defaults,
             has_generated: self.has_generated
                 || alteration.columns.iter().any(|clause| clause.is_generated),
         };
@@ -287,6 +290,14 @@ impl Definition {
                 None => slots.len(),
             };
             slots.insert(at, slot);
+        }
+        for (name, default) in &alteration.defaults {
+            let by_origin = slots
+                .iter()
+                .position(|(origin, _)| is_same_name(origin, name));
+            if let Some(at) = by_origin.or_else(|| find(&slots, name)) {
+                slots[at].1.default = default.clone().map(Box::new);
+            }
         }
         Some(slots)
     }

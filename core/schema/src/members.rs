@@ -19,6 +19,20 @@ pub fn string_literals(column_type: &str) -> impl Iterator<Item = String> {
     })
 }
 
+/// Escapes a string as `SHOW CREATE TABLE` does.
+pub fn escape_as_shown(text: &str) -> String {
+    let escapes = [
+        ('\\', r"\\"),
+        ('\'', "''"),
+        ('\0', r"\0"),
+        ('\n', r"\n"),
+        ('\r', r"\r"),
+    ];
+    escapes.iter().fold(text.to_owned(), |text, (c, escaped)| {
+        text.replace(*c, escaped)
+    })
+}
+
 /// Returns the members that these literals define in a column with this character set.
 pub(crate) fn stored(
     literals: &[&Token<'_>],

@@ -105,6 +105,7 @@ impl History {
         }
         self.coverage.read_at = self.coverage.read_at.max(Some(began));
         self.lacks_foreign_keys &= snapshot.scope != Scope::All;
+        self.lacks_defaults &= snapshot.scope != Scope::All;
         again
     }
 
@@ -179,7 +180,8 @@ impl History {
         matches!(scope, Scope::Missing(..))
             && self.now(name) == State::Unknown
             && self.change(name).is_some_and(|change| change.is_mismatch)
-            && before.map_or(&State::Absent, |(_, state)| state) == shown
+            && without_defaults(before.map_or(&State::Absent, |(_, state)| state))
+                == without_defaults(shown)
     }
 
     /// Replaces all states of a listed table from transaction `from` on.
@@ -189,6 +191,14 @@ impl History {
             super::history::push(states, from, state);
         }
     }
+}
+
+fn without_defaults(state: &State) -> State {
+    let mut state = state.clone();
+    if let Some(definition) = state.definition_mut() {
+        Arc::make_mut(definition).set_defaults(None);
+    }
+    state
 }
 
 /// Whether two definitions decode rows in the same way, as far as both are known.
@@ -213,6 +223,10 @@ pub(crate) fn agrees(tracked: &Definition, shown: &Definition) -> bool {
 /// Completes a shown definition with the `ENUM` and `SET` members that the server cannot show.
 fn refined(tracked: &Definition, shown: &Definition) -> Definition {
     let mut refined = shown.clone();
+    // Defaults can be a part of record keys, which a read must not change.
+    if tracked.has_defaults() {
+        refined.set_defaults(tracked.stored_defaults(false));
+    }
     for (column, tracked) in refined.columns.iter_mut().zip(&tracked.columns) {
         if !tracked.values.is_empty() {
             column.values.clone_from(&tracked.values);

@@ -110,7 +110,9 @@ impl Schedule {
         let needed = match history {
             Some(_) if is_done => None,
             Some(history)
-                if history.is_read() && history.lacks_foreign_keys && stores_references =>
+                if history.is_read()
+                    && (history.lacks_foreign_keys || history.lacks_defaults)
+                    && stores_references =>
             {
                 Some(Scope::All)
             }
@@ -378,9 +380,14 @@ mod tests {
             scope: Scope::All,
             unless: None,
         };
-        assert_eq!(schedule.next(60_000, STREAMING, old.as_ref()), Some(all));
+        for old in [old, stored(Version::FOURTH)] {
+            assert_eq!(
+                schedule.next(60_000, STREAMING, old.as_ref()).as_ref(),
+                Some(&all)
+            );
+        }
         assert_eq!(
-            schedule.next(60_000, STREAMING, stored(Version::FOURTH).as_ref()),
+            schedule.next(60_000, STREAMING, stored(Version::FIFTH).as_ref()),
             None
         );
     }

@@ -80,6 +80,26 @@ impl Ddl<'_> {
         stale
     }
 
+    /// Returns the table in which this DDL changes the default of a key column. That changes the keys
+    /// of a sink whose schemas have defaults.
+    pub fn changed_key_default(
+        &self,
+        statement: &Statement<'_>,
+        history: &History,
+        number: u64,
+    ) -> Option<Name> {
+        let Ddl::Alter { table, .. } = self else {
+            return None;
+        };
+        let before = history.state_at(table, number.saturating_sub(1)).known()?;
+        let alteration = self.row_preserving_alteration(Some(before), statement)?;
+        let after = before.alter(&alteration, &scope(statement, table))?;
+        before
+            .key_defaults()
+            .ne(after.key_defaults())
+            .then(|| table.clone())
+    }
+
     fn has_query(&self) -> bool {
         let Ddl::Create { body, .. } = self else {
             return false;
@@ -110,13 +130,7 @@ impl Ddl<'_> {
         let Some(before) = before.filter(|known| !known.is_partial) else {
             return reason_without_definition(&alteration, is_visible);
         };
-        let scope = Scope {
-            statement,
-            table,
-            database_charset: None,
-            session_charset: None,
-        };
-        match before.alter(&alteration, &scope) {
+        match before.alter(&alteration, &scope(statement, table)) {
             Some(after) => compare(before, &after, &alteration, is_visible),
             None => Some(StaleReason::KeyChanged),
         }
@@ -152,6 +166,15 @@ impl Ddl<'_> {
         };
         Alteration::alter_table(clauses, statement, &has_column)
             .filter(|alteration| alteration.engine.is_none_or(is_durable))
+    }
+}
+
+fn scope<'a>(statement: &'a Statement<'_>, table: &'a Name) -> Scope<'a> {
+    Scope {
+        statement,
+        table,
+        database_charset: None,
+        session_charset: None,
     }
 }
 
@@ -247,9 +270,9 @@ fn adds_values(alteration: &Alteration<'_>, is_visible: &dyn Fn(&str) -> bool) -
         clause.nullable == Some(true)
             && !clause.has_default
             && !alteration
-                .defaulted_columns
+                .defaults
                 .iter()
-                .any(|name| is_same_name(name, clause.name))
+                .any(|(name, _)| is_same_name(name, clause.name))
             && !clause.is_generated
             && !clause.attributes.is_auto_increment
     };

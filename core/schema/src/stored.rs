@@ -6,7 +6,7 @@
 //! | 2 | 4 | [`History`] itself, which adds column types, indexes and foreign keys |
 //! | 3 | 4 | [`HistoryV1`] and its [`Coverage`], for a schema that is too large for form 2 |
 //! | 4 | 5 | form 2 with presumed definitions, and its [`Additions`] |
-//! | 5 | 5 | form 3 and its [`Additions`], without the references |
+//! | 5 | 5 | form 3 and its [`Additions`], without the references, and with only the defaults of keys |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::column::{Attributes, Column, Family};
 use super::coverage::Coverage;
+use super::defaults::StoredDefaults;
 use super::definition::Definition;
 use super::foreign_keys::Reference;
 use super::grammar::IndexClause;
@@ -43,6 +44,12 @@ impl History {
         let mut additions = Additions::of(self);
         pack(4, &(self, &additions)).or_else(|| {
             additions.references.clear();
+            let known = self
+                .tables
+                .values()
+                .flatten()
+                .filter_map(|(_, state)| state.known());
+            additions.defaults = known.map(|known| known.stored_defaults(true)).collect();
             pack(5, &(self.compact(), &additions))
         })
     }
@@ -83,6 +90,7 @@ impl History {
         let additions = match form {
             2 | 3 => Additions {
                 lacks_foreign_keys: *form == 3,
+                lacks_defaults: true,
                 ..Additions::default()
             },
             _ => postcard::from_bytes(rest).ok()?,
@@ -102,6 +110,9 @@ struct Additions {
     /// For each definition, in their stored order.
     has_generated: Vec<bool>,
     lacks_foreign_keys: bool,
+    /// For each definition, in their stored order.
+    defaults: Vec<StoredDefaults>,
+    lacks_defaults: bool,
 }
 
 impl Additions {
@@ -118,6 +129,11 @@ impl Additions {
             references: references.cloned().collect(),
             cascading: history.cascading.clone(),
             renames: history.renames.clone(),
+            defaults: definitions
+                .clone()
+                .map(|definition| definition.stored_defaults(false))
+                .collect(),
+            lacks_defaults: history.lacks_defaults,
             has_generated: definitions
                 .map(|definition| definition.has_generated)
                 .collect(),
@@ -128,6 +144,7 @@ impl Additions {
     fn restore(mut self, history: &mut History) {
         let mut references = self.references.into_iter();
         let mut has_generated = self.has_generated.into_iter();
+        let mut defaults = self.defaults.into_iter();
         for (name, states) in history.tables_mut() {
             for (_, state) in states {
                 let Some(definition) = state.definition_mut() else {
@@ -135,6 +152,7 @@ impl Additions {
                 };
                 let definition = Arc::make_mut(definition);
                 definition.has_generated = has_generated.next().unwrap_or_default();
+                definition.set_defaults(defaults.next().flatten());
                 for slot in definition.foreign_keys.references_mut() {
                     *slot = references.next().flatten();
                     Arc::make_mut(&mut self.cascading).insert(name.clone());
@@ -144,6 +162,7 @@ impl Additions {
         history.cascading = self.cascading;
         history.renames = self.renames;
         history.lacks_foreign_keys = self.lacks_foreign_keys;
+        history.lacks_defaults = self.lacks_defaults;
     }
 }
 
@@ -289,12 +308,14 @@ impl From<StateV1> for State {
             nullable: None,
             string_type: None,
             attributes: Attributes::default(),
+            default: None,
         });
         State::Known(Arc::new(Definition {
             columns: columns.collect(),
             charset,
             indexes,
             is_partial: true,
+            lacks_defaults: true,
             ..Definition::default()
         }))
     }

@@ -4,6 +4,7 @@ use kingbus_base::sql::Token;
 
 use super::index::{ForeignKeyClause, IndexClause, references};
 use super::{Alteration, DataType};
+use crate::ColumnDefault;
 use crate::charsets::{charset_of, fold_case, is_generic_collation};
 use crate::column::Attributes;
 use crate::cursor::Cursor;
@@ -35,6 +36,7 @@ pub(crate) struct ColumnClause<'a> {
     pub(crate) is_generated: bool,
     /// It has a default other than NULL.
     pub(crate) has_default: bool,
+    pub(crate) default: Option<ColumnDefault>,
     is_primary: bool,
     is_unique: bool,
 }
@@ -69,6 +71,7 @@ impl<'a> Alteration<'a> {
             position: None,
             is_generated: false,
             has_default: false,
+            default: None,
             is_primary: false,
             is_unique: false,
         };
@@ -120,7 +123,7 @@ impl ColumnClause<'_> {
             self.nullable = Some(false);
         } else if at.take("DEFAULT") {
             self.has_default = !at.sees(&["NULL"]);
-            default_value(at)?;
+            self.default = default_value(at)?;
         } else if at.take("AUTO_INCREMENT") {
             self.attributes.is_auto_increment = true;
             // The server's own text has NOT NULL wherever it applies.
@@ -190,38 +193,50 @@ fn neutral_attribute(at: &mut Cursor<'_>) -> Option<bool> {
 }
 
 /// Consumes a literal, the current time or a parenthesized expression.
-pub(super) fn default_value(at: &mut Cursor<'_>) -> Option<()> {
+pub(super) fn default_value(at: &mut Cursor<'_>) -> Option<Option<ColumnDefault>> {
     if at.take_any(&["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"]) {
         at.group();
-        return Some(());
+        return Some(Some(ColumnDefault::CurrentTimestamp));
     }
-    if at.group().is_some() || at.take_any(&["NULL", "TRUE", "FALSE"]) {
-        return Some(());
+    if at.group().is_some() || at.take("NULL") {
+        return Some(None);
+    }
+    for (word, number) in [("TRUE", "1"), ("FALSE", "0")] {
+        if at.take(word) {
+            return Some(Some(ColumnDefault::Text(number.to_owned())));
+        }
     }
     // MariaDB allows a function call or a column without parentheses.
     if let [Token::Word(_), Token::Symbol('('), ..] | [Token::Name(_), ..] = at.0 {
         at.pass();
         at.group();
-        return Some(());
+        return Some(None);
     }
     at.take_any(&["DATE", "TIME", "TIMESTAMP", "N"]);
-    at.0 = match at.0 {
-        [Token::Symbol('\\'), Token::Word("N"), rest @ ..]
-        | [Token::Symbol('+' | '-'), Token::Number(_), rest @ ..]
-        | [
-            Token::Number(_) | Token::Text(_) | Token::Bytes(_),
-            rest @ ..,
-        ] => rest,
-        [
-            Token::Word(charset),
-            Token::Text(_) | Token::Bytes(_),
-            rest @ ..,
-        ] if charset.starts_with('_') => rest,
+    if let [Token::Word(charset), Token::Text(_) | Token::Bytes(_), ..] = at.0
+        && charset.starts_with('_')
+    {
+        at.pass();
+    }
+    let text = |text: &str| Some(ColumnDefault::Text(text.to_owned()));
+    let mut default;
+    (default, at.0) = match at.0 {
+        [Token::Symbol('\\'), Token::Word("N"), rest @ ..] => (None, rest),
+        [Token::Symbol('-'), Token::Number(number), rest @ ..] => {
+            (text(&format!("-{number}")), rest)
+        }
+        [Token::Symbol('+'), Token::Number(number), rest @ ..]
+        | [Token::Number(number), rest @ ..] => (text(number), rest),
+        [Token::Text(string), rest @ ..] => (text(string), rest),
+        [Token::Bytes(bytes), rest @ ..] => (Some(ColumnDefault::Bytes(bytes.clone())), rest),
         _ => return None,
     };
     // Adjacent strings are concatenated.
-    while let [Token::Text(_), rest @ ..] = at.0 {
+    while let [Token::Text(more), rest @ ..] = at.0 {
+        if let Some(ColumnDefault::Text(text)) = &mut default {
+            text.push_str(more);
+        }
         at.0 = rest;
     }
-    Some(())
+    Some(default)
 }

@@ -16,6 +16,7 @@ pub(crate) use index::{CASCADES, ForeignKeyClause, IndexClause};
 pub(crate) use mariadb::{ROW_END, SEQUENCE};
 pub(crate) use options::{CharsetOption, database_charset};
 
+use super::ColumnDefault;
 use super::charsets::{fold_case, is_same_name};
 use super::cursor::Cursor;
 use super::statement::Statement;
@@ -27,8 +28,8 @@ pub(crate) struct Alteration<'a> {
     pub(crate) columns: Vec<ColumnClause<'a>>,
     pub(crate) dropped_columns: Vec<&'a str>,
     pub(crate) renamed_columns: Vec<(&'a str, &'a str)>,
-    /// The columns with a `SET DEFAULT` clause, which may be new in this statement.
-    pub(crate) defaulted_columns: Vec<&'a str>,
+    /// The columns with a `SET DEFAULT` or `DROP DEFAULT` clause, which may be new in this statement.
+    pub(crate) defaults: Vec<(&'a str, Option<ColumnDefault>)>,
     /// Columns, and whether each becomes invisible.
     pub(crate) visibility: Vec<(&'a str, bool)>,
     pub(crate) indexes: Vec<IndexClause<'a>>,
@@ -252,9 +253,10 @@ impl<'a> Alteration<'a> {
         at.take("IF EXISTS");
         let name = at.unqualified()?;
         if at.take("SET DEFAULT") {
-            self.defaulted_columns.push(name);
-            column::default_value(at)
+            self.defaults.push((name, column::default_value(at)?));
+            Some(())
         } else if at.take("DROP DEFAULT") {
+            self.defaults.push((name, None));
             Some(())
         } else {
             self.visibility.push((name, at.sees(&["SET INVISIBLE"])));

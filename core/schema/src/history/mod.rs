@@ -59,6 +59,9 @@ pub struct History {
     /// `cascading` is incomplete until all tables are read, because the stored form had no foreign keys.
     #[serde(skip)]
     pub(crate) lacks_foreign_keys: bool,
+    /// The same for column defaults.
+    #[serde(skip)]
+    pub(crate) lacks_defaults: bool,
     #[serde(skip)]
     pub(crate) child_index: ChildIndex,
     #[serde(skip)]

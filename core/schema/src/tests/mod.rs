@@ -243,7 +243,11 @@ fn first_form_is_written_below_cluster_version_3_and_can_be_continued() {
     follow(&mut history, "CREATE TABLE t (a INT UNSIGNED KEY)");
     let [first, second] =
         [Version::THIRD, Version::FOURTH].map(|version| history.encode(version).expect("small"));
-    assert_eq!(History::decode(&second), Some(history));
+    let decoded = History::decode(&second).expect("the second form");
+    let mut expected = table(&history).expect("known");
+    expected.set_defaults(None);
+    assert_eq!(table(&decoded), Some(expected));
+    assert_eq!(decoded.encode(Version::FOURTH), Some(second));
     let released = b"\x01\0\0\0\x01\x01d\x01t\x01\x01\x02\x01\x01a\0\x04\x01\0\0\x01\0\0";
     assert_eq!(
         (first[0], zstd::decode_all(&first[1..]).expect("zstd")),
