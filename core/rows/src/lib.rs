@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod connect;
 pub mod error;
 mod format;
 pub mod image;

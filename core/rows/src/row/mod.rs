@@ -1,6 +1,7 @@
 //! Writes the row-specific fields of a line: the operation, the images, and notes on missing
 //! information.
 
+mod compatible;
 mod record;
 
 use kingbus_schema::charset::Charset;
@@ -13,6 +14,7 @@ use crate::error::RowError;
 use crate::table_map::{MetadataLevel, Table};
 use crate::value::compat;
 
+pub use self::compatible::Header;
 pub use self::record::WrittenRecord;
 
 /// The change of one row. A missing image is empty.

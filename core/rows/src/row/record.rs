@@ -62,12 +62,17 @@ impl Row<'_> {
             Format::Maxwell if !self.table.key.is_empty() => self.put_hash_key(&mut key, notes)?,
             Format::Debezium | Format::Maxwell => {}
         }
-        Ok(WrittenRecord {
+        Ok(self.written(key, notes))
+    }
+
+    #[inline]
+    pub(super) fn written(&self, key: Vec<u8>, notes: &Notes) -> WrittenRecord {
+        WrittenRecord {
             key,
             has_raw_value: notes.has_unknown_member
                 || notes.unconverted.iter().any(|at| self.has_other_forms(*at)),
             has_ambiguous_key: self.table.key.iter().any(|at| self.has_alias(*at)),
-        })
+        }
     }
 
     fn has_alias(&self, at: usize) -> bool {
