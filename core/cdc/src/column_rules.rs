@@ -38,6 +38,17 @@ impl Scope {
         definition.describe(|column| self.treatment(name, column))
     }
 
+    /// Finds a column unless it is hidden or masked, since its default and members reveal values.
+    pub(crate) fn unmasked<'a>(
+        &self,
+        name: &Name,
+        definition: &'a Definition,
+        column: &str,
+    ) -> Option<&'a kingbus_schema::Column> {
+        let found = definition.columns.iter().find(|other| other.name == column);
+        found.filter(|_| *self.treatment(name, column) == Treatment::Include)
+    }
+
     /// Whether a snapshot may read a table in the order of its key. A reader would learn a masked key from
     /// the order of the rows, its position and key ranges. A sink's destination has only the order.
     pub(crate) fn may_read_by_key(&self, table: &Table) -> bool {

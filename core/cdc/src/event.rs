@@ -8,6 +8,7 @@ use kingbus_api::refusal::Refusal;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::Progress;
 use kingbus_binlog::scn::Scn;
+use kingbus_rows::row::Header;
 use kingbus_schema::Name;
 
 use crate::snapshot::Milestone;
@@ -69,6 +70,7 @@ pub struct Change {
     /// Empty for a row without a key.
     pub key: Bytes,
     pub value: Bytes,
+    pub headers: Vec<Header>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,4 +93,6 @@ pub enum Defect {
     /// Another row may have a key with the same text.
     AmbiguousKey,
     PartialImage,
+    /// The key's schema may lack a default that it has in other records.
+    UnknownDefaults,
 }

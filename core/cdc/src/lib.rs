@@ -16,12 +16,13 @@
 
 mod catch_up;
 mod column_rules;
-mod debezium_schema;
+mod connect;
 mod error;
 pub mod event;
 pub mod line;
 mod masks;
 pub mod resume;
+pub mod routing;
 pub mod scanner;
 pub mod snapshot;
 mod statement;
@@ -29,4 +30,5 @@ mod stream;
 pub mod table_cache;
 
 pub use catch_up::CatchUp;
+pub use connect::{ConnectSchemas, connect_schemas};
 pub use stream::{Changes, StreamOptions, Unreadable};

@@ -45,9 +45,10 @@ impl Masks {
             key_positions.push(treatment.identifies_rows().then_some(table.columns.len()));
             match treatment {
                 Treatment::Include => table.columns.push(column.clone()),
-                Treatment::Hash(_) | Treatment::Constant(_) => table
-                    .columns
-                    .push(Column::new(Kind::Text(2), column.name.clone())),
+                Treatment::Hash(_) | Treatment::Constant(_) => table.columns.push(Column {
+                    nullable: column.nullable,
+                    ..Column::new(Kind::Text(2), column.name.clone())
+                }),
                 Treatment::Exclude => {}
             }
         }

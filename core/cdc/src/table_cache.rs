@@ -13,9 +13,9 @@ use kingbus_rows::table_map::{self, Column, MetadataLevel, Table};
 use kingbus_schema::filter::shadow;
 use kingbus_schema::{Ddl, Definition, Name, SchemaFollower, Selection};
 
-use super::debezium_schema;
 use super::stream::StreamOptions;
 use crate::column_rules::SeenRenames;
+use crate::connect::{RecordShape, RecordStyle};
 use crate::error::{DecodeError, TableError};
 use crate::masks::Masks;
 
@@ -73,9 +73,9 @@ pub struct SelectedTable {
     reduced: Option<(Table, Vec<usize>)>,
     /// Applies to the images after that reduction.
     pub(crate) masks: Option<Masks>,
-    /// The Kafka Connect schemas of the envelope and the key, if lines carry them.
-    pub(crate) schema: Vec<u8>,
-    pub(crate) key_schema: Vec<u8>,
+    pub(crate) shape: RecordShape,
+    /// Whether its keys need column defaults that the schema history does not have.
+    pub(crate) lacks_defaults: bool,
     /// Differs between all tables that a stream has parsed.
     pub serial: u64,
     /// In a scan, the fingerprint of the table's definition if the schema history has one.
@@ -107,7 +107,7 @@ impl SelectedTable {
     fn memory_bytes(&self) -> usize {
         let columns: usize = self.logged.columns.iter().map(Column::memory_bytes).sum();
         size_of::<SelectedTable>()
-            + self.schema.len()
+            + self.shape.schema.len()
             + columns
                 * (1 + usize::from(self.reduced.is_some()) + 2 * usize::from(self.masks.is_some()))
     }
@@ -126,8 +126,7 @@ pub(crate) enum Mapping {
 #[derive(Debug)]
 pub(crate) struct Tables {
     pub(crate) scope: Scope,
-    /// The server name in schemas, if lines carry them.
-    schema_name: Option<String>,
+    pub(crate) style: RecordStyle,
     decimals: Decimals,
     is_scan: bool,
     /// Whether the stream has to know the cascades from every table, selected or not.
@@ -154,9 +153,7 @@ impl Tables {
     pub(crate) fn new(options: &StreamOptions) -> Tables {
         Tables {
             scope: Scope::new(options),
-            schema_name: options
-                .with_schema
-                .then(|| options.server_name().to_owned()),
+            style: RecordStyle::new(options),
             decimals: options.decimals,
             is_scan: options.scan.is_some(),
             needs_cascades: options.snapshot.is_some() && !options.source.logs_cascades,
@@ -238,8 +235,12 @@ impl Tables {
                             table: table.name,
                         });
                     }
+                    let fitting =
+                        definition.filter(|known| self.style.is_compatible && table.fits(known));
                     definition.inspect(|definition| table.complete(definition));
-                    needs_definition = lacks_precision || table.known < MetadataLevel::History;
+                    needs_definition = lacks_precision
+                        || self.needs_defaults(fitting)
+                        || table.known < MetadataLevel::History;
                     if table.known == MetadataLevel::Names {
                         self.scope
                             .follow_columns(name, &table.columns, schema, number);
@@ -247,7 +248,9 @@ impl Tables {
                             .check_columns(name, &table.columns)
                             .inspect_err(|_| needs_definition = true)?;
                     }
-                    let mut selected = self.select(name, table)?;
+                    let mut selected = self.select(name, table, fitting)?;
+                    selected.lacks_defaults =
+                        self.needs_defaults(fitting) && schema.history().is_some();
                     selected.lacks_precision = lacks_precision;
                     if self.is_scan {
                         selected.definition = definition.map(Definition::fingerprint);
@@ -287,19 +290,52 @@ impl Tables {
         }
     }
 
-    fn select(&self, name: &Name, logged: Table) -> Result<SelectedTable, TableError> {
+    /// Asks for the definition of a table whose snapshot starts after transaction `number`, if its schemas
+    /// need that.
+    pub(crate) fn request_defaults(&self, name: &Name, schema: &mut SchemaFollower, number: u64) {
+        if self.needs_defaults(definition_after(schema, name, number)) {
+            schema.request(number, name);
+        }
+    }
+
+    /// Prepares a table whose snapshot starts after transaction `number`.
+    pub(crate) fn prepare_read(
+        &self,
+        table: Table,
+        schema: &SchemaFollower,
+        number: u64,
+    ) -> SelectedTable {
+        let name = (table.database.clone(), table.name.clone());
+        let definition = definition_after(schema, &name, number);
+        SelectedTable {
+            lacks_defaults: self.needs_defaults(definition) && schema.history().is_some(),
+            ..self.prepare(table, None, definition)
+        }
+    }
+
+    fn needs_defaults(&self, definition: Option<&Definition>) -> bool {
+        self.style.has_defaults() && !definition.is_some_and(Definition::has_defaults)
+    }
+
+    pub(crate) fn select(
+        &self,
+        name: &Name,
+        logged: Table,
+        definition: Option<&Definition>,
+    ) -> Result<SelectedTable, TableError> {
         let is_reduced =
             self.scope.may_exclude_columns(name) || logged.width() < logged.columns.len();
         let reduced = is_reduced.then(|| self.reduce(name, &logged)).transpose()?;
-        Ok(self.prepare(logged, reduced))
+        Ok(self.prepare(logged, reduced, definition))
     }
 
     /// Applies the stream's masks and format options to a table. That also removes a hidden column which
     /// a snapshot selected before the stream saw its rename.
-    pub(crate) fn prepare(
+    fn prepare(
         &self,
         mut logged: Table,
         mut reduced: Option<(Table, Vec<usize>)>,
+        definition: Option<&Definition>,
     ) -> SelectedTable {
         let visible = reduced.as_mut().map_or(&mut logged, |(table, _)| table);
         visible
@@ -313,17 +349,15 @@ impl Tables {
             .map(|column| self.scope.treatment(&name, &column.name).clone());
         let masks = Masks::new(visible, treatments.collect());
         let visible = masks.as_ref().map_or(&*visible, |masks| &masks.table);
-        let (mut schema, mut key_schema) = (Vec::new(), Vec::new());
-        if let Some(server) = &self.schema_name {
-            debezium_schema::put_envelope(&mut schema, server, visible);
-            debezium_schema::put_key(&mut key_schema, server, visible);
-        }
+        let shape = self.style.shape(visible, |column| {
+            self.scope.unmasked(&name, definition?, column)
+        });
         SelectedTable {
             logged,
             reduced,
             masks,
-            schema,
-            key_schema,
+            shape,
+            lacks_defaults: false,
             serial: self.parsed,
             definition: None,
             lacks_precision: false,
@@ -357,4 +391,16 @@ impl Tables {
         reduced.key = key.unwrap_or_default();
         Ok((reduced, kept))
     }
+}
+
+/// A definition that was read from the source may apply only from the next transaction on.
+fn definition_after<'a>(
+    schema: &'a SchemaFollower,
+    name: &Name,
+    number: u64,
+) -> Option<&'a Definition> {
+    schema
+        .at(name, number)
+        .0
+        .or_else(|| schema.at(name, number + 1).0)
 }

@@ -8,6 +8,7 @@ use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Uuid;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
@@ -15,6 +16,7 @@ use kingbus_schema::Name;
 
 use crate::outbox::{Advance, Outbox};
 use crate::reads::Reads;
+use crate::record::Header;
 use crate::worker::End;
 use crate::{Config, OnStale, Partition, Record, RecordKind, Route};
 
@@ -26,6 +28,8 @@ pub(crate) struct Intake {
     config: Arc<Config>,
     reads: Reads,
     routes: BTreeMap<Arc<Name>, Arc<Route>>,
+    /// Those that every change has.
+    headers: Option<Arc<[Header]>>,
     /// The position after all records so far.
     scn: Scn,
     lines: u64,
@@ -40,6 +44,7 @@ pub(crate) struct Intake {
 impl Intake {
     pub(crate) fn new(config: Arc<Config>, position: &StreamPosition, reads: Reads) -> Intake {
         Intake {
+            headers: context_headers(&config, position),
             config,
             reads,
             routes: BTreeMap::new(),
@@ -160,7 +165,9 @@ impl Intake {
                 Defect::AmbiguousKey => StaleReason::InexactValue,
                 // A snapshot has the definition, so the value itself is at fault.
                 Defect::RawValue if kind == ChangeKind::Read => StaleReason::InexactValue,
-                Defect::UnknownNames | Defect::RawValue => StaleReason::UnknownColumns,
+                Defect::UnknownNames | Defect::UnknownDefaults | Defect::RawValue => {
+                    StaleReason::UnknownColumns
+                }
                 Defect::PartialImage => StaleReason::PartialImage,
             };
             self.mark(
@@ -231,6 +238,18 @@ impl Intake {
         } else {
             format!("{scn}/{line}")
         };
+        let headers = if change.headers.is_empty() {
+            self.headers.clone()
+        } else {
+            let own = change
+                .headers
+                .into_iter()
+                .map(|(name, value)| (name, value.into()));
+            Some(
+                own.chain(self.headers.as_deref().unwrap_or_default().iter().cloned())
+                    .collect(),
+            )
+        };
         let record = Record {
             route,
             kind,
@@ -238,7 +257,7 @@ impl Intake {
             id,
             key,
             value,
-            headers: None,
+            headers,
         };
         let has_tombstones = self
             .config
@@ -286,4 +305,22 @@ impl Intake {
             changes,
         }
     }
+}
+
+/// Returns the headers with which Debezium identifies its task. A run is identified by where it starts.
+fn context_headers(config: &Config, position: &StreamPosition) -> Option<Arc<[Header]>> {
+    if config.settings.debezium_compatible != Some(true) {
+        return None;
+    }
+    let run = u128::from(Fingerprint::of(&config.name)) << 64 | u128::from(position.scn.0);
+    let name = config.stream.server_name().to_owned();
+    Some(Arc::new([
+        ("__debezium.context.connectorLogicalName", name.into()),
+        ("__debezium.context.taskId", "0".into()),
+        ("__debezium.context.connectorName", "mysql".into()),
+        (
+            "__debezium.context.runId",
+            Uuid(run.to_be_bytes()).to_string().into(),
+        ),
+    ]))
 }

@@ -1,8 +1,10 @@
 //! Says beforehand what will make a sink's tables stale, or keep kingbus from noticing it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::schema::KnownTable;
+use kingbus_cdc::routing::{Routing, TableInKey};
+use kingbus_rows::Format;
 use kingbus_schema::{History, Selection};
 
 use crate::{Config, OnStale};
@@ -32,6 +34,19 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
              with binlog_row_metadata = FULL. Grant REFERENCES ON *.* to the replication account."
                 .to_owned(),
         ),
+    }
+    if evidence.tables.is_none()
+        && config.stream.is_debezium_compatible
+        && config.stream.with_schema
+    {
+        let text = "Schemas have no column defaults until there is a schema history. The keys of a table \
+                    with a default in its primary key will change then.";
+        warnings.push(text.to_owned());
+    }
+    if let Some(routing) = &config.stream.routing {
+        let tables = evidence.tables.unwrap_or_default();
+        warnings.extend(shared_keys(config, routing, tables));
+        warnings.extend(colliding_topics(routing, tables));
     }
     for name in evidence.unmatched.iter().take(NAMED_MAX) {
         warnings.push(format!(
@@ -131,6 +146,56 @@ fn of_tables(config: &Config, tables: &[KnownTable]) -> Vec<String> {
     warnings
 }
 
+fn shared_keys(config: &Config, routing: &Routing, tables: &[KnownTable]) -> Option<String> {
+    if routing.table_in_key != TableInKey::Never || config.stream.format == Format::Maxwell {
+        return None;
+    }
+    let topic = |table: &KnownTable| routing.topic(&table.database, &table.table);
+    let mut counts = BTreeMap::<_, usize>::new();
+    for table in tables {
+        *counts.entry(topic(table)).or_default() += 1;
+    }
+    let is_unambiguous = config.stream.filter.as_set().is_some_and(|selected| {
+        selected.table().is_some()
+            || selected.database().is_some() && routing.template.contains("{table}")
+    });
+    // An operator who has chosen `never` is only told of actual cases.
+    let can_share =
+        routing.merges_tables() && !is_unambiguous && config.settings.table_in_key.is_none();
+    let subject = match names(tables, |table| counts[&topic(table)] > 1) {
+        Some(names) => format!("{names} share"),
+        None if can_share => "Tables can share".to_owned(),
+        None => return None,
+    };
+    let mode = if config.settings.debezium_compatible == Some(true) {
+        "always"
+    } else {
+        "auto"
+    };
+    Some(format!(
+        "{subject} a topic, so a row replaces another table's row with the same key. \
+         Set --table-in-key {mode}, which changes the keys."
+    ))
+}
+
+fn colliding_topics(routing: &Routing, tables: &[KnownTable]) -> Option<String> {
+    let topic = |table: &KnownTable| routing.topic(&table.database, &table.table);
+    let mut spellings = BTreeMap::<_, BTreeSet<_>>::new();
+    for topic in tables.iter().map(topic) {
+        spellings
+            .entry(topic.replace('.', "_"))
+            .or_default()
+            .insert(topic);
+    }
+    let names = names(tables, |table| {
+        spellings[&topic(table).replace('.', "_")].len() > 1
+    })?;
+    Some(format!(
+        "The topics of {names} differ only in dots and underscores, so Kafka creates only one of them, and \
+         the sink stalls. Exclude a table, or set --topic '{{prefix}}.{{database}}-{{table}}'."
+    ))
+}
+
 fn names(tables: &[KnownTable], applies: impl Fn(&KnownTable) -> bool) -> Option<String> {
     let mut matching = tables.iter().filter(|table| applies(table));
     let named: Vec<_> = matching
@@ -142,5 +207,41 @@ fn names(tables: &[KnownTable], applies: impl Fn(&KnownTable) -> bool) -> Option
         _ if named.is_empty() => None,
         0 => Some(named.join(", ")),
         others => Some(format!("{} and {others} more", named.join(", "))),
+    }
+}
+
+#[test]
+fn shared_and_colliding_topics_are_reported() {
+    for (settings, names, expected) in [
+        ("", "a.t b.t", ""),
+        ("", "a.订 a.单 a.t", "a.订, a.单 share a topic"),
+        (r#","table_in_key":"auto""#, "a.订 a.单", ""),
+        (
+            r#","table_in_key":"auto","debezium_compatible":true"#,
+            "a.订 a.单",
+            "key always",
+        ),
+        (r#","topic":"{table}""#, "a.t", "Tables can share"),
+        (r#","topic":"{table}","tables":"a.*""#, "a.t", ""),
+        ("", "a.b_c a_b.c a.t", "of a.b_c, a_b.c differ only"),
+    ] {
+        let json = serde_json::from_str(&format!(r#"{{"kafka":"x"{settings}}}"#));
+        let config = Config::new("s", json.expect("settings")).expect("valid");
+        let names = names.split(' ').filter_map(|name| name.split_once('.'));
+        let tables = Vec::from_iter(names.map(|(database, table)| KnownTable {
+            database: database.to_owned(),
+            table: table.to_owned(),
+            columns: Vec::new(),
+            definition: None,
+            unlogged_cascades: false,
+        }));
+        let routing = config.stream.routing.as_ref().expect("a Kafka sink");
+        let warning = shared_keys(&config, routing, &tables)
+            .or(colliding_topics(routing, &tables))
+            .unwrap_or_default();
+        assert!(
+            warning.contains(expected) && warning.is_empty() == expected.is_empty(),
+            "{settings}: {warning}"
+        );
     }
 }

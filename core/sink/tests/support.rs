@@ -174,6 +174,7 @@ pub fn row(kind: ChangeKind, scn: u64, key: &'static str) -> Change {
         defect: None,
         key: key.into(),
         value: "{}".into(),
+        headers: Vec::new(),
     }
 }
 

@@ -1,32 +1,41 @@
 //! Writes Kafka values as Debezium does. A value lacks its last brace, like any open line.
 
-use kingbus_api::schema::ColumnDescription;
-use kingbus_rows::error::RowError;
-use kingbus_rows::row::{Row, WrittenRecord};
+use kingbus_base::sql::identifier;
+use kingbus_rows::row::Row;
 use kingbus_rows::text::put_string;
 use kingbus_schema::DdlKind;
 use serde_json::{Value, json};
 
 use super::{Columns, Detail, Lines, Notice, TableDdl, put_times};
+use crate::connect::schema_change;
+
+/// Debezium's schemas require `source.version`.
+const VERSION: &str = "kingbus";
 
 impl Lines {
-    pub(super) fn put_debezium_row(
-        &self,
-        out: &mut Vec<u8>,
-        row: &Row<'_>,
-        op: &str,
-    ) -> Result<WrittenRecord, Box<RowError>> {
-        row.put_envelope(out, op, |out| {
-            out.extend_from_slice(&self.head[self.source_offset..]);
-            self.put_table(out, (&row.table.database, Some(&row.table.name)));
-            out.extend_from_slice(br#","transaction":null"#);
-            put_string(out, "op", op);
-            put_times(out, self.transaction.committed_us);
-        })
+    /// Whether schema change records have all fields of Debezium's schema.
+    pub(crate) fn has_connect_records(&self) -> bool {
+        self.is_debezium_compatible || self.is_debezium_record && self.with_schema
+    }
+
+    /// Appends the envelope's fields after the images.
+    pub(super) fn put_origin(&self, out: &mut Vec<u8>, row: &Row<'_>, op: &str) {
+        out.extend_from_slice(&self.head[self.source_offset..]);
+        if self.is_debezium_compatible {
+            put_string(out, "version", VERSION);
+            out.extend_from_slice(br#","sequence":null,"thread":null,"query":null"#);
+            if self.transaction.gtid.is_none() {
+                out.extend_from_slice(br#","gtid":null"#);
+            }
+        }
+        self.put_table(out, (&row.table.database, Some(&row.table.name)));
+        out.extend_from_slice(br#","transaction":null"#);
+        put_string(out, "op", op);
+        put_times(out, self.transaction.committed_us);
     }
 
     /// Writes a value of the schema change topic, and returns its key.
-    pub(super) fn put_schema_change(&self, out: &mut Vec<u8>, notice: &Notice<'_>) -> String {
+    pub(super) fn put_schema_change(&self, out: &mut Vec<u8>, notice: &Notice<'_>) -> Vec<u8> {
         let mut text = notice.shown_text().map(str::to_owned);
         let mut changes = Vec::new();
         match &notice.detail {
@@ -35,7 +44,13 @@ impl Lines {
                 let scn = self.transaction.scn;
                 text = Some(format!("-- Rolled back: the records after {scn}/{kept}"));
             }
-            Detail::TableDdl(ddl) => changes.extend(table_change(notice, ddl)),
+            Detail::TableDdl(ddl) => {
+                changes.extend(table_change(notice, ddl));
+                if self.is_debezium_compatible && ddl.kind == DdlKind::Drop {
+                    let name = [notice.database, notice.table.unwrap_or_default()].map(identifier);
+                    text = Some(format!("DROP TABLE {}", name.join(".")));
+                }
+            }
         }
         let value = json!({
             "source": self.source(notice),
@@ -45,14 +60,13 @@ impl Lines {
             "ddl": text,
             "tableChanges": changes,
         });
-        let [key, value] = [json!({ "databaseName": notice.database }), value].map(|payload| {
-            if self.with_schema {
-                json!({ "schema": null, "payload": payload }).to_string()
-            } else {
-                payload.to_string()
-            }
-        });
-        out.extend_from_slice(&value.as_bytes()[..value.len() - 1]);
+        let key = json!({ "databaseName": notice.database });
+        let [key, value] = if self.with_schema {
+            [schema_change::key(&key), schema_change::value(&value)]
+        } else {
+            [key, value].map(|payload| payload.to_string().into_bytes())
+        };
+        out.extend_from_slice(&value[..value.len() - 1]);
         key
     }
 
@@ -74,6 +88,14 @@ impl Lines {
             "pos": self.place.0,
             "row": self.place.1,
         });
+        if self.has_connect_records() {
+            source["version"] = VERSION.into();
+            source["db"] = notice.database.into();
+            for field in ["sequence", "thread", "query"] {
+                source[field] = Value::Null;
+            }
+            return source;
+        }
         let fields = source.as_object_mut().expect("it is an object");
         fields.retain(|_, value| !value.is_null());
         source
@@ -83,10 +105,8 @@ impl Lines {
 fn table_change(notice: &Notice<'_>, ddl: &TableDdl<'_>) -> Option<Value> {
     let table = match &ddl.columns {
         Columns::Omitted | Columns::Unknown => None,
-        Columns::Known(description) => {
-            let columns: Vec<_> = description.columns.iter().zip(1..).map(column).collect();
-            Some(json!({ "primaryKeyColumnNames": description.primary_key, "columns": columns }))
-        }
+        Columns::Known(description) => Some(schema_change::brief_table(description)),
+        Columns::Connect(table) => Some(table.clone()),
     };
     let kind = match ddl.kind {
         DdlKind::Create => "CREATE",
@@ -96,23 +116,4 @@ fn table_change(notice: &Notice<'_>, ddl: &TableDdl<'_>) -> Option<Value> {
     };
     let id = format!("{}.{}", json!(notice.database), json!(notice.table));
     Some(json!({ "type": kind, "id": id, "table": table }))
-}
-
-fn column((column, position): (&ColumnDescription, u32)) -> Value {
-    let column_type = column.column_type.as_deref().unwrap_or_default();
-    let mut parts = column_type.split(['(', ',', ')', ' ']);
-    let mut name = parts.next().unwrap_or_default().to_uppercase();
-    if column_type.ends_with(" unsigned") {
-        name += " UNSIGNED";
-    }
-    let mut sizes = parts.map(|part| part.parse::<u32>().ok());
-    json!({
-        "name": column.name,
-        "typeName": name,
-        "typeExpression": name,
-        "length": sizes.next(),
-        "scale": sizes.next(),
-        "position": position,
-        "optional": column.nullable,
-    })
 }

@@ -70,6 +70,7 @@ pub(crate) struct Lines {
     with_schema: bool,
     /// Whether the lines are [`Encoding::DebeziumRecord`].
     is_debezium_record: bool,
+    is_debezium_compatible: bool,
     rows_only: bool,
     is_event_stream: bool,
     tolerant: bool,
@@ -117,6 +118,7 @@ impl Lines {
             with_keys: options.with_keys,
             with_schema: options.with_schema,
             is_debezium_record: options.events == Some(Encoding::DebeziumRecord),
+            is_debezium_compatible: options.is_debezium_compatible,
             recorder: options.events.map(|_| Box::default()),
             rows_only: options.rows_only,
             is_event_stream: options.is_event_stream,
@@ -247,7 +249,7 @@ impl Lines {
         let row = Row {
             format: self.format,
             with_keys: self.with_keys,
-            key_schema: &selected.key_schema,
+            key_schema: &selected.shape.key_schema,
             table,
             before,
             after,
@@ -267,9 +269,9 @@ impl Lines {
         };
         for op in operations {
             let written = if self.recorder.is_some() {
-                self.record_row(out, &row, op, &selected.schema, masked_defect)
+                self.record_row(out, &row, op, selected, masked_defect)
             } else {
-                self.open(out, &selected.schema);
+                self.open(out, &selected.shape.schema);
                 self.put_head(out, (&table.database, Some(&table.name)));
                 row.put(out, op)
             };

@@ -81,6 +81,8 @@ pub(crate) enum Columns {
     Omitted,
     Unknown,
     Known(TableDescription),
+    /// With all fields of Debezium's schema.
+    Connect(serde_json::Value),
 }
 
 impl<'a> Notice<'a> {
@@ -143,6 +145,7 @@ impl TableDdl<'_> {
         }
         match &self.columns {
             Columns::Omitted => {}
+            Columns::Connect(_) => unreachable!("it is only for Kafka records"),
             Columns::Unknown => put_string(out, "unknown", "columns"),
             Columns::Known(description) => {
                 let object =

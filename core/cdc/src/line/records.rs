@@ -13,6 +13,7 @@ use super::recorder::Recorder;
 use super::{Lines, Notice, Op};
 use crate::event::{Change, ChangeKind, Defect, Event};
 use crate::snapshot::Milestone;
+use crate::table_cache::SelectedTable;
 
 impl Lines {
     /// Records the current position, unless it is inside a transaction or chunk.
@@ -32,17 +33,23 @@ impl Lines {
         out: &mut Vec<u8>,
         row: &Row<'_>,
         op: &str,
-        schema: &[u8],
+        selected: &SelectedTable,
         masked_defect: Option<Defect>,
     ) -> Result<(), Box<RowError>> {
         let table = row.table;
-        let start = self.open(out, schema);
-        let written = if self.is_debezium_record {
-            self.put_debezium_row(out, row, op)?
+        let start = self.open(out, &selected.shape.schema);
+        let mut headers = Vec::new();
+        let mut written = if let Some(fields) = &selected.shape.fields {
+            let written = row.put_compatible(out, op, fields, &mut headers)?;
+            self.put_origin(out, row, op);
+            written
+        } else if self.is_debezium_record {
+            row.put_envelope(out, op, |out| self.put_origin(out, row, op))?
         } else {
             self.put_head(out, (&table.database, Some(&table.name)));
             row.put_record(out, op)?
         };
+        selected.shape.qualify(&mut written.key);
         let kind = match op {
             _ if self.is_reading => ChangeKind::Read,
             "d" | "delete" => ChangeKind::Delete,
@@ -55,12 +62,20 @@ impl Lines {
             Some(Defect::AmbiguousKey)
         } else if written.has_raw_value {
             Some(Defect::RawValue)
+        } else if selected.lacks_defaults && !table.key.is_empty() {
+            Some(Defect::UnknownDefaults)
         } else {
             masked_defect.or(is_partial(row).then_some(Defect::PartialImage))
         };
         let change = self.change(kind, &table.database, &table.name, written.key.into());
-        self.recorder()
-            .open(Event::Change(Change { defect, ..change }), start);
+        self.recorder().open(
+            Event::Change(Change {
+                defect,
+                headers,
+                ..change
+            }),
+            start,
+        );
         Ok(())
     }
 
@@ -83,7 +98,7 @@ impl Lines {
                 self.put_schema_change(out, notice)
             } else {
                 self.put_notice(out, notice);
-                json!({ "database": database }).to_string()
+                json!({ "database": database }).to_string().into_bytes()
             };
             Event::Change(self.change(
                 ChangeKind::Notice,
@@ -104,6 +119,7 @@ impl Lines {
             defect: None,
             key,
             value: Bytes::new(),
+            headers: Vec::new(),
         }
     }
 

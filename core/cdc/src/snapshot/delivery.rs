@@ -3,6 +3,8 @@
 use kingbus_api::refusal::Refusal;
 use kingbus_api::stream_position::Cursor;
 use kingbus_base::reader::Reader;
+use kingbus_binlog::scn::Scn;
+use kingbus_schema::SchemaFollower;
 
 use super::chunk::read_row;
 use super::contention::{Contention, Hold};
@@ -11,13 +13,14 @@ use super::plan::Plan;
 use super::{Found, Layout, Milestone, Reading, Snapshot, failure};
 use crate::line::Lines;
 use crate::stream::OUT_BYTES;
-use crate::table_cache::Tables;
+use crate::table_cache::{SelectedTable, Tables};
 
 impl Snapshot {
     pub(super) fn apply_metadata(
         &mut self,
         found: Found,
         tables: &Tables,
+        schema: &SchemaFollower,
         lines: &mut Lines,
         out: &mut Vec<u8>,
     ) {
@@ -37,7 +40,11 @@ impl Snapshot {
                 self.target = None;
                 self.discard();
             }
-            Found::Layout(layout) => self.start_table(layout, tables, lines, out),
+            Found::Layout(layout) => {
+                let number = Scn(lines.transaction.scn).number();
+                let selected = tables.prepare_read(layout.table.clone(), schema, number);
+                self.start_table(layout, selected, lines, out);
+            }
             Found::NoTable => self.next_table(lines, out),
             Found::Chunk(_) | Found::Outdated | Found::Interrupted(_) => {
                 unreachable!("no rows were requested")
@@ -100,7 +107,7 @@ impl Snapshot {
     fn start_table(
         &mut self,
         layout: Box<Layout>,
-        tables: &Tables,
+        selected: SelectedTable,
         lines: &mut Lines,
         out: &mut Vec<u8>,
     ) {
@@ -118,7 +125,7 @@ impl Snapshot {
             .reset(self.row_floors.of(&cursor.table.0, &cursor.table.1));
         let has_key = layout.has_key();
         self.reading = Some(Reading {
-            selected: tables.prepare(layout.table.clone(), None),
+            selected,
             layout,
             plan: Plan::new(cursor.after.clone(), is_scan, self.limit_max),
             is_announced: false,

@@ -22,6 +22,7 @@ use crate::snapshot::error::ReadError;
 pub(super) const KEY_BYTES_MAX: usize = 8 << 10;
 /// The place of `COLUMN_KEY` in the description of a column.
 const COLUMN_KEY_AT: usize = 5;
+const IS_NULLABLE_AT: usize = 6;
 
 /// The selected columns of a table.
 #[derive(Debug)]
@@ -66,7 +67,7 @@ impl Layout {
         if status.iter().any(|value| value == "SYSTEM VERSIONED") {
             return Err(ReadError::Versioned { table: shown });
         }
-        let all: Option<Vec<Column>> = described.iter().map(|row| column(row)).collect();
+        let all: Option<Vec<Column>> = described.iter().map(|row| described_column(row)).collect();
         let all = all.ok_or_else(|| ReadError::UnsupportedType {
             table: shown.clone(),
         })?;
@@ -409,7 +410,8 @@ fn unique_index<'a>(
     Some((index, parts.collect::<Option<_>>()?))
 }
 
-fn column(row: &[String]) -> Option<Column> {
+/// Parses a column as `information_schema` describes it.
+pub(crate) fn described_column(row: &[String]) -> Option<Column> {
     let [name, data_type, column_type, charset, _collation, ..] = row else {
         return None;
     };
@@ -455,6 +457,7 @@ fn column(row: &[String]) -> Option<Column> {
     };
     Some(Column {
         unsigned: column_type.contains(" unsigned"),
+        nullable: row.get(IS_NULLABLE_AT).is_none_or(|text| text != "NO"),
         encoding,
         geometry_type,
         charset: Charset::named(if charset.is_empty() {

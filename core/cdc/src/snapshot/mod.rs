@@ -34,7 +34,7 @@ use kingbus_api::stream_position::{Job, Progress};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_rows::table_map::Column;
-use kingbus_schema::Name;
+use kingbus_schema::{Name, SchemaFollower};
 
 pub use self::checks::Target;
 pub use self::chunk::Chunk;
@@ -42,6 +42,7 @@ use self::contention::{Contention, Hold};
 use self::failures::Failures;
 use self::floors::Floors;
 pub use self::layout::Layout;
+pub(crate) use self::layout::described_column;
 pub use self::milestone::Milestone;
 use self::plan::Plan;
 pub use self::reader::Reader;
@@ -297,13 +298,19 @@ impl Snapshot {
         Some((self.current_table()?, &layout.all_columns))
     }
 
-    pub(crate) fn step(&mut self, tables: &mut Tables, lines: &mut Lines, out: &mut Vec<u8>) {
+    pub(crate) fn step(
+        &mut self,
+        tables: &mut Tables,
+        schema: &SchemaFollower,
+        lines: &mut Lines,
+        out: &mut Vec<u8>,
+    ) {
         self.milestones.clear();
         if self.written_bytes == 0 && self.has_job_update() {
             self.update_jobs(tables);
             lines.set_progress(&self.progress);
         } else if let Some(reply) = self.metadata.take() {
-            self.apply_metadata(reply.found, tables, lines, out);
+            self.apply_metadata(reply.found, tables, schema, lines, out);
         } else {
             self.apply_rows(lines, out);
         }

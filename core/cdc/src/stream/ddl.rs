@@ -1,12 +1,14 @@
 //! Writes DDL as one line for each selected table that it affects.
 
-use kingbus_binlog::scn::Scn;
+use std::collections::BTreeSet;
 
+use kingbus_binlog::scn::Scn;
 use kingbus_schema::filter::shadow;
 use kingbus_schema::{
     Ddl, DdlKind, Definition, History, Name, SchemaFollower, Statement, TableEffect, fold_case,
 };
 
+use crate::connect::schema_change;
 use crate::line::{Columns, Detail, Lines, Notice, Op, TableDdl};
 use crate::table_cache::Scope;
 
@@ -77,6 +79,17 @@ impl PendingDdl {
         self.effects.iter().map(|effect| &effect.table)
     }
 
+    /// Reports a renamed table only under its new name if that is selected, as Debezium does.
+    pub(super) fn merge_renames(&mut self) {
+        let origins =
+            BTreeSet::from_iter(self.effects.iter().filter_map(|effect| effect.from.clone()));
+        self.effects.retain(|effect| {
+            effect.kind != DdlKind::Rename
+                || effect.from.is_some()
+                || !origins.contains(&effect.table)
+        });
+    }
+
     /// Writes one line. Returns whether there are more.
     pub(super) fn put_next(
         &mut self,
@@ -112,6 +125,14 @@ impl PendingDdl {
         let is_gone = kind == DdlKind::Drop || kind == DdlKind::Rename && effect.from.is_none();
         let columns = match definition.or(self.created.as_ref()) {
             _ if is_gone || op == Op::Truncate => Columns::Omitted,
+            Some(definition) if lines.has_connect_records() => {
+                let defined = |column: &str| scope.unmasked(name, definition, column);
+                Columns::Connect(schema_change::table(
+                    &scope.describe(name, definition),
+                    definition,
+                    defined,
+                ))
+            }
             Some(definition) => Columns::Known(scope.describe(name, definition)),
             None => Columns::Unknown,
         };

@@ -164,13 +164,21 @@ impl Decoder {
         let snapshot = self.snapshot.as_mut().expect("it is due");
         let scope = &mut self.tables.scope;
         scope.follow_schema(&self.schema, number);
+        let starts_table = snapshot.described_table().is_some();
         if let Some((name, columns)) = snapshot.described_table() {
             scope.follow_columns(name, columns, &self.schema, number);
+            self.tables.request_defaults(name, &mut self.schema, number);
+            if self.schema.has_deferred() {
+                return;
+            }
         }
-        snapshot.step(&mut self.tables, &mut self.lines, out);
+        snapshot.step(&mut self.tables, &self.schema, &mut self.lines, out);
         let milestones = snapshot.take_milestones();
         self.warnings.note_milestones(&milestones);
         self.lines.record_boundary(milestones);
+        if starts_table {
+            self.note_missing_defaults();
+        }
         // A request may have added tables.
         self.forget_cascades();
     }
@@ -273,6 +281,7 @@ impl Decoder {
             kind::MARIADB_GTID => self.begin_mariadb(head, event, checksum, out),
             kind::QUERY_COMPRESSED..=kind::DELETE_ROWS_COMPRESSED => self.compressed(event, out)?,
             _ if is_rows(head.kind) => {
+                self.note_missing_defaults();
                 self.report_cascades(head.kind, body);
                 self.rows(head.kind, body, out)?;
             }

@@ -35,6 +35,7 @@ use self::input::Input;
 pub(crate) use self::memory::OUT_BYTES;
 use crate::event::{Encoding, Event};
 use crate::resume::LinePosition;
+use crate::routing::Routing;
 use crate::scanner::NewScanner;
 use crate::snapshot::SnapshotOptions;
 
@@ -77,6 +78,10 @@ pub struct StreamOptions {
     /// Debezium's `topic.prefix`.
     pub server_name: Option<String>,
     pub decimals: Decimals,
+    /// Write exactly Debezium's keys and schemas. It needs [`Encoding::DebeziumRecord`].
+    pub is_debezium_compatible: bool,
+    /// Decides which of a Kafka sink's keys name their table.
+    pub routing: Option<Routing>,
     /// Write the result of this scan instead of the changes.
     pub scan: Option<Arc<dyn NewScanner>>,
     /// Set for a sink, which [turns the output into events](Changes::events).

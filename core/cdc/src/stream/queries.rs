@@ -102,11 +102,15 @@ impl Decoder {
                 snapshot.table_changed(&effect, &self.tables, &mut self.lines);
             }
         }
-        let pending = ddl::PendingDdl::new(&statement, &ddl, &self.tables.scope, self.folds_case);
+        let mut pending =
+            ddl::PendingDdl::new(&statement, &ddl, &self.tables.scope, self.folds_case);
         let adds_cascade = ddl.adds_cascade();
         pending
             .tables()
             .for_each(|name| self.warnings.note_table(name, adds_cascade));
+        if self.tables.style.is_compatible {
+            pending.merge_renames();
+        }
         self.pending = Some(Pending::Ddl(pending));
     }
 }

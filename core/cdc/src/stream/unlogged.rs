@@ -110,10 +110,24 @@ impl Decoder {
         {
             return;
         }
+        let mut rekeyed = Vec::new();
+        if self.tables.style.has_defaults() {
+            rekeyed.extend(history.tables_with_key_defaults().cloned());
+        }
         for child in Vec::from_iter(history.possible_children().cloned()) {
             self.report_write(TableSet::Table(child), StaleReason::Cascade, false);
         }
+        for table in rekeyed {
+            self.report_stale(TableSet::Table(table), StaleReason::KeyChanged);
+        }
         self.set_misses_cascades(false);
+    }
+
+    /// Keys without their defaults are reported together with missed cascades, once there is a history.
+    pub(super) fn note_missing_defaults(&mut self) {
+        if self.tables.style.has_defaults() && self.schema.history().is_none() {
+            self.set_misses_cascades(true);
+        }
     }
 
     fn set_misses_cascades(&mut self, misses: bool) {
@@ -150,6 +164,12 @@ impl Decoder {
         }
         if self.lines.recorder.is_none() {
             return;
+        }
+        if self.tables.style.has_defaults()
+            && let Some(history) = self.schema.history()
+            && let Some(table) = ddl.changed_key_default(statement, history, self.scn().number())
+        {
+            self.report_stale(TableSet::Table(table), StaleReason::KeyChanged);
         }
         let is_visible = |name: &Name, column: &str| self.tables.scope.wants_column(name, column);
         for (tables, reason) in ddl.stale_tables(

@@ -2,12 +2,14 @@
 
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::invalid::InvalidValue;
+pub(super) use kingbus_cdc::routing::is_legal_in_topic as is_legal;
+use kingbus_cdc::routing::{Routing, TOPIC_BYTES_MAX};
 
-const TOPIC_BYTES_MAX: usize = 249;
+use super::stream::routing;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topics {
-    pub(super) template: String,
+    routing: Routing,
     pub ddl: String,
     /// Only an exactly-once sink uses it.
     pub position: String,
@@ -16,11 +18,6 @@ pub struct Topics {
 
 impl Topics {
     pub(super) fn new(settings: &SinkSettings, prefix: &str) -> Result<Topics, InvalidValue> {
-        let template = settings
-            .topic
-            .as_deref()
-            .unwrap_or("{prefix}.{database}.{table}")
-            .replace("{prefix}", prefix);
         let ddl = settings
             .ddl_topic
             .as_deref()
@@ -32,7 +29,7 @@ impl Topics {
             .unwrap_or("{prefix}.kingbus-position")
             .replace("{prefix}", prefix);
         let topics = Topics {
-            template,
+            routing: routing(settings, prefix)?,
             ddl,
             position,
             has_tombstones: settings.tombstones != Some(false),
@@ -67,18 +64,7 @@ impl Topics {
         Ok(topics)
     }
 
-    /// Replaces the characters that Kafka does not allow, as Debezium does.
     pub fn of_table(&self, database: &str, table: &str) -> String {
-        let [database, table] = [database, table].map(|name| name.replace(|c| !is_legal(c), "_"));
-        self.template
-            .replace("{database}", &database)
-            .replace("{table}", &table)
-            .chars()
-            .take(TOPIC_BYTES_MAX)
-            .collect()
+        self.routing.topic(database, table)
     }
-}
-
-pub(super) fn is_legal(c: char) -> bool {
-    c.is_ascii_alphanumeric() || "._-".contains(c)
 }
