@@ -14,6 +14,7 @@ pub mod browser;
 pub mod cdc;
 pub mod check;
 mod compressed;
+pub mod connect;
 pub mod debezium;
 pub mod disk;
 pub mod dns;
