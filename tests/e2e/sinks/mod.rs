@@ -2,6 +2,7 @@
 
 mod brokers;
 mod copy;
+mod debezium;
 mod relay;
 mod transactions;
 mod webhook;
