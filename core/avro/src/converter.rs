@@ -1,0 +1,187 @@
+//! Converts keys and values, names their subjects, and caches their schemas and IDs.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use kingbus_base::fingerprint::Fingerprint;
+use kingbus_cdc::routing::Routing;
+use kingbus_sink::{Config, Partition, Record, RecordKind};
+use serde::de::IgnoredAny;
+use serde_json::{Deserializer, Value, json};
+
+use crate::connect::ConnectSchema;
+use crate::registry::Registration;
+use crate::{Error, datum, names, schema};
+
+/// The parsed schemas are dropped once their JSON is this long. They take about four times as much memory.
+const SCHEMA_BYTES_MAX: usize = 8 << 20;
+/// IDs are small and cost a request, so they are kept longer.
+const IDS_MAX: usize = 1 << 17;
+
+const MARKER: &str = "kingbus.Marker";
+const MAGIC_BYTE: u8 = 0;
+const BEFORE_SCHEMA: &[u8] = br#"{"schema":"#;
+const BEFORE_PAYLOAD: &[u8] = br#","payload":"#;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    Key,
+    Value,
+}
+
+#[derive(Debug)]
+pub enum Converted {
+    /// In Confluent's wire format.
+    Message(Vec<u8>),
+    /// A missing key, a tombstone or a dead letter.
+    Unchanged,
+    /// Pass the schema's ID to [`Converter::set_id`], and convert again.
+    NeedsId(Registration),
+}
+
+#[derive(Debug)]
+pub struct Converter {
+    routing: Option<Routing>,
+    /// By the start of their messages, up to the payload. No key is a prefix of another.
+    schemas: BTreeMap<Vec<u8>, Parsed>,
+    schema_bytes: usize,
+    /// By the fingerprints of the subject and the Avro schema.
+    ids: BTreeMap<(u64, u64), u32>,
+}
+
+#[derive(Debug)]
+struct Parsed {
+    connect: ConnectSchema,
+    /// Of the Avro schema.
+    fingerprint: u64,
+}
+
+impl Converter {
+    pub fn new(config: &Config) -> Converter {
+        Converter {
+            routing: config.stream.routing.clone(),
+            schemas: BTreeMap::new(),
+            schema_bytes: 0,
+            ids: BTreeMap::new(),
+        }
+    }
+
+    pub fn convert(&mut self, record: &Record, part: Part) -> Result<Converted, Error> {
+        let mut message = match part {
+            Part::Key => &record.key[..],
+            Part::Value => &record.value[..],
+        };
+        if message.is_empty() || record.route.is_dead_letter {
+            return Ok(Converted::Unchanged);
+        }
+        let marker;
+        if record.kind == RecordKind::Marker {
+            marker = with_marker_schema(message, part);
+            message = marker.as_bytes();
+        }
+        let (parsed, rest) = match self.cached(message) {
+            Some(found) => found,
+            None => {
+                self.parse_schema(message)?;
+                self.cached(message).expect("it was just added")
+            }
+        };
+
+        let subject = self.subject(record, part);
+        let Some(id) = self
+            .ids
+            .get(&(Fingerprint::of(&subject), parsed.fingerprint))
+        else {
+            let schema = schema::translate(&parsed.connect)?;
+            return Ok(Converted::NeedsId(Registration { subject, schema }));
+        };
+
+        let payload = str::from_utf8(rest)
+            .ok()
+            .and_then(|rest| rest.strip_suffix('}'));
+        let mut out = Vec::with_capacity(rest.len());
+        out.push(MAGIC_BYTE);
+        out.extend(id.to_be_bytes());
+        datum::put(&mut out, &parsed.connect, payload.ok_or(Error::NoSchema)?)?;
+        Ok(Converted::Message(out))
+    }
+
+    pub fn set_id(&mut self, registration: &Registration, id: u32) {
+        if self.ids.len() >= IDS_MAX {
+            self.ids.clear();
+        }
+        let Registration { subject, schema } = registration;
+        self.ids
+            .insert((Fingerprint::of(subject), Fingerprint::of(schema)), id);
+    }
+
+    /// Follows Confluent's `TopicNameStrategy`, unless that would make unrelated schemas versions of each
+    /// other.
+    fn subject(&self, record: &Record, part: Part) -> String {
+        let topic = &record.route.topic;
+        let (database, table) = &*record.route.table;
+        let part = match part {
+            Part::Key => "key",
+            Part::Value => "value",
+        };
+        let shares_topic = self.routing.as_ref().is_some_and(|routing| {
+            routing.merges_tables() || routing.key_names_table(database, table)
+        });
+        if record.kind == RecordKind::Marker {
+            format!("{topic}-{MARKER}-{part}")
+        } else if shares_topic && record.route.partition != Partition::First {
+            let [database, table] = [database, table].map(|name| names::escape(name));
+            format!("{topic}-{database}.{table}-{part}")
+        } else {
+            format!("{topic}-{part}")
+        }
+    }
+
+    /// Returns a message's schema, and the message from its payload on.
+    fn cached<'a>(&self, message: &'a [u8]) -> Option<(&Parsed, &'a [u8])> {
+        let up_to_message = (Bound::Unbounded, Bound::Included(message));
+        let (start, parsed) = self.schemas.range::<[u8], _>(up_to_message).next_back()?;
+        Some((parsed, message.strip_prefix(&start[..])?))
+    }
+
+    fn parse_schema(&mut self, message: &[u8]) -> Result<(), Error> {
+        let rest = message.strip_prefix(BEFORE_SCHEMA).ok_or(Error::NoSchema)?;
+        let mut values = Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
+        values.next();
+        let (json, rest) = rest.split_at(values.byte_offset());
+        if !rest.starts_with(BEFORE_PAYLOAD) {
+            return Err(Error::NoSchema);
+        }
+        let connect = ConnectSchema::parse(json)?;
+        let parsed = Parsed {
+            fingerprint: Fingerprint::of(&schema::translate(&connect)?),
+            connect,
+        };
+        if self.schema_bytes >= SCHEMA_BYTES_MAX {
+            self.schemas.clear();
+            self.schema_bytes = 0;
+        }
+        self.schema_bytes += json.len();
+        self.schemas
+            .insert([BEFORE_SCHEMA, json, BEFORE_PAYLOAD].concat(), parsed);
+        Ok(())
+    }
+}
+
+/// In JSON, a marker's schema is null.
+fn with_marker_schema(message: &[u8], part: Part) -> String {
+    let fields = [
+        json!({ "field": "type", "type": "string" }),
+        json!({ "field": "database", "type": "string", "optional": true }),
+        json!({ "field": "table", "type": "string", "optional": true }),
+        json!({ "field": "generation", "type": "int64" }),
+        json!({ "field": "scn", "type": "int64" }),
+    ];
+    let (name, fields) = match part {
+        Part::Key => ("kingbus.MarkerKey", &fields[..4]),
+        Part::Value => (MARKER, &fields[..]),
+    };
+    let schema = json!({ "type": "struct", "name": name, "fields": fields });
+    let message: Value = serde_json::from_slice(message).unwrap_or_default();
+    format!(r#"{{"schema":{schema},"payload":{}}}"#, message["payload"])
+}

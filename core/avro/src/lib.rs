@@ -1,0 +1,44 @@
+//! Converts a sink's records from Kafka Connect's JSON to Avro, as Confluent's `AvroConverter` would.
+//!
+//! ```text
+//! {"schema": ..., "payload": ...}
+//!        │               └──────────────────────────────┐
+//!        v                                              v
+//!   Avro schema ──> schema registry ──> 0x00, ID (4 bytes), Avro datum
+//! ```
+
+#![forbid(unsafe_code)]
+
+mod connect;
+mod converter;
+mod datum;
+mod names;
+pub mod registry;
+mod schema;
+
+pub use converter::{Converted, Converter, Part};
+pub use schema::avro_schema;
+
+/// Why a message cannot be converted.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("it has no Kafka Connect schema")]
+    NoSchema,
+    #[error("its Kafka Connect schema is invalid: {0}")]
+    Schema(String),
+    #[error("the field {path} is required, but has no value")]
+    Missing { path: String },
+    #[error("the value of the field {path} does not have the type in its schema")]
+    WrongType { path: String },
+}
+
+impl Error {
+    /// Prepends a field to the path.
+    fn within(mut self, field: &str) -> Error {
+        if let Error::Missing { path } | Error::WrongType { path } = &mut self {
+            let dot = if path.is_empty() { "" } else { "." };
+            *path = format!("{field}{dot}{path}");
+        }
+        self
+    }
+}
