@@ -62,7 +62,23 @@ impl WebhookClient {
         headers: &[(&str, &str)],
         body: Vec<u8>,
     ) -> Result<Response, WebhookError> {
-        let mut request = self.client.post(self.url.clone()).body(body);
+        self.post_below(&[], headers, body).await
+    }
+
+    /// Like [`Self::post`], with these segments appended to the URL's path.
+    pub async fn post_below(
+        &self,
+        segments: &[&str],
+        headers: &[(&str, &str)],
+        body: Vec<u8>,
+    ) -> Result<Response, WebhookError> {
+        let mut url = self.url.clone();
+        if !segments.is_empty()
+            && let Ok(mut path) = url.path_segments_mut()
+        {
+            path.pop_if_empty().extend(segments);
+        }
+        let mut request = self.client.post(url).body(body);
         for &(name, value) in headers {
             request = request.header(name, value);
         }

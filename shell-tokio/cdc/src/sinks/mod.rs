@@ -5,6 +5,7 @@ pub mod error;
 mod headers;
 mod kafka;
 mod redaction;
+mod registry;
 mod runner;
 mod webhook;
 

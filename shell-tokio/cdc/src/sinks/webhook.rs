@@ -2,6 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::text::printable;
 use kingbus_platform::os;
@@ -40,30 +41,13 @@ impl Webhook {
                 InvalidValue::of("url", "must be a URL that starts with http:// or https://")
             })?;
 
-        let mut options = Options {
+        let options = Options {
             timeout: Duration::from_millis(config.policy.timeout_ms),
             connect_timeout: Some(CONNECT_TIMEOUT),
             follows_redirects: false,
-            ca: None,
-            identity: None,
+            ca: parse_ca("ssl_ca", settings.ssl_ca.as_deref())?,
+            identity: client_identity(settings)?,
         };
-        if let Some(pem) = &settings.ssl_ca {
-            let all = Certificate::from_pem_bundle(pem.as_bytes())
-                .ok()
-                .filter(|all| !all.is_empty());
-            options.ca =
-                Some(all.ok_or_else(|| {
-                    InvalidValue::of("ssl_ca", "has no certificate in PEM format")
-                })?);
-        }
-        if let Some((certificate, key)) = settings.ssl_cert.as_ref().zip(settings.ssl_key.as_ref())
-        {
-            let identity = Identity::from_pem(format!("{certificate}\n{key}").as_bytes());
-            options.identity =
-                Some(identity.map_err(|_| {
-                    InvalidValue::of("ssl_cert", "it or its key is not in PEM format")
-                })?);
-        }
         let redaction = Redaction::new(&url, settings.headers.as_deref().unwrap_or_default());
         let client = WebhookClient::new(url, options).await;
         Ok(Webhook {
@@ -120,6 +104,26 @@ impl Webhook {
             WebhookError::Http(_) | WebhookError::ShuttingDown => Failure::transient(text),
         }
     }
+}
+
+pub(super) fn parse_ca(
+    key: &str,
+    pem: Option<&str>,
+) -> Result<Option<Vec<Certificate>>, InvalidValue> {
+    match pem.map(|pem| Certificate::from_pem_bundle(pem.as_bytes())) {
+        None => Ok(None),
+        Some(Ok(all)) if !all.is_empty() => Ok(Some(all)),
+        Some(_) => Err(InvalidValue::of(key, "has no certificate in PEM format")),
+    }
+}
+
+pub(super) fn client_identity(settings: &SinkSettings) -> Result<Option<Identity>, InvalidValue> {
+    let (Some(certificate), Some(key)) = (&settings.ssl_cert, &settings.ssl_key) else {
+        return Ok(None);
+    };
+    Identity::from_pem(format!("{certificate}\n{key}").as_bytes())
+        .map(Some)
+        .map_err(|_| InvalidValue::of("ssl_cert", "it or its key is not in PEM format"))
 }
 
 /// Returns the body as one line. It has no backticks, which mark the commands that an alert recommends.
