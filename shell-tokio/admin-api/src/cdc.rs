@@ -92,6 +92,29 @@ pub struct WantedTables {
     pub tables: Option<String>,
 }
 
+/// Query parameters of `GET /v1/schema/avro`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct WantedAvroSchemas {
+    /// The table, as `DB.TABLE`.
+    pub table: String,
+    /// The sink whose settings apply.
+    /// Default: the Avro sink that delivers the table, or else a new one named `kingbus`
+    pub sink: Option<String>,
+    /// Applies the settings of a new sink with this name or topic prefix instead.
+    pub topic_prefix: Option<String>,
+}
+
+/// The Avro schemas of a table's records, as the exact text that a sink registers.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AvroSchemas {
+    /// The key's schema. Null if the records have no key.
+    pub key: Option<String>,
+    /// The value's schema.
+    pub value: String,
+}
+
 /// Body of `PUT /v1/query-server`. Omitted TLS settings are kept, as for a source.
 #[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -21,8 +21,8 @@ use crate::binlog::{
     Wanted, WantedPoint,
 };
 use crate::cdc::{
-    NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SinkDetails, SinkReset,
-    StaleSelection, WantedChanges, WantedTables,
+    AvroSchemas, NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SinkDetails,
+    SinkReset, StaleSelection, WantedAvroSchemas, WantedChanges, WantedTables,
 };
 use crate::cluster::{
     Change, EventsQuery, LeaderTransfer, NewLeader, NewPassword, NewUser, NodeStatus, Operation,
@@ -109,6 +109,8 @@ pub const REQUEST_SNAPSHOT: Endpoint<Id, (), NewSnapshot, Done> =
     at("POST /v1/consumers/{name}/snapshot");
 pub const CANCEL_SNAPSHOTS: Endpoint<Id, (), (), Done> = at("DELETE /v1/consumers/{name}/snapshot");
 pub const SCHEMA: Endpoint<(), WantedTables, (), Vec<KnownTable>> = at("GET /v1/schema");
+pub const AVRO_SCHEMAS: Endpoint<(), WantedAvroSchemas, (), AvroSchemas> =
+    at("GET /v1/schema/avro");
 pub const SNAPSHOT_SCHEMA: Endpoint<(), (), (), Operation> = at("POST /v1/schema");
 pub const REMOVE_SCHEMA: Endpoint<(), (), (), Done> = at("DELETE /v1/schema");
 pub const QUERY_SERVER: Endpoint<(), (), (), Option<QueryServerStatus>> =

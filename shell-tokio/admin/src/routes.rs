@@ -13,7 +13,7 @@ use super::compat::databus;
 use super::server::auth;
 use super::server::signature::{JsonDocument, Matches, Signature};
 use super::v1::binlog::{binlogs, files, replicas, restore_point, retention};
-use super::v1::cdc::{changes, consumers, inspection, query_server, schema, sinks, undo};
+use super::v1::cdc::{avro, changes, consumers, inspection, query_server, schema, sinks, undo};
 use super::v1::cluster::{doctor, events, members, operations, status, streams, users};
 use super::v1::source::{self, failover, writer};
 use super::{Port, ui};
@@ -395,6 +395,11 @@ fn row_routes() -> Vec<Route> {
             endpoints::SNAPSHOT_SCHEMA,
             schema::read,
             "Takes a snapshot of the source's schema, and tracks DDL from then on",
+        ),
+        declared(
+            endpoints::AVRO_SCHEMAS,
+            avro::get,
+            "Returns the Avro schemas that a sink registers for a table",
         ),
         declared(
             endpoints::REMOVE_SCHEMA,

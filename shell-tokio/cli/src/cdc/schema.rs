@@ -1,26 +1,46 @@
 //! Implements `kingbus schema`.
 
-use anyhow::Result;
-use clap::Subcommand;
-use kingbus_admin_api::cdc::WantedTables;
+use anyhow::{Result, bail};
+use clap::{Args, Subcommand};
+use kingbus_admin_api::cdc::{WantedAvroSchemas, WantedTables};
 use kingbus_admin_api::endpoints;
 use kingbus_api::schema::{ColumnDescription, KnownTable, NameOrigin, SchemaStatus};
 
 use crate::binlog::listings;
 use crate::client::node_args::NodeArgs;
 use crate::status::text::table;
-use crate::terminal::output::{message, response};
+use crate::terminal::output::{is_json, json_only, message, response, show};
 
 #[derive(Debug, Subcommand)]
 pub enum SchemaCommand {
     /// List the tracked tables, with their columns and types
     Show(NodeArgs),
+    /// Print the Avro schema that a sink registers for a table
+    Avro(AvroArgs),
     /// Read the source's table definitions now, and resume tracking if it was stopped
     #[command(alias = "read")]
     Snapshot(NodeArgs),
     /// Delete the schema history, and stop tracking until the next snapshot
     #[command(alias = "forget")]
     Remove(NodeArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct AvroArgs {
+    /// The table
+    #[arg(value_name = "DB.TABLE")]
+    table: String,
+    /// Print the schema of the record key instead of the value
+    #[arg(long)]
+    key: bool,
+    /// Use this sink's settings [default: the Avro sink that delivers the table]
+    #[arg(long, value_name = "NAME")]
+    sink: Option<String>,
+    /// Use the default settings of a new sink with this name or topic prefix
+    #[arg(long, value_name = "PREFIX", conflicts_with = "sink")]
+    topic_prefix: Option<String>,
+    #[command(flatten)]
+    node: NodeArgs,
 }
 
 impl SchemaCommand {
@@ -32,6 +52,7 @@ impl SchemaCommand {
                     .call(&endpoints::SCHEMA.query(&WantedTables { tables: None }))?,
                 tables,
             ),
+            SchemaCommand::Avro(args) => avro(args),
             SchemaCommand::Snapshot(node) => message(&listings::run_operation(
                 &node.client()?,
                 &endpoints::SNAPSHOT_SCHEMA,
@@ -45,6 +66,29 @@ impl SchemaCommand {
             }
         }
     }
+}
+
+fn avro(args: AvroArgs) -> Result<()> {
+    let wanted = WantedAvroSchemas {
+        table: args.table,
+        sink: args.sink,
+        topic_prefix: args.topic_prefix,
+    };
+    let json = args
+        .node
+        .client()?
+        .call(&endpoints::AVRO_SCHEMAS.query(&wanted))?;
+    if is_json() {
+        return json_only(&json.value);
+    }
+    let schemas = json.parse()?;
+    if !args.key {
+        return show(&(schemas.value + "\n"));
+    }
+    let Some(key) = schemas.key else {
+        bail!("the records of {} have no key", wanted.table);
+    };
+    show(&(key + "\n"))
 }
 
 fn tables(all: Vec<KnownTable>) -> String {
