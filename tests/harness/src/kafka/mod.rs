@@ -8,6 +8,7 @@
 
 mod admin;
 mod records;
+pub mod registry;
 mod server;
 mod shared;
 mod wire;

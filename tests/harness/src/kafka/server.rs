@@ -179,7 +179,7 @@ fn security(ca: Option<&Path>) -> String {
 /// Creates a self-signed certificate for 127.0.0.1 and returns its path. The keystore is next to it.
 pub(super) fn create_certificate(directory: &Path) -> PathBuf {
     let arguments = "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=kafka -keyout key.pem -out ca.pem \
-                     -addext subjectAltName=IP:127.0.0.1,DNS:localhost";
+                     -addext subjectAltName=IP:127.0.0.1,DNS:localhost -addext basicConstraints=CA:FALSE";
     run(Command::new("openssl")
         .current_dir(directory)
         .args(arguments.split(' ')));
@@ -192,13 +192,16 @@ pub(super) fn create_certificate(directory: &Path) -> PathBuf {
 pub fn java(directory: &Path, class: &str) -> Command {
     let jars = cache().join("kafka/libs");
     assert!(jars.exists(), "Kafka is missing: run ci/test tools");
+    let mut java = jvm(directory);
+    java.arg("--class-path").arg(jars.join("*")).arg(class);
+    java
+}
+
+pub(super) fn jvm(directory: &Path) -> Command {
     let mut java = Command::new("java");
     java.args(["-Xmx768m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"])
         .args(["-XX:-UsePerfData", "-Djava.net.preferIPv4Stack=true"])
         .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
-        .arg(format!("-Djava.io.tmpdir={}", directory.display()))
-        .arg("--class-path")
-        .arg(jars.join("*"))
-        .arg(class);
+        .arg(format!("-Djava.io.tmpdir={}", directory.display()));
     java
 }
