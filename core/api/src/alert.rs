@@ -362,7 +362,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::SinkSnapshotStalled as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::SinkDeadLetters as usize + 1, Kind::ALL.len());
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

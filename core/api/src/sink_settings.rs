@@ -99,7 +99,7 @@ pub struct SinkSettings {
     /// The start of the sink's `transactional.id`; defaults to `kingbus-`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transactional_id_prefix: Option<String>,
-    /// The compacted topic for an exactly-once sink's position; defaults to `{prefix}.kingbus-position`.
+    /// The compacted topic for an exactly-once sink's position; defaults to `{prefix}-kingbus-position`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub position_topic: Option<String>,
     /// Whether DDL is sent to the DDL topic; defaults to true.

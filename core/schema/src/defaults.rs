@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Column, Definition, History, Name};
 
-/// A default other than NULL or an expression, as the statement spelled it. It is [stored](super::stored).
+/// A default other than NULL or an expression, as the statement spelled it. It is stored as it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ColumnDefault {
     /// A string or a number.

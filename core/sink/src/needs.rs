@@ -12,12 +12,14 @@ use crate::{Config, Guarantee, Properties, TopicRole};
 /// Stands for the tables that do not exist yet.
 const EXAMPLE_TABLE: &str = "new_table";
 
+#[derive(Clone)]
 pub struct Needs {
     /// Those that all tables depend on come first.
     pub topics: Vec<TopicNeed>,
     pub has_fenced: bool,
 }
 
+#[derive(Clone)]
 pub struct TopicNeed {
     pub name: String,
     pub role: TopicRole,
@@ -35,6 +37,20 @@ impl Needs {
 }
 
 impl TopicNeed {
+    /// Returns the configuration that the sink may create it with.
+    pub fn initial_settings(&self, config: &Config) -> Properties {
+        let is_shared = config
+            .stream
+            .routing
+            .as_ref()
+            .is_some_and(|routing| routing.merges_tables());
+        config.producer.topic_config(match self.role {
+            // A table with a key may be the first to need it.
+            TopicRole::KeylessTable if is_shared => TopicRole::Table,
+            role => role,
+        })
+    }
+
     /// Returns what is wrong with the topic's configuration, as far as that is known.
     pub fn judge(&self, settings: &Properties, config: &Config) -> Option<(Verdict, String)> {
         let cleanup = settings.get("cleanup.policy");
@@ -48,7 +64,7 @@ impl TopicNeed {
         let (verdict, problem) = match self.role {
             TopicRole::Position if deletes => (
                 Verdict::Failed,
-                "can lose the sink's position. Set its cleanup.policy to compact",
+                "can lose the sink's position. Use a topic with cleanup.policy=compact",
             ),
             TopicRole::KeylessTable if compacts => (
                 Verdict::Failed,
@@ -56,7 +72,7 @@ impl TopicNeed {
             ),
             TopicRole::Ddl | TopicRole::DeadLetters if compacts => (
                 Verdict::Warning,
-                "is compacted, so it loses records. Set its cleanup.policy to delete",
+                "is compacted, so it loses records. Use a topic with cleanup.policy=delete",
             ),
             TopicRole::Table | TopicRole::KeylessTable if is_narrow => (
                 Verdict::Warning,

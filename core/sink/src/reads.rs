@@ -46,6 +46,8 @@ struct Marker {
     op: &'static str,
     tables: TableSet,
     generation: u64,
+    /// A marker can be what creates the table's topic.
+    has_key: bool,
 }
 
 impl Reads {
@@ -172,6 +174,13 @@ impl Reads {
         if !has_started || !has_key {
             self.start(table.clone());
         }
+        for marker in self
+            .markers
+            .iter_mut()
+            .filter(|marker| marker.tables == table)
+        {
+            marker.has_key = has_key;
+        }
         if has_sent_rows && !has_key && !self.config.policy.has_markers {
             self.store(DeliveryChange::Stale {
                 tables: table,
@@ -190,6 +199,7 @@ impl Reads {
                 op: "snapshot-start",
                 tables: tables.clone(),
                 generation,
+                has_key: true,
             });
         }
         self.store(DeliveryChange::StartRead { tables, generation });
@@ -205,6 +215,7 @@ impl Reads {
                 op: "snapshot-end",
                 tables: tables.clone(),
                 generation,
+                has_key: true,
             });
         }
         let sweep = match generation {
@@ -236,6 +247,7 @@ impl Marker {
             op,
             tables,
             generation,
+            has_key,
         } = self;
         // Debezium consumers treat every record with `op` as a row change.
         let field = match config.stream.format {
@@ -261,7 +273,7 @@ impl Marker {
         let name = [tables.database(), tables.table()].map(|part| part.unwrap_or("*").to_owned());
         let partition = tables
             .table()
-            .map_or(Partition::First, |_| Partition::Every);
+            .map_or(Partition::First, |_| Partition::Every { has_key: *has_key });
         Record {
             route: config.route(Arc::new(name.into()), partition),
             kind: RecordKind::Marker,

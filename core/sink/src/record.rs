@@ -60,7 +60,9 @@ pub enum Partition {
     /// This keeps the DDL topic in order.
     First,
     /// A marker applies to the keys of the partition that it is in.
-    Every,
+    Every {
+        has_key: bool,
+    },
 }
 
 impl Record {
@@ -88,7 +90,9 @@ impl Record {
             TopicRole::DeadLetters
         } else if self.route.partition == Partition::First {
             TopicRole::Ddl
-        } else if self.key.is_empty() {
+        } else if self.key.is_empty()
+            || self.route.partition == (Partition::Every { has_key: false })
+        {
             TopicRole::KeylessTable
         } else {
             TopicRole::Table

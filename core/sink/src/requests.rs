@@ -3,7 +3,7 @@
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
-use kingbus_api::stream_position::{Job, Progress};
+use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
@@ -74,20 +74,49 @@ pub fn configure(
 }
 
 /// Requests a snapshot, which adds its tables to the sink.
-pub fn snapshot(stored: &Assignment, config: &Config, job: Job) -> CdcChange {
+pub fn snapshot(
+    stored: &Assignment,
+    config: &Config,
+    job: Job,
+    history: Option<&History>,
+) -> CdcChange {
+    let old = stored.selection(config);
     let added = selection_of(&job.tables)
         .for_source(stored.folds_case)
-        .gained_over(&stored.selection(config));
-    let is_complete = job.from.is_none() && job.to.is_none() && !stored.delivery.was_narrowed;
-    if added.is_empty() || is_complete || stored.cluster_version < Version::FIFTH {
+        .gained_over(&old);
+    let mut delivery = Vec::new();
+    if let Some(history) = history {
+        let mut after = stored.clone();
+        after.added_tables.insert(job.tables.clone());
+        let mut renumbered = with_renumbered_rows(history, [&old, &after.selection(config)]);
+        if renumbered.len() > MARKS_MAX {
+            renumbered = vec![TableSet::All];
+        }
+        delivery = mark(stored, renumbered, StaleReason::Settings);
+    }
+    if job.from.is_some() || job.to.is_some() || stored.delivery.was_narrowed {
+        delivery.extend(mark_added(stored, added));
+    }
+    if delivery.is_empty() || stored.cluster_version < Version::FIFTH {
         return CdcChange::RequestSnapshot(config.name.clone(), Some(job));
     }
     let update = SinkUpdate {
-        delivery: mark_added(stored, added),
+        delivery,
         snapshot: Some(job),
         ..SinkUpdate::default()
     };
     CdcChange::UpdateSink(config.name.clone(), update)
+}
+
+/// Returns where a reset without a position continues.
+pub fn current_position(stored: &Assignment) -> Result<StreamPosition, Refusal> {
+    if stored.delivery.in_doubt.is_some() {
+        return Err(Refusal::rejected(
+            "Kafka may be ahead of the stored position, so this could repeat changes. Pause the sink while \
+             it is connected, or give --after.",
+        ));
+    }
+    Ok(stored.position.clone())
 }
 
 /// A position with snapshot progress replaces the unfinished snapshots.

@@ -47,6 +47,7 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
         let tables = evidence.tables.unwrap_or_default();
         warnings.extend(shared_keys(config, routing, tables));
         warnings.extend(colliding_topics(routing, tables));
+        warnings.extend(reused_topics(config, routing, tables));
     }
     for name in evidence.unmatched.iter().take(NAMED_MAX) {
         warnings.push(format!(
@@ -178,6 +179,25 @@ fn shared_keys(config: &Config, routing: &Routing, tables: &[KnownTable]) -> Opt
     ))
 }
 
+fn reused_topics(config: &Config, routing: &Routing, tables: &[KnownTable]) -> Option<String> {
+    let position = config.topics.as_ref().map(|topics| &topics.position);
+    let reserved = [
+        ("--position-topic", position),
+        (
+            "--dead-letter-topic",
+            config.settings.dead_letter_topic.as_ref(),
+        ),
+    ];
+    reserved.into_iter().find_map(|(option, topic)| {
+        let names = names(tables, |table| {
+            Some(&routing.topic(&table.database, &table.table)) == topic
+        })?;
+        Some(format!(
+            "{option} is also the topic of {names}. Give it a topic of its own."
+        ))
+    })
+}
+
 fn colliding_topics(routing: &Routing, tables: &[KnownTable]) -> Option<String> {
     let topic = |table: &KnownTable| routing.topic(&table.database, &table.table);
     let mut spellings = BTreeMap::<_, BTreeSet<_>>::new();
@@ -214,6 +234,11 @@ fn names(tables: &[KnownTable], applies: impl Fn(&KnownTable) -> bool) -> Option
 fn shared_and_colliding_topics_are_reported() {
     for (settings, names, expected) in [
         ("", "a.t b.t", ""),
+        (
+            r#","dead_letter_topic":"s.a.t""#,
+            "a.t",
+            "also the topic of a.t",
+        ),
         ("", "a.订 a.单 a.t", "a.订, a.单 share a topic"),
         (r#","table_in_key":"auto""#, "a.订 a.单", ""),
         (
@@ -238,6 +263,7 @@ fn shared_and_colliding_topics_are_reported() {
         let routing = config.stream.routing.as_ref().expect("a Kafka sink");
         let warning = shared_keys(&config, routing, &tables)
             .or(colliding_topics(routing, &tables))
+            .or(reused_topics(&config, routing, &tables))
             .unwrap_or_default();
         assert!(
             warning.contains(expected) && warning.is_empty() == expected.is_empty(),

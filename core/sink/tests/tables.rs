@@ -9,8 +9,8 @@ use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
 use kingbus_cdc::snapshot::Milestone;
 use kingbus_log::state::cdc::{CdcChange, SinkUpdate};
 use kingbus_schema::{History, Statement};
-use kingbus_sink::requests;
 use kingbus_sink::worker::Input;
+use kingbus_sink::{TopicRole, requests};
 use serde_json::json;
 
 use crate::support::{Log, Node, boundary, checkpoint, row};
@@ -163,6 +163,29 @@ fn table_without_a_key_is_stale_once_other_tables_shift_its_ids() {
         );
         update(&mut node, Ok(change));
         assert_eq!(stale(&node), expected, "{tables}");
+    }
+
+    let mut node = Node::new(settings("d.key*"));
+    let job = Job {
+        tables: "d.other".to_owned(),
+        ..Job::default()
+    };
+    let request = requests::snapshot(&node.log.stored(), &node.log.config, job, Some(&history));
+    node.log.apply(request).expect("applied");
+    assert_eq!(stale(&node), ["d.keyless settings"]);
+}
+
+#[test]
+fn marker_creates_a_topic_that_accepts_its_tables_rows() {
+    for (has_key, role) in [(true, TopicRole::Table), (false, TopicRole::KeylessTable)] {
+        let mut node = Node::with_snapshot(json!({ "kafka": "broker", "markers": true }));
+        let table = ("d".to_owned(), "t".to_owned());
+        node.feed(vec![Event::Boundary {
+            scn: Scn(0),
+            progress: None,
+            milestones: vec![Milestone::TableStarted { table, has_key }],
+        }]);
+        assert_eq!(node.delivered[0].topic_role(), role);
     }
 }
 

@@ -481,7 +481,7 @@ fn row_routes() -> Vec<Route> {
         declared(
             endpoints::TEST_SINK,
             sinks::test,
-            "Checks the connection, rights and topics that a sink needs",
+            "Checks the connection, ACLs and topics that a sink needs",
         ),
         declared(
             endpoints::SKIP_RECORD,

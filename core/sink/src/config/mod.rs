@@ -157,7 +157,7 @@ impl Config {
         let topic = match (&self.topics, partition) {
             (None, _) => String::new(),
             (Some(topics), Partition::First) => topics.ddl.clone(),
-            (Some(topics), Partition::ByKey | Partition::Every) => {
+            (Some(topics), Partition::ByKey | Partition::Every { .. }) => {
                 topics.of_table(&table.0, &table.1)
             }
         };
@@ -246,6 +246,10 @@ pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettin
         all.remove("table_in_key");
     }
     all.extend(changed);
+    // Without it, the sink would behave like one from version 1.0.
+    if let Some(mode) = all.get_mut("table_in_key").filter(|mode| *mode == "") {
+        *mode = "auto".into();
+    }
     all.retain(|_, value| *value != "" && *value != json!([]));
     Ok(serde_json::from_value(all.into()).expect("the fields have kept their types"))
 }

@@ -16,12 +16,10 @@ const DEFAULT_RECORD_BYTES: usize = 1 << 20;
 const FRAMING_BYTES: usize = 1 << 10;
 
 /// The properties that the guarantee depends on, and those that bound delays and memory.
-const DEFAULTS: [(&str, &str); 14] = [
+const DEFAULTS: [(&str, &str); 12] = [
     ("acks", "all"),
     // Its retries keep the order of a partition.
     ("enable.idempotence", "true"),
-    // The library reports the broker's error only once it gives up.
-    ("retries", "8"),
     // As the Java client, except that the records of a table without a key share one partition.
     ("partitioner", "murmur2"),
     ("sticky.partitioning.linger.ms", "0"),
@@ -34,7 +32,6 @@ const DEFAULTS: [(&str, &str); 14] = [
     ("reconnect.backoff.max.ms", "2000"),
     ("topic.metadata.propagation.max.ms", "5000"),
     ("enable.metrics.push", "false"),
-    ("log_level", "0"),
 ];
 
 /// The properties that an operator may set, or their prefixes. Others would weaken the guarantee, hold
@@ -70,7 +67,8 @@ pub struct ProducerConfig {
     pub properties: Properties,
     pub record_bytes_max: usize,
     pub oauth_extensions: Properties,
-    transactional_id_prefix: String,
+    /// Up to the sink's ID.
+    pub transactional_id_prefix: String,
     topic_config: Properties,
 }
 
@@ -101,6 +99,11 @@ impl ProducerConfig {
             ),
             ("client.id", format!("kingbus-{name}")),
             ("compression.type", compression.to_owned()),
+            // The broker would create a deleted topic with its own defaults.
+            (
+                "allow.auto.create.topics",
+                (settings.create_topics != Some(true)).to_string(),
+            ),
             // A topic's limit applies to a whole batch.
             ("batch.size", record_bytes_max.min(1_000_000).to_string()),
             // The sink checks its own limit, which does not apply to position records.
@@ -131,13 +134,13 @@ impl ProducerConfig {
             properties,
             record_bytes_max,
             oauth_extensions: parse_pairs("oauth_extensions", extensions)?,
-            transactional_id_prefix: format!("{prefix}{name}"),
+            transactional_id_prefix: format!("{prefix}{name}-"),
             topic_config: parse_pairs("topic_config", settings.topic_config.iter().flatten())?,
         })
     }
 
     pub fn transactional_id(&self, sink_id: u64) -> String {
-        format!("{}-{sink_id:016x}", self.transactional_id_prefix)
+        format!("{}{sink_id:016x}", self.transactional_id_prefix)
     }
 
     /// Returns the configuration of a new topic.
@@ -197,7 +200,7 @@ fn sasl_mechanism(settings: &SinkSettings) -> Result<Option<&'static str>, Inval
         _ => {
             return Err(InvalidValue::of(
                 "sasl_mechanism",
-                "give it together with user and password",
+                "give it together with user and a password that is not empty",
             ));
         }
     };
@@ -239,15 +242,15 @@ fn check_topic_creation(settings: &SinkSettings) -> Result<(), InvalidValue> {
         ("partitions", settings.partitions),
         ("replication_factor", settings.replication_factor),
     ] {
-        if count.is_some_and(|count| count == 0 || settings.create_topics.is_none()) {
-            return Err(InvalidValue::of(
-                key,
-                "must be at least 1, and needs create_topics",
-            ));
+        if count == Some(0) {
+            return Err(InvalidValue::of(key, "must be at least 1"));
+        }
+        if count.is_some() && settings.create_topics.is_none() {
+            return Err(InvalidValue::of(key, "needs --create-topics"));
         }
     }
     if settings.topic_config.is_some() && settings.create_topics != Some(true) {
-        return Err(InvalidValue::of("topic_config", "needs create_topics"));
+        return Err(InvalidValue::of("topic_config", "needs --create-topics"));
     }
     Ok(())
 }

@@ -26,7 +26,8 @@ impl Config {
                 .is_some_and(|routing| routing.table_in_key != TableInKey::Never);
             (
                 stream.format,
-                config.is_avro(),
+                // Another registry may have other IDs, which are a part of each key.
+                &config.settings.schema_registry,
                 stream.with_schema,
                 stream.is_debezium_compatible,
                 stream.decimals,

@@ -26,7 +26,7 @@ impl Topics {
         let position = settings
             .position_topic
             .as_deref()
-            .unwrap_or("{prefix}.kingbus-position")
+            .unwrap_or("{prefix}-kingbus-position")
             .replace("{prefix}", prefix);
         let topics = Topics {
             routing: routing(settings, prefix)?,
@@ -60,6 +60,14 @@ impl Topics {
                     ),
                 ));
             }
+        }
+        if settings.position_topic.is_some()
+            && [dead, &topics.ddl, &topics.routing.template].contains(&&*topics.position)
+        {
+            return Err(InvalidValue::of(
+                "position_topic",
+                "the sink uses this topic for other records. Choose another one",
+            ));
         }
         Ok(topics)
     }

@@ -192,7 +192,12 @@ impl Producer {
     }
 
     pub(super) fn committed(&mut self, lease: &mut Lease) {
-        self.set_last_commit(Some(self.next_commit()), lease);
+        let commit = self.next_commit();
+        self.set_last_commit(Some(commit), lease);
+        // Until this is stored, a missing position record means that nothing has committed.
+        if commit.number == 1 {
+            lease.renew_early();
+        }
     }
 
     /// With nothing in doubt, the next epoch does not depend on the position topic.

@@ -142,6 +142,7 @@ impl Operator {
                     tables: tables.to_owned(),
                     ..Job::default()
                 },
+                Some(seen.history),
             ),
             5 => update(requests::acknowledge(stored, tables.parse().expect("patterns")).ok()?),
             6 => update(requests::reset(

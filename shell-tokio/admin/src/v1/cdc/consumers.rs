@@ -113,8 +113,18 @@ pub(crate) async fn snapshot(
     }
     let (stored, config) = sink_details::load(&port, &name).await?;
     streams.check_snapshot(&job, config.stream.clone()).await?;
-    port.change_cdc(requests::snapshot(&stored, &config, job))
+    let history = port
+        .tracker
+        .current(&streams.node)
         .await
+        .unwrap_or_default();
+    port.change_cdc(requests::snapshot(
+        &stored,
+        &config,
+        job,
+        history.as_deref(),
+    ))
+    .await
 }
 
 pub(crate) async fn cancel_snapshots(

@@ -1,6 +1,7 @@
 //! Manages sinks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Path;
@@ -22,7 +23,11 @@ use kingbus_mysql_port::query::not_configured;
 use kingbus_platform::os;
 use kingbus_schema::{History, Selection, SourceTraits};
 use kingbus_sink::needs::Needs;
-use kingbus_sink::{Config, check_name, initialize, merge, requests, required_version};
+use kingbus_sink::worker::TICK_MS;
+use kingbus_sink::{
+    Config, LEASE_MS, TRANSIT_MS_MAX, check_name, initialize, merge, requests, required_version,
+};
+use tokio::time::{sleep, timeout};
 
 use super::sink_details::{describe, load};
 use super::{change_range, inspection};
@@ -100,7 +105,7 @@ pub(crate) async fn reset(
     let (stored, config) = load(&port, &name).await?;
     let position = match after {
         Some(after) => resolve(&streams, &after).await?,
-        None if snapshot => stored.position.clone(),
+        None if snapshot => requests::current_position(&stored)?,
         None => return Err("give after, snapshot, or both".into()),
     };
     let start = checkpoint(&streams, position, snapshot.then_some(&config)).await?;
@@ -170,8 +175,20 @@ pub(crate) async fn acknowledge(
 }
 
 pub(crate) async fn pause(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Failure> {
-    port.change_cdc(CdcChange::Sink(name, SinkChange::Pause))
-        .await
+    let done = port
+        .change_cdc(CdcChange::Sink(name.clone(), SinkChange::Pause))
+        .await?;
+    // A change that follows at once would discard the position that the holder is about to store.
+    let released = async {
+        while let Ok((stored, config)) = load(&port, &name).await
+            && config.topics.is_some()
+            && stored.sink.holder.is_some()
+        {
+            sleep(Duration::from_millis(TICK_MS)).await;
+        }
+    };
+    let _ = timeout(Duration::from_millis(LEASE_MS + TRANSIT_MS_MAX), released).await;
+    Ok(done)
 }
 
 pub(crate) async fn resume(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Failure> {

@@ -42,14 +42,14 @@ pub enum SinkCommand {
         #[command(flatten)]
         settings: Box<SettingsArgs>,
     },
-    /// Change a sink's settings, and restart it if it has stopped. An empty value restores the default
+    /// Change a sink's settings, and restart it if it has stopped. An empty text restores the default
     Set {
         #[command(flatten)]
         sink: Named,
         #[command(flatten)]
         settings: Box<SettingsArgs>,
     },
-    /// Check the connection, rights and topics that a Kafka sink needs. Exits with 1 if a check fails
+    /// Check the connection, ACLs and topics that a Kafka sink needs. Exits with 1 if a check fails
     Test(Named),
     /// Stop delivering until the sink is resumed
     Pause(Named),

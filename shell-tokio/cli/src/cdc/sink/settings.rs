@@ -1,10 +1,11 @@
 //! Defines the options for a sink's settings, and reads the files that they name.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use anyhow::{Result, bail};
-use clap::Args;
+use clap::{Args, ValueHint};
 use kingbus_api::sink_settings::SinkSettings;
 
 use crate::option_files::{optional_text, secret};
@@ -60,14 +61,14 @@ pub struct SettingsArgs {
     #[arg(long, value_name = "RECORDS", value_parser = limit::<u32>)]
     batch_size: Option<u32>,
     /// File with the CA certificates of the destination [default: the system's]
-    #[arg(long, value_name = "FILE")]
-    ssl_ca: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    ssl_ca: Option<OsString>,
     /// File with a client certificate
-    #[arg(long, value_name = "FILE")]
-    ssl_cert: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    ssl_cert: Option<OsString>,
     /// File with its private key
-    #[arg(long, value_name = "FILE")]
-    ssl_key: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    ssl_key: Option<OsString>,
     /// File with the key that signs a webhook's requests; or set KINGBUS_SINK_SECRET [default: generated]
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
@@ -93,7 +94,7 @@ struct KafkaArgs {
     /// Start of the transactional ID [default: kingbus-]
     #[arg(long, value_name = "TEXT")]
     transactional_id_prefix: Option<String>,
-    /// Compacted topic for an exactly-once sink's position [default: {prefix}.kingbus-position]
+    /// Compacted topic for an exactly-once sink's position [default: {prefix}-kingbus-position]
     #[arg(long, value_name = "NAME")]
     position_topic: Option<String>,
     /// Write the keys, values, schemas and headers that Debezium writes by default
@@ -172,8 +173,8 @@ struct KafkaArgs {
     #[arg(long, value_name = "FILE")]
     registry_password_file: Option<PathBuf>,
     /// File with the CA certificates of the registry [default: the system's]
-    #[arg(long, value_name = "FILE")]
-    registry_ca: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    registry_ca: Option<OsString>,
 }
 
 impl SettingsArgs {
@@ -184,9 +185,9 @@ impl SettingsArgs {
             bail!("The mask key is empty. Leave it out to have one generated.");
         }
         Ok(SinkSettings {
-            ssl_ca: optional_text(&self.ssl_ca, "--ssl-ca")?,
-            ssl_cert: optional_text(&self.ssl_cert, "--ssl-cert")?,
-            ssl_key: optional_text(&self.ssl_key, "--ssl-key")?,
+            ssl_ca: pem(self.ssl_ca, "--ssl-ca")?,
+            ssl_cert: pem(self.ssl_cert, "--ssl-cert")?,
+            ssl_key: pem(self.ssl_key, "--ssl-key")?,
             password: credential("password", kafka.password_file, kafka.user.as_deref())?,
             secret: credential("secret", self.secret_file, self.url.as_deref())?,
             kafka: self.kafka,
@@ -222,7 +223,7 @@ impl SettingsArgs {
             timeout: self.timeout,
             topic_config: kafka.topic_config.map(without_blanks),
             producer_properties: kafka.producer_property.map(without_blanks),
-            registry_ca: optional_text(&kafka.registry_ca, "--registry-ca")?,
+            registry_ca: pem(kafka.registry_ca, "--registry-ca")?,
             registry_password: credential(
                 "registry-password",
                 kafka.registry_password_file,
@@ -242,6 +243,22 @@ impl SettingsArgs {
             registry_user: kafka.registry_user,
         })
     }
+}
+
+/// Reads certificates or a key. An empty name or `/dev/null` removes them.
+fn pem(file: Option<OsString>, option: &str) -> Result<Option<String>> {
+    if file
+        .as_ref()
+        .is_some_and(|name| name.is_empty() || name == "/dev/null")
+    {
+        return Ok(Some(String::new()));
+    }
+    let text = optional_text(&file.map(PathBuf::from), option)?;
+    // It would turn off the TLS that the option implies.
+    if text.as_ref().is_some_and(String::is_empty) {
+        bail!("{option}: the file is empty. To remove the setting, give {option} ''.");
+    }
+    Ok(text)
 }
 
 /// Parses a number. An empty value is 0, for no limit.
