@@ -66,7 +66,9 @@ fn schemas_follow_ddl_and_a_refused_one_loses_nothing() {
         run(format!(
             "sink add {sink} {options} {delivery} --create-topics --on-reject skip"
         ));
-        run(format!("sink test {sink}"));
+        stage
+            .node()
+            .wait_output(&["sink", "test", &sink], "Failed: 0.");
         stage.run(&[
             "CREATE TABLE d.t (id INT PRIMARY KEY, `a b` ENUM('x', 'y') DEFAULT 'y')",
             "INSERT INTO d.t SET id = 1",
@@ -192,7 +194,9 @@ fn slow_confluents_deserializer_reads_every_type_through_apicurio() {
         "sink add {sink} {common} --format avro --schema-registry {}",
         registry.url()
     ));
-    run(format!("sink test {sink}"));
+    stage
+        .node()
+        .wait_output(&["sink", "test", &sink], "Failed: 0.");
     run(format!(
         "sink add twin {common} --debezium-compatible --topic-prefix {sink} --ddl-topic json.{sink} \
          --topic json.{sink}.{{database}}.{{table}} --position-topic json.{sink}.position"

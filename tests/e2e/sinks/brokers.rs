@@ -28,6 +28,14 @@ fn wait_alert(stage: &Stage, name: &str, is_raised: bool) {
     });
 }
 
+/// Waits until `sink test` fails with these texts. On a busy machine, its requests can time out.
+fn wait_report(stage: &Stage, sink: &str, parts: &[&str]) {
+    wait::until(&format!("sink test reports {parts:?}"), || {
+        let (report, has_passed) = stage.node().command(&["sink", "test", sink], None);
+        (!has_passed && parts.iter().all(|part| report.contains(part))).then_some(())
+    });
+}
+
 #[track_caller]
 fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {
@@ -42,6 +50,8 @@ fn bad_settings_are_refused_and_a_dead_broker_stalls_only_its_sink() {
     let broker = Broker::shared();
     let name = kafka::unique("s");
     let add = format!("sink add {name} --kafka {}", broker.address());
+    let empty = stage.scratch.path().join("empty.pem");
+    fs::write(&empty, "").expect("written");
     for (options, part) in [
         ("--topic a/b", "not a topic name"),
         ("--user me", "together with"),
@@ -52,7 +62,9 @@ fn bad_settings_are_refused_and_a_dead_broker_stalls_only_its_sink() {
         ("--producer-property acks=1", "acks cannot be set"),
         ("--producer-property linger.ms=soon", "linger.ms"),
         ("--producer-property linger.ms", "NAME=VALUE"),
-        ("--topic-config retention.ms=1", "needs create_topics"),
+        ("--topic-config retention.ms=1", "needs --create-topics"),
+        ("--topic all --position-topic all", "other records"),
+        (&format!("--ssl-ca {}", empty.display()), "is empty"),
     ] {
         node.refuses(&words(&format!("{add} {options}")), part);
     }
@@ -61,11 +73,14 @@ fn bad_settings_are_refused_and_a_dead_broker_stalls_only_its_sink() {
         &format!("sink add dead --kafka 127.0.0.1:{}", ports::free()),
     );
     assert_has(&added, &["Connection refused"]);
-    let added = run(
+    run(
         &stage,
-        &format!("{add} --decimals precise --create-topics --topic-config no.such=1"),
+        &format!(
+            "{add} --decimals precise --create-topics --topic-config no.such=1 --delivery exactly-once \
+             --position-topic positions.{name} --producer-property transaction.timeout.ms=900000"
+        ),
     );
-    assert_has(&added, &["no.such", "--topic-config"]);
+    wait_report(&stage, &name, &["no.such", "--topic-config"]);
     node.refuses(&["consumers", "remove", &name], "belongs to a sink");
     node.refuses(&words(&add), "already has this name");
 
@@ -107,6 +122,24 @@ fn bad_settings_are_refused_and_a_dead_broker_stalls_only_its_sink() {
         broker.describe_topic(&topic).expect("created").configs["cleanup.policy"],
         "compact"
     );
+
+    // The sink must notice that long before its transaction times out.
+    broker.delete_topic(&topic);
+    wait::until("the topic is gone", || {
+        broker.topics(&topic).is_empty().then_some(())
+    });
+    stage.run(&["INSERT INTO d.t VALUES (3, 'again')"]);
+    values_through(&broker, &topic, "again");
+
+    run(
+        &stage,
+        &format!("sink set {name} --topic {name}.all --table-in-key= --ssl-ca="),
+    );
+    assert_has(
+        &run(&stage, &format!("sink show {name}")),
+        &["table_in_key: auto"],
+    );
+    wait_report(&stage, &name, &["rejects rows without a key"]);
     node.wait_output(&["status"], "Sink 'dead' cannot deliver");
     run(&stage, "sink remove dead");
     assert!(!run(&stage, "consumers").contains("dead"));
@@ -127,15 +160,16 @@ fn rejected_records_have_the_brokers_reason_and_cause_no_duplicates() {
         "CREATE TABLE d.log (v TEXT)",
         "CREATE TABLE d.other LIKE d.t",
     ]);
-    let added = run(
+    run(
         &stage,
         &format!(
             "sink add {name} --kafka {} --delivery exactly-once --max-record-size 10kB --compression none",
             broker.address()
         ),
     );
-    assert_has(
-        &added,
+    wait_report(
+        &stage,
+        &name,
         &[
             "max.message.bytes",
             "rejects rows without a key",
@@ -143,7 +177,9 @@ fn rejected_records_have_the_brokers_reason_and_cause_no_duplicates() {
         ],
     );
 
-    stage.run(&["INSERT INTO d.t VALUES (1, 'a'), (2, REPEAT('x', 7000)), (3, 'b'), (4, REPEAT('x', 12000))"]);
+    stage.run(&[
+        "INSERT INTO d.t VALUES (1, 'a'), (2, REPEAT('x', 7000)), (3, 'b'), (4, SPACE(12000))",
+    ]);
     let error = node.wait_output(&words("sink list"), r#"of d.t with the key {"id":2}"#);
     assert_has(&error, &["stopped", "max.message.bytes"]);
     run(&stage, remedy(&error));
@@ -185,8 +221,8 @@ fn rejected_records_have_the_brokers_reason_and_cause_no_duplicates() {
 }
 
 #[test]
-fn each_missing_right_is_named_before_it_is_needed() {
-    let stage = stage_with_table("kafka-rights");
+fn each_missing_acl_is_named_before_it_is_needed() {
+    let stage = stage_with_table("kafka-acls");
     let node = stage.node();
     let broker = Broker::shared();
     let name = kafka::unique("s");
@@ -198,7 +234,7 @@ fn each_missing_right_is_named_before_it_is_needed() {
         Resource::Topic(&format!("{name}.")),
         &[Operation::Write],
     );
-    let added = run(
+    run(
         &stage,
         &format!(
             "sink add {name} --kafka {} --tables d.* --create-topics --sasl-mechanism PLAIN --user alice {}",
@@ -206,7 +242,7 @@ fn each_missing_right_is_named_before_it_is_needed() {
             password_option(&stage, "wrong")
         ),
     );
-    assert_has(&added, &["Invalid username or password"]);
+    wait_report(&stage, &name, &["Invalid username or password"]);
     node.wait_output(&words("sink list"), "Invalid username or password");
 
     run(
@@ -216,10 +252,9 @@ fn each_missing_right_is_named_before_it_is_needed() {
             password_option(&stage, kafka::PASSWORD)
         ),
     );
-    let (report, has_passed) = node.command(&test, None);
-    assert!(!has_passed);
-    assert_has(
-        &report,
+    wait_report(
+        &stage,
+        &name,
         &[
             "--ddl false",
             "Grant Write on the transactional IDs",
@@ -243,7 +278,8 @@ fn each_missing_right_is_named_before_it_is_needed() {
     run(&stage, &format!("sink set {name} --delivery exactly-once"));
     stage.run(&["INSERT INTO d.t VALUES (2, 'once')"]);
     let id = format!("kingbus-{name}-");
-    let positions = format!("{name}.kingbus-position");
+    let positions = format!("{name}-kingbus-position");
+    broker.grant("alice", Resource::Topic(&positions), &[Operation::Write]);
     for (error, resource, operation) in [
         (
             "Grant Write on the transactional",
@@ -262,7 +298,7 @@ fn each_missing_right_is_named_before_it_is_needed() {
         ),
     ] {
         node.wait_output(&words("sink list"), error);
-        node.refuses(&test, error);
+        wait_report(&stage, &name, &[error]);
         assert_eq!(broker.records(&topic).len(), 1);
         broker.grant("alice", resource, &[operation]);
     }
@@ -271,7 +307,9 @@ fn each_missing_right_is_named_before_it_is_needed() {
         ["unfenced", "once"]
     );
     wait_alert(&stage, "sink-unfenced", false);
-    node.succeeds(&test);
+    wait::until("the checks pass", || {
+        node.command(&test, None).1.then_some(())
+    });
 }
 
 /// Issues unsigned tokens, and counts them. Returns its URL.
@@ -321,17 +359,18 @@ fn oauth_tokens_are_fetched_and_renewed() {
     let broker = Broker::shared();
     let name = kafka::unique("s");
     let issued = Arc::<AtomicUsize>::default();
-    let added = run(
+    run(
         &stage,
         &format!(
-            "sink add {name} --kafka {} --delivery exactly-once --sasl-mechanism OAUTHBEARER --user client {} \
+            "sink add {name} --kafka {} --delivery exactly-once --sasl-mechanism OAUTHBEARER \
+         --user client {} \
          --oauth-token-url {} --oauth-scope kafka --oauth-extensions logicalCluster=one",
             broker.sasl(),
             password_option(&stage, "wrong"),
             token_endpoint(issued.clone()),
         ),
     );
-    assert_has(&added, &["invalid_client"]);
+    wait_report(&stage, &name, &["invalid_client"]);
     run(
         &stage,
         &format!("sink set {name} {}", password_option(&stage, "right")),
@@ -358,9 +397,10 @@ fn slow_single_broker_without_a_transaction_log_is_used_unfenced() {
         "auto.create.topics.enable=false",
     ];
     let broker = Broker::start(&stage.scratch, &properties);
-    let added = run(&stage, &format!("sink add s --kafka {}", broker.address()));
-    assert_has(
-        &added,
+    run(&stage, &format!("sink add s --kafka {}", broker.address()));
+    wait_report(
+        &stage,
+        "s",
         &[
             "transaction.state.log.replication.factor",
             "--create-topics",

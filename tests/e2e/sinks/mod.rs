@@ -1,7 +1,7 @@
 //! Tests sinks with Apache Kafka and with webhooks.
 
-mod brokers;
 mod avro;
+mod brokers;
 mod copy;
 mod debezium;
 mod relay;

@@ -1,4 +1,4 @@
-//! Implements a proxy for Kafka that holds back single requests, and delivers them after their sender is gone.
+//! Implements a Kafka proxy that holds back single requests, and delivers them later.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

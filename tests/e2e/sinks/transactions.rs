@@ -57,10 +57,10 @@ fn late_requests_neither_reorder_nor_repeat_nor_lose_a_change() {
     write(&stage, "c");
     assert_eq!(through("c"), "older newer a b c");
 
-    // A repeated commit arrives when the next transaction has only its position record.
+    // A repeated commit arrives when the next transaction has everything but its position record.
     let commit = relay.catch(Trap::BrokenCommit, || write(&stage, "d"));
     through("d");
-    relay.catch(Trap::Produce("torn"), || write(&stage, "torn"));
+    relay.catch(Trap::Produce("\"commit\""), || write(&stage, "torn"));
     crash(&mut stage, || relay.deliver(&commit));
     write(&stage, "e");
     assert_eq!(through("e"), "older newer a b c d torn e");
@@ -71,7 +71,7 @@ fn lost_position_topic_stops_a_sink_only_if_a_commit_is_in_doubt() {
     let mut stage = stage_with_table("lost-position");
     let broker = Broker::shared();
     let name = kafka::unique("s");
-    let positions = format!("{name}.kingbus-position");
+    let positions = format!("{name}-kingbus-position");
     let through = |last| values_through(&broker, &format!("{name}.d.t"), last).join(" ");
     run(
         &stage,
@@ -87,6 +87,9 @@ fn lost_position_topic_stops_a_sink_only_if_a_commit_is_in_doubt() {
         "compact"
     );
 
+    stage
+        .node()
+        .refuses(&["sink", "reset", &name, "--snapshot"], "Pause the sink");
     run(&stage, &format!("sink pause {name}"));
     write(&stage, "b");
     broker.delete_topic(&positions);
@@ -127,7 +130,7 @@ fn two_clusters_with_the_same_sink_name_keep_their_own_producer_and_position() {
         write(&stages[usize::from(![0, 2, 29].contains(&round))], value);
         assert_eq!(values_through(&broker, &topic, value), values[..=round]);
     }
-    let records = broker.raw_records(&format!("{name}.kingbus-position"), Isolation::Committed);
+    let records = broker.raw_records(&format!("{name}-kingbus-position"), Isolation::Committed);
     let barriers = records.iter().filter(|record| {
         record
             .key
@@ -165,7 +168,7 @@ fn slow_each_change_arrives_once_through_faults_of_nodes_brokers_and_the_source(
     );
     brokers.grant(
         "alice",
-        Resource::Topic("once.kingbus-position"),
+        Resource::Topic("once-kingbus-position"),
         &[Operation::Read],
     );
     set.cluster.wait_executed(&set.servers[0].executed());
@@ -238,6 +241,12 @@ fn slow_each_change_arrives_once_through_faults_of_nodes_brokers_and_the_source(
     add(&set, &brokers, "strict", "--topic strict");
     set.follower()
         .wait_output(&words("sink show strict"), "min.insync.replicas");
+    set.follower()
+        .succeeds(&words("sink set strict --fencing false"));
+    set.follower().wait_output(
+        &words("sink show strict"),
+        "error: Broker: Not enough in-sync replicas",
+    );
 }
 
 /// Returns the IDs of the changes in each partition.

@@ -49,8 +49,8 @@ impl Destination {
         match self {
             Destination::Kafka(kafka, None) => kafka.test(needs).await,
             Destination::Kafka(kafka, Some(avro)) => {
-                let registry = avro.test(&needs).await;
-                let mut diagnoses = kafka.test(needs).await;
+                let (mut diagnoses, registry) =
+                    tokio::join!(kafka.test(needs.clone()), avro.test(&needs));
                 diagnoses.push(registry);
                 diagnoses
             }

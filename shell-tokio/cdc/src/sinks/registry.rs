@@ -84,7 +84,8 @@ impl AvroEncoder {
             schema: r#""string""#.to_owned(),
         };
         let response = self.registry.post(&probe, &[]).await;
-        let accepted = "The registry accepts lookups. The right to register schemas is not tested";
+        let accepted =
+            "The registry accepts lookups. The privilege to register schemas is not tested";
         let (verdict, text) = match response.and_then(|response| response.tested(&probe.subject)) {
             Ok(()) => (Verdict::Ok, accepted.to_owned()),
             Err(text) => (Verdict::Failed, text),

@@ -299,7 +299,7 @@ fn slow_sink_takes_over_debeziums_topics_at_its_position() {
     });
     let offset = connect.stop();
     drop(connect);
-    stage.run(&["UPDATE k.bytes SET v = v + 1 LIMIT 50"]);
+    stage.source.run(&["UPDATE k.bytes SET v = v + 1 LIMIT 50"]);
     stage.node().succeeds(&words(&format!(
         "sink add s --kafka {} --debezium-compatible --topic-prefix {prefix} --tables k.* --after {}",
         broker.address(),

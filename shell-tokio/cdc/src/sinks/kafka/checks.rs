@@ -1,4 +1,4 @@
-//! Checks the connection, rights and topics that a sink needs now or later. It creates and writes nothing.
+//! Checks the connection, ACLs and topics that a sink needs now or later. It creates and writes nothing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,7 +36,7 @@ pub(super) fn run(connector: &Arc<Connector>, needs: &Needs) -> Vec<Diagnosis> {
         diagnosis("transactions", transactions(connector, needs)),
     ];
     let broker = producer.native().controller(REQUEST_TIMEOUT);
-    // The right to read configurations is optional.
+    // The privilege to read configurations is optional.
     let defaults = broker.and_then(|id| {
         producer
             .native()
@@ -120,7 +120,7 @@ fn topic(
         ("may be written", settings.unwrap_or_default())
     } else if config.creates_topic(need.role) {
         topic.create(true)?;
-        ("will be created", config.producer.topic_config(need.role))
+        ("will be created", need.initial_settings(config))
     } else {
         let setting = |key: &str| defaults?.get(key).cloned();
         let creates = setting("auto.create.topics.enable");

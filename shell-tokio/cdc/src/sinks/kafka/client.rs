@@ -10,14 +10,13 @@ use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::metadata::Metadata;
-use rdkafka::producer::{
-    BaseRecord, DeliveryResult, Producer as _, ProducerContext, ThreadedProducer,
-};
+use rdkafka::producer::{DeliveryResult, Producer as _, ProducerContext, ThreadedProducer};
 use rdkafka::{ClientConfig, ClientContext};
 
 use super::error::Error;
 use super::native::Native;
 use super::oauth::TokenSource;
+use super::queue::{Message, Queue};
 use crate::sinks::error::SinkError;
 
 /// A wait checks this often whether it has been cancelled.
@@ -26,6 +25,8 @@ pub(super) const STEP: Duration = Duration::from_millis(200);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Enough for the election of a new coordinator.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// It also delays a sink that is closing.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a sink's clients have in common.
 pub(super) struct Connector {
@@ -37,7 +38,7 @@ pub(super) struct Connector {
     connection_error: Mutex<Option<Error>>,
 }
 
-pub(super) struct Producer(ThreadedProducer<Callbacks>);
+pub(super) struct Producer(Queue);
 
 /// Collects what the library reports about one client.
 pub(super) struct Callbacks {
@@ -48,6 +49,7 @@ pub(super) struct Callbacks {
     has_lost_coordinator: AtomicBool,
 }
 
+#[derive(Clone)]
 pub(super) struct FailedRecords {
     /// The index of the first one.
     pub(super) first: usize,
@@ -78,14 +80,22 @@ impl Connector {
         self: &Arc<Self>,
         transactional_id: Option<&str>,
     ) -> Result<Producer, Error> {
-        let property =
-            transactional_id.map_or(("message.timeout.ms", "0"), |id| ("transactional.id", id));
-        let producer = Producer(self.create(&[property]).map_err(setup_failed)?);
+        let properties: &[_] = match transactional_id {
+            // The library reports the broker's error only once it gives up.
+            Some(id) => &[
+                ("transactional.id", id),
+                ("retries", "8"),
+                ("debug", "broker"),
+            ],
+            // It never gives up, because nothing would fence the abandoned request.
+            None => &[("message.timeout.ms", "0"), ("debug", "msg")],
+        };
+        let producer = Producer(Queue::new(self.create(properties).map_err(setup_failed)?));
         producer.keep_alive()?;
         Ok(producer)
     }
 
-    /// Returns a consumer of committed records, which needs no rights on a group.
+    /// Returns a consumer of committed records, which needs no privileges on a group.
     pub(super) fn consumer(self: &Arc<Self>) -> Result<BaseConsumer<Callbacks>, Error> {
         self.create(&[
             // The library insists on a group, although it never joins it.
@@ -145,7 +155,7 @@ impl Connector {
         for (key, value) in extra {
             config.set(*key, *value);
         }
-        config.set_log_level(RDKafkaLogLevel::Info);
+        config.set_log_level(RDKafkaLogLevel::Debug);
         let callbacks = Callbacks {
             connector: self.clone(),
             failed: Mutex::default(),
@@ -219,11 +229,11 @@ impl Producer {
             Code::TransactionalIdAuthorizationFailed | Code::ClusterAuthorizationFailed => {
                 format!(
                     "Grant Write on the transactional IDs that start with {}",
-                    connector.transactional_id
+                    connector.config.producer.transactional_id_prefix
                 )
             }
             Code::InvalidTransactionTimeout => {
-                "Lower the producer property transaction.timeout.ms".to_owned()
+                "Lower transaction.timeout.ms to the broker's transaction.max.timeout.ms".to_owned()
             }
             Code::UnsupportedFeature | Code::UnsupportedVersion => {
                 "Use brokers that support transactions".to_owned()
@@ -245,21 +255,34 @@ impl Producer {
         Ok(self.0.begin_transaction()?)
     }
 
-    /// Queues a record, whose opaque value is its index. Returns false if it has failed.
-    pub(super) fn produce(&self, record: BaseRecord<'_, [u8], [u8], usize>) -> bool {
-        let Err((error, record)) = self.0.send(record) else {
+    /// Returns false if the record has failed at once.
+    pub(super) fn produce(&self, message: Message<'_>, index: usize) -> bool {
+        let Err(error) = self.0.push(message, index) else {
             return true;
         };
-        self.0.context().fail(record.delivery_opaque, error.into());
+        self.0.context().fail(index, error);
         false
     }
 
-    /// Waits until each queued record has been acknowledged or has failed.
-    pub(super) fn flush(&self) -> Result<Option<FailedRecords>, Error> {
-        while !self.native().flush(STEP) {
+    pub(super) fn is_drained(&self) -> bool {
+        self.0.drain(Duration::ZERO)
+    }
+
+    pub(super) fn drains_within(&self, timeout: Duration) -> Result<bool, Error> {
+        let started = Instant::now();
+        while started.elapsed() < timeout {
+            if self.0.drain(STEP) {
+                return Ok(true);
+            }
             self.keep_alive()?;
         }
-        let failed = lock(&self.0.context().failed).take();
+        Ok(false)
+    }
+
+    /// Waits until each queued record has been acknowledged or has failed. A failure is permanent.
+    pub(super) fn flush(&self) -> Result<Option<FailedRecords>, Error> {
+        self.drains_within(Duration::MAX)?;
+        let failed = self.0.context().failed_records();
         if failed.is_none() {
             *lock(&self.connector().connection_error) = None;
         }
@@ -297,7 +320,7 @@ impl Producer {
 
     /// Spares consumers the wait until the next producer or the broker aborts the transaction.
     pub(super) fn abort(self) {
-        let _ = self.resume(REQUEST_TIMEOUT, || self.0.abort_transaction(STEP));
+        let _ = self.0.abort_transaction(ABORT_TIMEOUT);
     }
 
     /// Repeats a transactional call, which continues where it has timed out.
@@ -315,6 +338,10 @@ impl Producer {
 }
 
 impl Callbacks {
+    pub(super) fn failed_records(&self) -> Option<FailedRecords> {
+        lock(&self.failed).clone()
+    }
+
     fn fail(&self, index: usize, error: Error) {
         let mut failed = lock(&self.failed);
         let Some(FailedRecords { first, cause }) = &mut *failed else {
@@ -337,19 +364,23 @@ impl Callbacks {
 }
 
 impl ClientContext for Callbacks {
-    /// The library only logs why a transaction has failed, and that the other side has closed a connection.
+    /// The library reports these events only in its log, some of them at debug level.
     fn log(&self, level: RDKafkaLogLevel, facility: &str, line: &str) {
         let reason = line
             .split_once("]: ")
             .map_or(line, |(_thread, reason)| reason);
-        match facility {
-            "TXNERR" => *lock(&self.transaction_error) = Some(Error::new(Code::State, reason)),
-            "FAIL" => {
-                self.has_lost_coordinator
-                    .fetch_or(line.contains("TxnCoordinator"), Ordering::Relaxed);
-                if level as i32 > RDKafkaLogLevel::Error as i32 {
-                    self.connection_failed(Code::BrokerTransportFailure, reason);
-                }
+        if matches!(facility, "FAIL" | "REQTMOUT") && line.contains("TxnCoordinator") {
+            self.has_lost_coordinator.store(true, Ordering::Relaxed);
+        }
+        match (facility, level) {
+            ("TXNERR", _) => *lock(&self.transaction_error) = Some(Error::new(Code::State, reason)),
+            // The other side has closed the connection.
+            ("FAIL", RDKafkaLogLevel::Warning | RDKafkaLogLevel::Info) => {
+                self.connection_failed(Code::BrokerTransportFailure, reason)
+            }
+            // A request is retried.
+            ("MSGSET", _) if reason.contains("encountered error: Broker") => {
+                *lock(&self.connector.connection_error) = Some(Error::new(Code::Retry, reason));
             }
             _ => {}
         }

@@ -43,7 +43,9 @@ impl Error {
             Code::Authentication if settings.oauth_token_url.is_some() => {
                 "Check that the listener accepts OAUTHBEARER, and the tokens of --oauth-token-url"
             }
-            Code::Authentication => "Check --user, --password-file and --sasl-mechanism",
+            Code::Authentication => {
+                "Check --user and --password-file, and that the listener has this --sasl-mechanism"
+            }
             Code::Resolve => "Check --kafka, and the brokers' advertised.listeners",
             _ => "Check --kafka, and that --tls and the SASL options match the listener",
         })

@@ -6,6 +6,7 @@ mod error;
 mod native;
 mod oauth;
 mod positions;
+mod queue;
 mod session;
 mod topics;
 
@@ -53,8 +54,9 @@ impl Kafka {
         let tokens = TokenSource::new(&config.settings).await?;
         let connector = Arc::new(Connector::new(config, sink_id, tokens));
         let (calls, received) = mpsc::channel::<Call>();
-        let mut session = Session::new(connector.clone());
+        let shared = connector.clone();
         let serve = move || {
+            let mut session = Session::new(shared);
             loop {
                 match received.recv_timeout(IDLE_INTERVAL) {
                     Ok(call) => call(&mut session),

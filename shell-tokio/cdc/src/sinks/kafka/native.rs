@@ -1,5 +1,5 @@
 //! Wraps the parts of librdkafka that the `rdkafka` crate omits: the broker's error messages, authorized
-//! operations, SASL extensions, and a flush that returns as soon as it is done.
+//! operations and SASL extensions.
 #![allow(unsafe_code, reason = "the rdkafka crate does not expose these calls")]
 
 use std::ffi::{CStr, CString, c_char};
@@ -17,7 +17,7 @@ use super::error::Error;
 pub(super) struct Native<'a>(&'a rdkafka::client::NativeClient);
 
 /// Both are true if the broker does not say.
-pub(super) struct TopicRights {
+pub(super) struct TopicAccess {
     pub(super) may_write: bool,
     pub(super) may_read: bool,
 }
@@ -37,17 +37,11 @@ pub(super) enum Resource<'a> {
 }
 
 /// An object of the library, with its destructor.
-struct Owned<T>(*mut T, unsafe extern "C" fn(*mut T));
+pub(super) struct Owned<T>(*mut T, unsafe extern "C" fn(*mut T));
 
 impl<'a> Native<'a> {
     pub(super) fn of(client: &'a rdkafka::client::Client<impl ClientContext>) -> Native<'a> {
         Native(client.native_client())
-    }
-
-    /// Returns whether all records have been delivered or have failed.
-    pub(super) fn flush(&self, timeout: Duration) -> bool {
-        // SAFETY: the handle is valid.
-        Code::from(unsafe { rd_kafka_flush(self.0.ptr(), ms(timeout)) }) == Code::NoError
     }
 
     /// Returns the ID of the broker that takes admin requests, once any broker has sent metadata.
@@ -91,7 +85,7 @@ impl<'a> Native<'a> {
         &self,
         name: &str,
         timeout: Duration,
-    ) -> Result<TopicRights, Error> {
+    ) -> Result<TopicAccess, Error> {
         let name = c_string(name);
         // SAFETY: the request copies its arguments. The results belong to `event`, which outlives their use.
         unsafe {
@@ -112,7 +106,7 @@ impl<'a> Native<'a> {
                 rd_kafka_TopicDescription_authorized_operations(topic, len).cast::<u32>()
             });
             let may = |operation| allowed.is_empty() || allowed.contains(&(operation as u32));
-            Ok(TopicRights {
+            Ok(TopicAccess {
                 may_write: may(rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_WRITE),
                 may_read: may(rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_READ),
             })
@@ -222,7 +216,7 @@ impl<T> Owned<T> {
     /// # Safety
     ///
     /// Unless the pointer is null, `destroy` must be the only call that frees it.
-    unsafe fn new(
+    pub(super) unsafe fn new(
         pointer: *mut T,
         destroy: unsafe extern "C" fn(*mut T),
     ) -> Result<Owned<T>, Error> {
@@ -230,6 +224,10 @@ impl<T> Owned<T> {
             return Err(Code::InvalidArgument.into());
         }
         Ok(Owned(pointer, destroy))
+    }
+
+    pub(super) fn as_ptr(&self) -> *mut T {
+        self.0
     }
 }
 
@@ -288,10 +286,10 @@ unsafe fn text(pointer: *const c_char) -> String {
         .into_owned()
 }
 
-fn c_string(text: &str) -> CString {
+pub(super) fn c_string(text: &str) -> CString {
     CString::new(text.replace('\0', "")).expect("it has no NUL")
 }
 
-fn ms(duration: Duration) -> i32 {
+pub(super) fn ms(duration: Duration) -> i32 {
     duration.as_millis().try_into().unwrap_or(i32::MAX)
 }

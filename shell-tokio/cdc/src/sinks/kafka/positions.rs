@@ -9,12 +9,12 @@ use kingbus_platform::os;
 use kingbus_sink::TopicRole;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::RDKafkaErrorCode as Code;
-use rdkafka::producer::BaseRecord;
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 
 use super::client::{Callbacks, Producer, REQUEST_TIMEOUT, STEP};
 use super::error::Error;
 use super::native::Native;
+use super::queue::Message;
 use super::topics::Topic;
 
 /// The search starts this many offsets before the end, and goes back further by this factor.
@@ -35,9 +35,20 @@ pub(super) fn topic(producer: &Producer) -> Topic<'_> {
     }
 }
 
-pub(super) fn produce(producer: &Producer, key: &str, value: &[u8], index: usize) {
-    let record = BaseRecord::with_opaque_to(topic(producer).name, index);
-    producer.produce(record.partition(0).key(key.as_bytes()).payload(value));
+/// Returns once the record is acknowledged.
+pub(super) fn write(producer: &Producer, key: &str, value: Bytes) -> Result<(), Error> {
+    let message = Message {
+        topic: topic(producer).name,
+        partition: Some(0),
+        key: key.as_bytes(),
+        value,
+        ..Message::default()
+    };
+    producer.produce(message, 0);
+    match producer.flush()? {
+        Some(failed) => Err(producer.last_error().unwrap_or(failed.cause.1)),
+        None => Ok(()),
+    }
 }
 
 /// Returns the last record that an earlier producer has committed.
@@ -54,10 +65,7 @@ fn commit_barrier(producer: &Producer) -> Result<String, Error> {
     let barrier =
         serde_json::json!({ "barrier": hex::encode(os::random::<[u8; 16]>()) }).to_string();
     producer.begin()?;
-    produce(producer, &key, barrier.as_bytes(), 0);
-    if let Some(failed) = producer.flush()? {
-        return Err(failed.cause.1);
-    }
+    write(producer, &key, barrier.clone().into())?;
     producer.commit()?;
     Ok(barrier)
 }

@@ -7,20 +7,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use kingbus_sink::worker::FenceError;
 use kingbus_sink::{Batch, Failure, Guarantee, Outcome, Partition, Record};
-use rdkafka::message::{Header, OwnedHeaders};
-use rdkafka::producer::BaseRecord;
 
 use super::client::{Connector, FailedRecords, Producer};
 use super::error::Error;
 use super::positions;
+use super::queue::Message;
 use super::topics::Topic;
-
-/// The header with a record's ID.
-const ID_HEADER: &str = "kingbus.id";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
 /// Enough for a cluster's first transaction, for which it creates its transaction log.
 const INIT_TIMEOUT: Duration = Duration::from_secs(15);
+const TOPIC_CHECK_DELAY: Duration = Duration::from_secs(3);
 const PREPARED_TOPICS_MAX: usize = 100_000;
 
 pub(super) struct Session {
@@ -51,12 +48,10 @@ impl Session {
 
     pub(super) fn disconnect(&mut self) {
         self.producer = None;
-        self.prepared_topics.clear();
     }
 
-    /// Returns the last position record of an exactly-once sink.
+    /// Returns the last position record of an exactly-once sink. If it fails, an unfenced producer stays.
     pub(super) fn fence(&mut self) -> Result<Option<Bytes>, FenceError> {
-        self.disconnect();
         let failed = |error: Error| FenceError::Failed(error.to_string());
         let producer = self
             .connect(Some(&self.connector.transactional_id))
@@ -87,7 +82,9 @@ impl Session {
             if batch.is_transaction {
                 producer.abort();
             }
-            self.prepared_topics.clear();
+            if !matches!(failure.1, Failure::Rejected(_)) {
+                self.prepared_topics.clear();
+            }
             return Err(failure);
         }
         self.producer = Some(producer);
@@ -130,33 +127,67 @@ fn deliver(producer: &Producer, records: &[Record], batch: &Batch) -> Outcome {
     if batch.is_transaction {
         producer.begin().map_err(transient)?;
     }
-    // It goes first, so that its partition joins the transaction in the same request as the others.
-    if let Some(value) = &batch.position_record {
-        positions::produce(
-            producer,
-            &producer.connector().transactional_id,
-            value,
-            records.len(),
-        );
-    }
     for (index, record) in records.iter().enumerate() {
-        let produce = |partition| producer.produce(message(record, index, partition));
+        let produce = |partition| producer.produce(message(record, partition), index);
         let is_queued = match record.route.partition {
             Partition::ByKey => produce(None),
             Partition::First => produce(Some(0)),
-            Partition::Every => (0..topic_of(producer, record).partitions().map_err(transient)?)
-                .map(Some)
-                .all(produce),
+            Partition::Every { .. } => {
+                (0..topic_of(producer, record).partitions().map_err(transient)?)
+                    .map(Some)
+                    .all(produce)
+            }
         };
         if !is_queued {
             break;
         }
     }
-    match producer.flush().map_err(transient)? {
-        Some(failed) => Err(blame(producer, records, failed, batch.is_transaction)),
-        None if batch.is_transaction => producer.commit().map_err(transient),
-        None => Ok(()),
+    // The library would wait for a deleted topic until the transaction times out, and not name it.
+    if batch.is_transaction
+        && !producer
+            .drains_within(TOPIC_CHECK_DELAY)
+            .map_err(transient)?
+    {
+        check_topics(producer, records)?;
     }
+    if let Some(failed) = producer.flush().map_err(transient)? {
+        return Err(blame(producer, records, failed, batch.is_transaction));
+    }
+    // It goes last, so that not even a torn transaction commits a position without its records.
+    if let Some(value) = &batch.position_record {
+        positions::write(
+            producer,
+            &producer.connector().transactional_id,
+            value.clone(),
+        )
+        .map_err(|error| transient(positions::topic(producer).explain(error)))?;
+    }
+    if batch.is_transaction {
+        producer.commit().map_err(transient)?;
+    }
+    Ok(())
+}
+
+/// Fails if a topic has been deleted.
+fn check_topics(producer: &Producer, records: &[Record]) -> Outcome {
+    let mut seen = HashSet::new();
+    for record in records
+        .iter()
+        .filter(|record| seen.insert(&record.route.topic))
+    {
+        match topic_of(producer, record).exists() {
+            Ok(true) if !producer.is_drained() => {}
+            Ok(true) | Err(_) => break,
+            Ok(false) => {
+                let text = format!(
+                    "the topic {} has been deleted. Only a snapshot restores its earlier records",
+                    record.route.topic
+                );
+                return Err((0, Failure::transient(text)));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn blame(
@@ -169,38 +200,20 @@ fn blame(
     if error.is_consequence() {
         return transient(producer.last_error().unwrap_or(error));
     }
-    let Some(record) = records.get(index) else {
-        return transient(positions::topic(producer).explain(error));
-    };
-    let failure = topic_of(producer, record).explain(error).into_failure();
+    let failure = topic_of(producer, &records[index])
+        .explain(error)
+        .into_failure();
     (if is_transaction { index } else { failed.first }, failure)
 }
 
-fn message(
-    record: &Record,
-    index: usize,
-    partition: Option<i32>,
-) -> BaseRecord<'_, [u8], [u8], usize> {
-    let [key, payload] = [&record.key, &record.value]
-        .map(|bytes| Some(&bytes[..]).filter(|bytes| !bytes.is_empty()));
-    let own = record.headers.as_deref().unwrap_or_default();
-    let mut headers = OwnedHeaders::new_with_capacity(own.len() + 1);
-    for (key, value) in own {
-        headers = headers.insert(Header {
-            key,
-            value: Some(&value[..]),
-        });
-    }
-    headers = headers.insert(Header {
-        key: ID_HEADER,
-        value: Some(&record.id),
-    });
-    BaseRecord {
-        key,
-        payload,
-        headers: Some(headers),
+fn message(record: &Record, partition: Option<i32>) -> Message<'_> {
+    Message {
+        topic: &record.route.topic,
         partition,
-        ..BaseRecord::with_opaque_to(&record.route.topic, index)
+        key: &record.key,
+        value: record.value.clone(),
+        headers: record.headers.as_deref().unwrap_or_default(),
+        id: Some(&record.id),
     }
 }
 

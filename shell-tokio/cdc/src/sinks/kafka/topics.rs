@@ -21,7 +21,7 @@ pub(super) struct Topic<'a> {
 
 impl Topic<'_> {
     pub(super) fn prepare(&self) -> Result<(), Error> {
-        // Kafka checks the right to create a topic before it checks whether the topic exists.
+        // Kafka checks the privilege to create a topic before it checks whether the topic exists.
         if !self.exists()? {
             if self.producer.connector().config.creates_topic(self.role) {
                 self.create(false)?;
@@ -35,7 +35,7 @@ impl Topic<'_> {
         self.partitions().map(drop)
     }
 
-    /// Fails if the account lacks a right on it.
+    /// Fails if the account lacks a privilege on it.
     pub(super) fn exists(&self) -> Result<bool, Error> {
         self.producer.keep_alive()?;
         match self
@@ -43,8 +43,8 @@ impl Topic<'_> {
             .native()
             .describe_topic(self.name, REQUEST_TIMEOUT)
         {
-            Ok(rights)
-                if rights.may_write && (rights.may_read || self.role != TopicRole::Position) =>
+            Ok(access)
+                if access.may_write && (access.may_read || self.role != TopicRole::Position) =>
             {
                 Ok(true)
             }
