@@ -97,18 +97,8 @@ pub(super) fn put_base64_digits(out: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-pub fn put_unsigned(out: &mut Vec<u8>, mut number: u64) {
-    let mut digits = [0; 20];
-    let mut at = digits.len();
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(&digits[at..]);
+pub fn put_unsigned(out: &mut Vec<u8>, number: u64) {
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
 pub(super) fn put_signed(out: &mut Vec<u8>, number: i64) {

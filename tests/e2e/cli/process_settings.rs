@@ -84,7 +84,7 @@ fn number(task: &Path, name: &str) -> Option<u64> {
 fn memory_comes_from_jemalloc() {
     let output = Command::new(binaries::kingbus())
         .arg("--version")
-        .env("_RJEM_MALLOC_CONF", "stats_print:true")
+        .env("MALLOC_CONF", "stats_print:true")
         .output()
         .expect("the program runs");
     let text = String::from_utf8_lossy(&output.stderr);
