@@ -25,8 +25,8 @@ pub struct OnceCheck {
     may_split: bool,
     /// The last committed change, with its epoch.
     last: Option<(Id, Index)>,
-    /// The changes that any node has decoded since the last of those entries.
-    decoded: BTreeSet<Id>,
+    /// The changes that any node has decoded since the last of those entries, with their epochs.
+    decoded: BTreeSet<(Id, Index)>,
     rejected: BTreeSet<Id>,
 }
 
@@ -52,7 +52,7 @@ impl OnceCheck {
                 && self.is_current(epoch)
             {
                 self.decoded
-                    .insert((change.scn.number(), change.line, false));
+                    .insert(((change.scn.number(), change.line, false), epoch));
             }
         }
     }
@@ -77,14 +77,7 @@ impl OnceCheck {
             if index == 0 && id.0 == last.0 && !self.may_split {
                 return wrong(format!("transaction {} is in two Kafka transactions", id.0));
             }
-            let mut missing = self
-                .decoded
-                .range(last..)
-                .skip_while(|other| **other == last)
-                .take_while(|other| **other < id);
-            if let Some(lost) = missing.find(|other| !self.rejected.contains(other))
-                && self.is_current(epoch)
-            {
+            if let Some(lost) = self.lost_between((last, last_epoch), (id, epoch)) {
                 return wrong(format!("{lost:?} is missing between {last:?} and {id:?}"));
             }
             if self.reselections.range(last_epoch..epoch).next().is_some() {
@@ -95,6 +88,19 @@ impl OnceCheck {
             }
         }
         Ok(())
+    }
+
+    /// After a change of tables, an epoch can decode new tables' rows of transactions that Kafka turns out to
+    /// have. Then only the committing epoch says what is due.
+    fn lost_between(&self, last: (Id, Index), next: (Id, Index)) -> Option<Id> {
+        let between = self
+            .decoded
+            .range(last..)
+            .take_while(|(id, _)| *id < next.0);
+        let mut due = between
+            .filter(|(_, epoch)| *epoch == next.1 || self.is_current(last.1))
+            .map(|(id, _)| *id);
+        due.find(|id| *id != last.0 && !self.rejected.contains(id))
     }
 
     fn is_current(&self, epoch: Index) -> bool {
