@@ -1,4 +1,4 @@
-//! Benchmarks snapshots, sinks, undo and row history against the tools that they replace.
+//! Benchmarks snapshots, undo and row history against the tools that they replace.
 
 use std::io::BufRead;
 use std::process::{Command, Stdio};
@@ -8,22 +8,20 @@ use std::{fs, thread};
 
 use kingbus_harness::cdc::{Churn, Stage, create_tables, set_query_server};
 use kingbus_harness::check::{checksums, follow, wait_same_executed};
-use kingbus_harness::debezium::{self, Debezium};
+use kingbus_harness::debezium;
 use kingbus_harness::failover::median;
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version;
-use kingbus_harness::wait::{self, seconds};
+use kingbus_harness::wait;
 use kingbus_harness::{binaries, http};
 use mysql::prelude::Queryable;
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::mocking::MockCluster;
 use serde_json::Value;
 
 use super::changes::{self, COLUMNS, ROW};
 use super::results::Results;
 use super::{Arguments, compare};
 
-const MIB: f64 = (1 << 20) as f64;
+pub const MIB: f64 = (1 << 20) as f64;
 
 /// Debezium's rate is taken from at most this many rows.
 const DEBEZIUM_ROWS_MAX: usize = 1_000_000;
@@ -138,87 +136,6 @@ pub fn small_tables(figures: &mut Results) {
     );
 }
 
-/// The broker is librdkafka's mock, so the figures leave out a real broker's replication.
-pub fn sink(arguments: &Arguments, figures: &mut Results) {
-    let (mut stage, broker) = (start("sink"), MockCluster::new(1).expect("a broker"));
-    let (debezium, brokers) = (
-        Debezium::prepare(&stage.scratch, &stage.source),
-        broker.bootstrap_servers(),
-    );
-    let rows = changes::fill(&stage.source, scaled(arguments, 1_000_000));
-    stage.run(&["CREATE TABLE shop.probe (id SERIAL PRIMARY KEY)"]);
-    figures.add(
-        "sink_debezium_rows_per_cpu_s",
-        "1/s",
-        rows as f64 / debezium.measure(rows)[1],
-    );
-    for _ in 0..arguments.runs() {
-        let before = stage.cluster.nodes[0].process().cpu();
-        stage.node().succeeds(&[
-            "sink",
-            "add",
-            "all",
-            "--kafka",
-            &brokers,
-            "--after=earliest",
-        ]);
-        wait_caught_up(&stage, "/v1/sinks", "/0/lag_transactions");
-        let cpu = stage.cluster.nodes[0].process().cpu() - before;
-        figures.add(
-            "sink_rows_per_cpu_s",
-            "1/s",
-            rows as f64 / cpu.as_secs_f64(),
-        );
-        stage.node().succeeds(&["sink", "remove", "all"]);
-    }
-
-    let topic = "live.shop.probe";
-    broker.create_topic(topic, 1, 1).expect("a topic");
-    stage
-        .node()
-        .succeeds(&["sink", "add", "live", "--kafka", &brokers]);
-    let consumer: BaseConsumer = rdkafka::ClientConfig::new()
-        .set("bootstrap.servers", &brokers)
-        .create()
-        .expect("a consumer");
-    let stored = || {
-        consumer
-            .fetch_watermarks(topic, 0, seconds(10))
-            .expect("offsets")
-            .1 as usize
-    };
-    let mut source = stage.source.connect();
-    let mut commit = move || {
-        source
-            .query_drop("INSERT INTO shop.probe VALUES ()")
-            .expect("a commit")
-    };
-    commit();
-    wait::until("the sink runs", || (stored() == 1).then_some(()));
-    let (commits, started) = (1_000, Instant::now());
-    let writer = thread::spawn(move || {
-        Vec::from_iter((0..commits as u64).map(|nth| {
-            thread::sleep(Duration::from_millis(5 * nth).saturating_sub(started.elapsed()));
-            commit();
-            Instant::now()
-        }))
-    });
-    let mut arrivals = Vec::new();
-    while arrivals.len() < commits {
-        assert!(started.elapsed() < seconds(120), "the sink has stalled");
-        arrivals.resize(stored() - 1, Instant::now());
-        thread::sleep(Duration::from_micros(500));
-    }
-    let pairs = arrivals
-        .into_iter()
-        .zip(writer.join().expect("commit times"));
-    figures.add(
-        "sink_latency_ms",
-        "ms",
-        median(pairs.map(|(arrival, commit)| (arrival - commit).as_secs_f64() * 1e3)),
-    );
-}
-
 /// Undoes a single UPDATE of all rows.
 pub fn undo(arguments: &Arguments, figures: &mut Results) {
     let mut stage = start("undo");
@@ -330,7 +247,7 @@ pub fn history(arguments: &Arguments, figures: &mut Results) {
     );
 }
 
-fn start(name: &str) -> Stage {
+pub fn start(name: &str) -> Stage {
     println!("{name}");
     let flags = [
         "--innodb-buffer-pool-size=1536M",
@@ -340,7 +257,7 @@ fn start(name: &str) -> Stage {
 }
 
 /// Scales a number of rows with `--backlog`.
-fn scaled(arguments: &Arguments, rows: u64) -> usize {
+pub fn scaled(arguments: &Arguments, rows: u64) -> usize {
     ((rows * arguments.backlog_bytes()) >> 30).next_multiple_of(1_000) as usize
 }
 

@@ -17,7 +17,7 @@ use mysql::prelude::Queryable;
 use super::Arguments;
 use super::results::{Results, cpu_s_per_gb, rate};
 
-const TABLES: usize = 16;
+pub const TABLES: usize = 16;
 pub const COLUMNS: &str = "(id BIGINT PRIMARY KEY AUTO_INCREMENT, customer INT, amount DECIMAL(12,2), \
         state ENUM('new','paid'), made DATETIME(6), weight DOUBLE, email VARCHAR(80), note VARCHAR(200))";
 pub const ROW: &str =

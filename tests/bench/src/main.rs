@@ -23,6 +23,7 @@ mod results;
 mod schema;
 mod scrub;
 mod simulator;
+mod sink;
 mod soak;
 mod source_changes;
 mod streams;
@@ -271,7 +272,7 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "changes" => changes::changes(arguments, figures),
         "cdc-snapshot" => cdc::snapshot(arguments, figures),
         "cdc-tables" => cdc::small_tables(figures),
-        "cdc-sink" => cdc::sink(arguments, figures),
+        "cdc-sink" => sink::run(arguments, figures),
         "cdc-undo" => cdc::undo(arguments, figures),
         "cdc-apply" => cdc::apply(arguments, figures),
         "cdc-schema" => schema::read(arguments, figures),

@@ -117,7 +117,9 @@ impl Measured<'_> {
         for (figure, other, wanted) in [
             ("snapshot_rows_per_s", "mysqldump_rows_per_s", 1.5),
             ("snapshot_rows_per_s", "debezium_snapshot_rows_per_s", 3.0),
-            ("sink_rows_per_cpu_s", "sink_debezium_rows_per_cpu_s", 10.0),
+            ("sink_rows_per_cpu_s", "sink_debezium_rows_per_cpu_s", 20.0),
+            ("sink_20_ms_rows_per_s", "sink_rows_per_s", 0.7),
+            ("sink_exactly_once_rows_per_s", "sink_rows_per_s", 0.8),
             ("undo_mbs", "undo_mysqlbinlog_mbs", 10.0),
         ] {
             self.at_least(
@@ -130,6 +132,7 @@ impl Measured<'_> {
             ("snapshot_added_mib", 100.0),
             ("snapshot_1000_tables_lagging_s", 60.0),
             ("snapshot_live_lag_ms", 1_000.0),
+            ("sink_added_mib", 100.0),
             ("sink_latency_ms", 20.0),
             ("history_ms", 50.0),
             ("row_index_percent", 25.0),

@@ -63,7 +63,7 @@ struct Arguments {
     /// Directory with the readers' sources and lock files
     #[arg(long)]
     sources: PathBuf,
-    /// Directory with their Python packages, including Debezium's jars
+    /// Directory with their Python packages
     #[arg(long)]
     packages: PathBuf,
     /// The reader in Rust
