@@ -128,6 +128,7 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
         }
         let query = match path.as_str() {
             "/v1/row-history" => "?table=d.t&key=9&as_of=latest".to_owned(),
+            "/v1/schema/avro" => "?table=d.t".to_owned(),
             "/v1/undo" => format!("?target={}", source.executed().replace(":1-", ":")),
             _ => String::new(),
         };
