@@ -166,6 +166,10 @@ bugs! {
         "A heartbeat's position is truncated to 32 bits.",
     HeartbeatsEnd = "heartbeats-end": "Heartbeats to an idle replica stop after 30 s.",
 
+    // SQL pass-through.
+    BarrierIsLocal = "barrier-is-local": "A statement waits only for what its own node has applied.",
+    LaggingServerAnswers = "lagging-server-answers": "A statement is forwarded when its wait times out.",
+
     // Sinks.
     CascadeUnnoticed = "cascade-unnoticed": "A foreign key cascade is not reported.",
     OvertakenRowSent = "overtaken-row-sent": "A snapshot sends a row that a delivered change has replaced.",

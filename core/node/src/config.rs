@@ -237,6 +237,9 @@ pub const PROMOTION_LAG_SEGMENT_DIVISOR: u64 = 4;
 /// Maximum number of pending admin requests.
 pub const REQUESTS_MAX: usize = 64;
 
+/// Maximum number of pending read barriers. A pass-through session has one at a time.
+pub const BARRIERS_MAX: usize = 256;
+
 /// Maximum bytes of events in flight to one replica's socket.
 pub const REPLICA_CREDIT_BYTES: u64 = 4 << 20;
 

@@ -28,7 +28,7 @@ use kingbus_log::state::index::Row;
 use kingbus_log::state::meta::Meta;
 use raft::eraftpb::HardState as RaftHardState;
 use raft::{RawNode, StateRole};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub(crate) use self::election::SPREAD_TICKS_MAX;
 use self::election::Votes;
@@ -59,6 +59,13 @@ pub(crate) enum RaftRole {
     Leader,
     Follower,
     Candidate,
+}
+
+/// Identifies an entry. The order is the one in which Raft compares the ends of logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct EntryId {
+    term: Term,
+    index: Index,
 }
 
 /// The leader's view of how far a member has replicated.
@@ -118,6 +125,16 @@ impl Consensus {
     /// Returns the last index, including entries that have not been written yet.
     pub(crate) fn last_index(&self) -> Index {
         Index(self.raft.raft.raft_log.last_index())
+    }
+
+    pub(crate) fn log_end(&self) -> EntryId {
+        self.entry_id(self.last_index())
+    }
+
+    /// The term is 0 if a snapshot has replaced the entry.
+    pub(crate) fn entry_id(&self, index: Index) -> EntryId {
+        let term = Term(self.raft.raft.raft_log.term(index.0).unwrap_or(0));
+        EntryId { term, index }
     }
 
     /// Returns a member's replication progress, which is meaningful only on the leader.

@@ -8,6 +8,7 @@ use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_api::timeline::TimelineMessage;
 use kingbus_base::types::{Index, NodeId};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::Request;
 use kingbus_log::RepairCopy;
 use kingbus_log::members::MemberChange;
@@ -155,6 +156,8 @@ pub enum AdminInput {
     Place(Placement, Option<Box<SourceDefinition>>),
     /// Transfer leadership to this voter if it is about as close to the source. There is no response.
     OfferLeadership(NodeId),
+    /// Get a GTID set that includes everything that any node has served so far.
+    Served { token: u64 },
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.
@@ -162,6 +165,8 @@ pub enum AdminInput {
 pub enum AdminEffect {
     /// Response to `Status`.
     Status { token: u64, status: Box<Status> },
+    /// Response to `Served`.
+    Served { token: u64, gtids: GtidSet },
     /// Response to `Catalog`.
     Catalog { token: u64, catalog: Box<Catalog> },
     /// Response to `Files`.

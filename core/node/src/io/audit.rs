@@ -106,6 +106,7 @@ impl Action {
                 (("forget", "Forgot"), replica)
             }
             AdminInput::Status { .. }
+            | AdminInput::Served { .. }
             | AdminInput::Catalog { .. }
             | AdminInput::Files { .. }
             | AdminInput::Find { .. }

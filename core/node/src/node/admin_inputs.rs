@@ -17,6 +17,10 @@ impl Node {
                 self.out
                     .push_back(Effect::Admin(AdminEffect::Status { token, status }));
             }
+            AdminInput::Served { token } => {
+                let number = self.requests.next_number(&self.state);
+                self.barrier_handler().start(token, number);
+            }
             AdminInput::SetSource { token, definition } => {
                 self.request_handler().set_source(token, definition)
             }

@@ -8,6 +8,7 @@ use crate::ingest::IngestHandler;
 use crate::leader_transfer::TransferHandler;
 use crate::maintenance::MaintenanceHandler;
 use crate::members::MembershipHandler;
+use crate::readers::barriers::BarrierHandler;
 use crate::readers::dumps::DumpHandler;
 use crate::readers::freshness::ServingHandler;
 use crate::readers::listing::ListingHandler;
@@ -110,6 +111,17 @@ impl Node {
             freshness: &self.readers.freshness,
             maintenance: &self.maintenance,
             reads: &mut self.reads,
+            out: &mut self.out,
+        }
+    }
+
+    pub(super) fn barrier_handler(&mut self) -> BarrierHandler<'_> {
+        BarrierHandler {
+            barriers: &mut self.readers.barriers,
+            node: &self.state,
+            consensus: &self.consensus,
+            peers: &self.peers,
+            freshness: &self.readers.freshness,
             out: &mut self.out,
         }
     }

@@ -278,6 +278,9 @@ impl Node {
         self.purge_handler().advance();
         // Before the dumps advance, because they are closed once the node stops serving.
         self.serving_handler().update();
+        if self.readers.barriers.count() > 0 {
+            self.barrier_handler().advance();
+        }
         // Last, so that replicas are sent everything applied in this step.
         self.dump_handler().advance();
     }

@@ -162,6 +162,12 @@ impl Node {
                     self.peers.record_needs(&self.state, from, envelope.needs);
                 }
             }
+            ControlMessage::RequestLogEnd(number) => {
+                self.barrier_handler().report_log_end(from, number)
+            }
+            ControlMessage::LogEnd(number, end) => {
+                self.readers.barriers.record_log_end(from, number, end)
+            }
             ControlMessage::TryReach => self.ingest_handler().probe_for_leader(from, false),
             ControlMessage::Measure => self.ingest_handler().probe_for_leader(from, true),
             ControlMessage::Measured(ms) if self.ingest.accepts_offer(&self.state, from, ms) => {

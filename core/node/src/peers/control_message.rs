@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Peers;
 use crate::admin::LeaderRequest;
-use crate::consensus::Consensus;
 use crate::consensus::envelope::Envelope;
+use crate::consensus::{Consensus, EntryId};
 use crate::health::replica_roster::RosterEntry;
 use crate::health::round_trip::Ping;
 use crate::io::Effect;
@@ -82,6 +82,10 @@ pub(crate) enum ControlMessage {
     AwaitingDisk,
     /// The leader's report on the query server or the sinks.
     Cdc(CdcReport),
+    /// Asks where the receiver's log ends, for the read barrier with this number. Since version 5.
+    RequestLogEnd(u64),
+    /// Reply to `RequestLogEnd`.
+    LogEnd(u64, EntryId),
 }
 
 impl ControlMessage {

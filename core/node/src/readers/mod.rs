@@ -1,5 +1,6 @@
 //! Serves the stored binlog: dumps for replicas, and searches and file listings for operators.
 
+pub(crate) mod barriers;
 pub(crate) mod cursor;
 mod dump_status;
 pub(crate) mod dumps;
@@ -9,6 +10,7 @@ pub(crate) mod search;
 
 use serde::Serialize;
 
+use self::barriers::Barriers;
 use self::dumps::Replicas;
 use self::freshness::Freshness;
 use self::listing::Listings;
@@ -21,4 +23,5 @@ pub(crate) struct Readers {
     pub(crate) replicas: Replicas,
     pub(crate) searches: Searches,
     pub(crate) listings: Listings,
+    pub(crate) barriers: Barriers,
 }

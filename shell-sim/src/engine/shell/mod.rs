@@ -197,6 +197,7 @@ fn admin_effect(env: &mut Env<'_>, node: usize, effect: AdminEffect) -> Verdict 
         | AdminEffect::Refused { token, .. }
         | AdminEffect::Files { token, .. }
         | AdminEffect::Found { token, .. }
+        | AdminEffect::Served { token, .. }
         | AdminEffect::Schemas { token, .. } => {
             process
                 .requests

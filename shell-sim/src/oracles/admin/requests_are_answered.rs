@@ -66,6 +66,7 @@ impl Requests {
             | AdminInput::SetLimits { token, .. }
             | AdminInput::Schemas { token }
             | AdminInput::SetSchemas { token, .. }
+            | AdminInput::Served { token }
             | AdminInput::Rejoin { token } => (token, Some(tick + TICKS_MAX)),
         };
         // A retried request has the same token, so its replies are indistinguishable.

@@ -13,6 +13,7 @@ use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_api::streams::CopyStatus;
 use kingbus_base::types::{Index, NodeId, StreamId};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::Request;
 use kingbus_host::Share;
 use kingbus_log::RepairCopy;
@@ -58,6 +59,7 @@ pub const NODE_UNRESPONSIVE: &str = "the node is not responding";
 pub enum Answer {
     Status(Box<Status>),
     Catalog(Box<Catalog>),
+    Served(GtidSet),
     /// A page of files, and the index at which the next page starts.
     Files(Vec<ListedFile>, Option<Index>),
     /// The result of a transaction search.
@@ -207,6 +209,15 @@ impl NodeHandle {
             }
             drop(status);
             progress.wait_until(deadline).await;
+        }
+    }
+
+    /// Returns a GTID set that includes everything that any node had served before the call.
+    pub async fn served(&self) -> Result<GtidSet, Refusal> {
+        match self.ask(|token| AdminInput::Served { token }).await {
+            Some(Answer::Served(gtids)) => Ok(gtids),
+            Some(Answer::Refused(refusal)) => Err(refusal),
+            Some(_) | None => Err(Refusal::unavailable(NODE_UNRESPONSIVE)),
         }
     }
 
@@ -484,6 +495,7 @@ impl NodeHandle {
             AdminEffect::Files { token, files, next } => (token, Answer::Files(files, next)),
             AdminEffect::Found { token, found } => (token, Answer::Found(found)),
             AdminEffect::Schemas { token, schemas } => (token, Answer::Schemas(schemas)),
+            AdminEffect::Served { token, gtids } => (token, Answer::Served(gtids)),
             AdminEffect::Done { token } => (token, Answer::Done),
             AdminEffect::Refused { token, refusal } => (token, Answer::Refused(refusal)),
             AdminEffect::RequestRepairCopies { first, file, rows } => {

@@ -149,6 +149,7 @@ impl LogWriter {
                 | AdminEffect::Status { .. }
                 | AdminEffect::Files { .. }
                 | AdminEffect::Found { .. }
+                | AdminEffect::Served { .. }
                 | AdminEffect::Schemas { .. }
                 | AdminEffect::RequestRepairCopies { .. }
                 | AdminEffect::VerifyArchive { .. }
