@@ -40,6 +40,9 @@ pub use node_request::{
     Client, ClientDump, Clients, EventRow, FileSize, NewSource, NodeReply, NodeRequest, Secret,
 };
 pub use packets::{Extent, Packets};
-pub use passthrough::{PositionOf, UpstreamLogin, UpstreamReply, UpstreamRequest, password_probes};
+pub use passthrough::{
+    Action, CATCH_UP_MS_MAX, CatchUp, CatchUpStep, Holds, PositionOf, ServerProgress,
+    UpstreamLogin, UpstreamReply, UpstreamRequest, Wait, password_probes,
+};
 pub use session::{IDLE_SECONDS_MAX, Identity, Input, Output, RESPONSES_BYTES_MAX, Route, Session};
 pub use sql::Events;

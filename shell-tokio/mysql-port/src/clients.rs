@@ -30,6 +30,8 @@ struct Entry {
     has_all: Arc<AtomicBool>,
     interrupt: Arc<Notify>,
     connection: AbortHandle,
+    /// Whether it holds a lock on the query server.
+    holds_lock: bool,
 }
 
 /// A connection's entry in the process list, removed on drop.
@@ -79,6 +81,7 @@ impl Clients {
             has_all: has_all.clone(),
             interrupt: interrupt.clone(),
             connection: task,
+            holds_lock: false,
         };
         let mut all = self.lock();
         all.connections += 1;
@@ -142,6 +145,12 @@ impl Clients {
         }
     }
 
+    /// Whether a session of this account holds a lock on the query server.
+    pub(crate) fn holds_lock(&self, user: &str) -> bool {
+        let holds = |entry: &Entry| entry.holds_lock && entry.client.user == user;
+        self.lock().connected.values().any(holds)
+    }
+
     pub(crate) fn kill_all(&self) {
         self.lock()
             .connected
@@ -179,6 +188,12 @@ impl ClientEntry {
                 entry.client.user = user.to_owned();
             }
             entry.since = Instant::now();
+        }
+    }
+
+    pub(crate) fn set_holds_lock(&self, holds_lock: bool) {
+        if let Some(entry) = self.all.lock().connected.get_mut(&self.number) {
+            entry.holds_lock = holds_lock;
         }
     }
 

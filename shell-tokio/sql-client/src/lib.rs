@@ -209,6 +209,18 @@ impl SqlClient {
         Ok(replies)
     }
 
+    /// Sends short statements without waiting in between, and returns their replies.
+    pub async fn pipeline(&mut self, statements: &[String]) -> Result<Vec<Reply>, SqlError> {
+        for statement in statements {
+            self.client.query(statement);
+        }
+        let mut replies = Vec::new();
+        for _ in statements {
+            replies.push(self.reply().await?);
+        }
+        Ok(replies)
+    }
+
     async fn reply(&mut self) -> Result<Reply, SqlError> {
         match timeout(self.timeout, self.response(&mut true)).await {
             Ok(Ok(ClientOutput::Reply(reply))) => Ok(reply),

@@ -1,5 +1,6 @@
 //! Tests snapshots against real servers.
 
+pub mod freshness;
 pub mod keys;
 pub mod passthrough;
 mod tools;

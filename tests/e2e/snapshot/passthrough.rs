@@ -205,7 +205,10 @@ fn session_reads_from_a_replica_with_the_coordinates_of_the_node() {
     replicate(&["DELETE FROM shop.orders"]);
 
     node.succeeds(&["query-server", "unset"]);
-    assert!(error(&mut sql, "SELECT * FROM orders").contains("has changed"));
+    assert!(
+        sql.query_drop("SELECT * FROM orders")
+            .is_err_and(|error| error.is_connectivity_error())
+    );
     assert!(error(&mut connect(READER), "SELECT * FROM orders").contains("query-server set"));
     assert_eq!(position(&mut connect(READER)).1, stage.source.executed());
 }

@@ -3,9 +3,11 @@
 //! A session gets its upstream connection with the first such command, and keeps it. The connection has
 //! the client's capabilities, so that responses can be relayed unchanged.
 
+mod catch_up;
 mod execute;
 mod exposure;
 mod guard;
+mod holds;
 mod readings;
 mod response;
 pub(crate) mod route;
@@ -14,11 +16,13 @@ use std::collections::BTreeMap;
 
 use kingbus_api::status::Status;
 
+pub use self::catch_up::{CATCH_UP_MS_MAX, CatchUp, CatchUpStep, ServerProgress};
 pub(crate) use self::execute::without_attributes;
 pub use self::exposure::password_probes;
 pub(crate) use self::guard::vet;
+pub use self::holds::{Action, Holds, Wait};
 pub(crate) use self::response::{Expected, ResponseReader};
-pub(crate) use self::route::{Route, locks, route};
+pub(crate) use self::route::{Route, route};
 
 /// Maximum size of the statements that wait for the upstream connection. Another one opens it.
 const DEFERRED_BYTES_MAX: usize = 16 << 10;
@@ -39,9 +43,6 @@ pub enum PositionOf {
     /// The set that was noted at the start of the transaction.
     Snapshot,
     Now,
-    /// The set after a short wait for the server to catch up. A client that resumes checks it against
-    /// its own.
-    CaughtUp,
 }
 
 #[derive(Clone, Debug)]
@@ -53,8 +54,13 @@ pub enum UpstreamReply {
     NoServer,
     /// The command has failed, and the session can continue.
     Failed(String),
-    /// The upstream connection has ended, with the session's locks and transaction.
+    /// `KILL QUERY` has ended the wait for the server.
+    Interrupted,
+    /// The upstream connection is unusable, so the session ends with this error.
     Lost(String),
+    /// The upstream connection has ended, with the session's locks and transaction. The session ends
+    /// without an error, as on MySQL: some clients reconnect only then.
+    Closed(String),
 }
 
 /// How to open a session's upstream connection.
@@ -74,11 +80,13 @@ pub(crate) struct Upstream {
     pub(crate) is_open: bool,
     /// Whether it has answered the last statement, and so has its warnings.
     pub(crate) answered_last: bool,
-    pub(crate) in_snapshot: bool,
-    pub(crate) holds_locks: bool,
-    pub(crate) has_told_position: bool,
-    /// The parameter count of each prepared statement. The server limits their number.
-    pub(crate) parameters: BTreeMap<u32, u16>,
+    pub(crate) holds: Holds,
+    /// Whether the session is in a snapshot whose GTID set was noted.
+    pub(crate) has_snapshot_position: bool,
+    /// The statements of the current command.
+    pub(crate) actions: Vec<Action>,
+    /// The parameter count and the action of each prepared statement. The server limits their number.
+    pub(crate) prepared: BTreeMap<u32, (u16, Action)>,
     pub(crate) response: Option<ResponseReader>,
 }
 
@@ -91,12 +99,20 @@ impl Upstream {
         defers
     }
 
-    pub(crate) fn position_of(&mut self) -> PositionOf {
-        match std::mem::replace(&mut self.has_told_position, true) {
-            _ if self.in_snapshot => PositionOf::Snapshot,
-            // A replica cannot catch up while this session blocks its applier.
-            false if !self.holds_locks => PositionOf::CaughtUp,
-            _ => PositionOf::Now,
+    pub(crate) fn position_of(&self) -> PositionOf {
+        if self.has_snapshot_position {
+            PositionOf::Snapshot
+        } else {
+            PositionOf::Now
         }
+    }
+
+    /// Takes note of the first `succeeded` statements of the current command.
+    pub(crate) fn record(&mut self, succeeded: usize, in_transaction: bool) {
+        let mut actions = std::mem::take(&mut self.actions);
+        actions.truncate(succeeded);
+        self.holds.record(&actions, in_transaction);
+        self.has_snapshot_position &=
+            self.holds.has_explicit_snapshot() && !actions.contains(&Action::BeginSnapshot);
     }
 }

@@ -36,6 +36,8 @@ pub(crate) struct ResponseReader {
     is_continued: bool,
     pub(crate) has_begun: bool,
     pub(crate) has_failed: bool,
+    /// The number of complete results, one for each statement that has succeeded.
+    pub(crate) results: usize,
     /// The server's latest status flags.
     pub(crate) status: Option<u16>,
     /// The ID and parameter count of the statement that was prepared.
@@ -51,6 +53,7 @@ impl ResponseReader {
             is_continued: false,
             has_begun: false,
             has_failed: false,
+            results: 0,
             status: None,
             prepared: None,
         }
@@ -113,6 +116,7 @@ impl ResponseReader {
 
     fn end(&mut self, status: u16) -> Expected {
         self.status = Some(status);
+        self.results += 1;
         if status & MORE_RESULTS == 0 {
             Expected::Nothing
         } else {

@@ -95,16 +95,6 @@ pub(crate) fn route(text: &str, statement: Option<&Statement>, upstream: &Upstre
     }
 }
 
-/// Returns whether a statement takes or releases table locks, if it does either.
-pub(crate) fn locks(text: &str) -> Option<bool> {
-    let effects = sql::keywords(text).filter_map(|words| {
-        let takes = words.starts_with("lock ")
-            || words.starts_with("flush ") && words.contains("read lock");
-        (takes || words.starts_with("unlock ")).then_some(takes)
-    });
-    effects.last()
-}
-
 fn contains(expression: &Expression, test: fn(&Expression) -> bool) -> bool {
     test(expression)
         || matches!(expression, Expression::Function(_, all) if all.iter().any(|one| contains(one, test)))

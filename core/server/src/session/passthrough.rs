@@ -6,13 +6,15 @@ use kingbus_base::reader::Reader;
 use super::{AwaitingReply, Output, Phase, Session};
 use crate::answer::StatementContext;
 use crate::command::{self, Command, number};
+use crate::errors;
 use crate::handshake::{Response, capability};
 use crate::node_request::NodeReply;
 use crate::passthrough::{
-    self, Expected, ResponseReader, Route, Upstream, UpstreamLogin, UpstreamReply, UpstreamRequest,
+    self, Action, Expected, Holds, ResponseReader, Route, ServerProgress, Upstream, UpstreamLogin,
+    UpstreamReply, UpstreamRequest, Wait,
 };
 use crate::prepared::Prepared;
-use crate::result::{STATUS_IN_TRANSACTION, SqlError};
+use crate::result::{STATUS_AUTOCOMMIT, STATUS_IN_TRANSACTION, SqlError};
 use crate::sql::{self, Statement};
 
 /// `ER_QUERY_ON_FOREIGN_DATA_SOURCE`.
@@ -37,6 +39,25 @@ impl Session {
     pub fn upstream_opened(&mut self) {
         self.upstream.is_open = true;
         self.upstream.login.commands.clear();
+    }
+
+    /// Returns whether the pending request must wait for the query server.
+    pub fn upstream_wait(&self) -> Wait {
+        let status = self.conversation.status();
+        let is_transactional =
+            status & STATUS_IN_TRANSACTION != 0 || status & STATUS_AUTOCOMMIT == 0;
+        self.upstream
+            .holds
+            .wait(&self.upstream.actions, is_transactional)
+    }
+
+    pub fn upstream_holds(&self) -> &Holds {
+        &self.upstream.holds
+    }
+
+    /// Takes note of what the server reported during that wait.
+    pub fn upstream_progressed(&mut self, progress: &ServerProgress) {
+        self.upstream.holds.set_repeatable(progress.is_repeatable);
     }
 
     /// Whether the session still needs the upstream connection that it has.
@@ -97,6 +118,7 @@ impl Session {
     /// Starts or refuses a command if it needs the query server, and otherwise returns false.
     pub(super) fn divert(&mut self, payload: &[u8]) -> bool {
         let mut statement = None;
+        self.upstream.actions = Vec::new();
         let request = match payload.split_first() {
             Some((&number::QUERY, _)) => self.query_request(payload, &mut statement),
             Some((&number::STMT_PREPARE, text)) => self.prepare_request(text),
@@ -128,7 +150,13 @@ impl Session {
         let has_attributes = self.agreed & capability::QUERY_ATTRIBUTES != 0;
         let (&code, body) = payload.split_first()?;
         let id = Reader::new(body).u32().unwrap_or(0);
-        let expected = match (code, self.upstream.parameters.get(&id).copied()) {
+        let (parameters, action) = self.upstream.prepared.get(&id).copied().unzip();
+        self.upstream.actions.extend(match code {
+            number::STMT_EXECUTE => action,
+            number::INIT_DB | number::FIELD_LIST => Some(Action::Read),
+            _ => None,
+        });
+        let expected = match (code, parameters) {
             (number::STMT_EXECUTE, None) => {
                 let bound = self.prepared.execute(body, has_attributes).ok()?;
                 (passthrough::route("", Some(&bound), &self.upstream) == Route::Position)
@@ -154,7 +182,7 @@ impl Session {
             }
             (number::STMT_SEND_LONG_DATA, Some(_)) => Expected::Nothing,
             (number::STMT_CLOSE, Some(_)) => {
-                self.upstream.parameters.remove(&id);
+                self.upstream.prepared.remove(&id);
                 Expected::Nothing
             }
             _ => return None,
@@ -168,6 +196,7 @@ impl Session {
             Route::Node | Route::Position => Ok(None),
             Route::Server | Route::Both | Route::BeginSnapshot => {
                 let command = self.vetted(number::STMT_PREPARE, bytes)?;
+                self.upstream.actions = Action::of_request(&text);
                 Ok(Some(self.forward(command, Expected::Prepared)))
             }
         }
@@ -189,16 +218,17 @@ impl Session {
             Route::Node => None,
             route @ (Route::Both | Route::Server) => {
                 let command = self.vetted(number::QUERY, bytes)?;
-                if route == Route::Both && self.upstream.defer(&command) {
+                self.upstream.actions = Action::of_request(&text);
+                let may_defer = route == Route::Both && self.upstream_wait() == Wait::No;
+                if may_defer && self.upstream.defer(&command) {
+                    self.upstream.record(1, false);
                     return Ok(None);
                 }
-                self.upstream.holds_locks =
-                    passthrough::locks(&text).unwrap_or(self.upstream.holds_locks);
-                self.upstream.in_snapshot &= parsed != Some(&Statement::Transaction(true));
                 Some(self.forward(command, Expected::Result))
             }
             Route::BeginSnapshot => {
                 self.vetted(number::QUERY, text.as_bytes())?;
+                self.upstream.actions = vec![Action::BeginSnapshot];
                 Some(UpstreamRequest::BeginSnapshot(text.into_owned()))
             }
             Route::Position => parsed.and_then(|parsed| self.position_request(parsed)),
@@ -215,6 +245,7 @@ impl Session {
     /// Returns `None` if the account may not execute the statement.
     fn position_request(&mut self, statement: &Statement) -> Option<UpstreamRequest> {
         self.conversation.question(statement, self.unix_time).ok()?;
+        self.upstream.actions = vec![Action::Read];
         Some(UpstreamRequest::Position(self.upstream.position_of()))
     }
 
@@ -239,7 +270,8 @@ impl Session {
                 self.relayed(&response.expect("it was forwarded"), statement, unix_time)
             }
             UpstreamReply::SnapshotBegun => {
-                self.upstream.in_snapshot = true;
+                self.upstream.record(1, true);
+                self.upstream.has_snapshot_position = true;
                 self.conversation.upstream_status =
                     Some(self.conversation.status() | STATUS_IN_TRANSACTION);
                 self.write(|writer| writer.ok());
@@ -251,6 +283,8 @@ impl Session {
             }
             UpstreamReply::NoServer => self.dispatch(&payload, unix_time),
             UpstreamReply::Failed(text) => self.write(|writer| writer.error(&error(text))),
+            UpstreamReply::Interrupted => self.write(|writer| writer.error(&errors::interrupted())),
+            UpstreamReply::Closed(text) => self.close(text),
             UpstreamReply::Lost(text) if response.is_some_and(|one| one.has_begun) => {
                 self.close(text)
             }
@@ -266,10 +300,14 @@ impl Session {
         unix_time: u64,
     ) {
         self.questions += 1;
-        self.upstream.parameters.extend(response.prepared);
+        if let Some((id, parameters)) = response.prepared {
+            let action = self.upstream.actions[0];
+            self.upstream.prepared.insert(id, (parameters, action));
+        }
         if let Some(status) = response.status {
             self.conversation.upstream_status = Some(status);
-            self.upstream.in_snapshot &= status & STATUS_IN_TRANSACTION != 0;
+            self.upstream
+                .record(response.results, status & STATUS_IN_TRANSACTION != 0);
         }
         if let Some((statement @ (Statement::Set(_) | Statement::Use(_)), _)) = statement
             && !response.has_failed

@@ -59,7 +59,8 @@ pub(in crate::sql) fn tokens(sql: &str) -> Result<Vec<Token>, usize> {
     Ok(tokens)
 }
 
-/// Returns the first words of each statement of a request, in lower case and separated by spaces.
+/// Returns the words of each statement of a request, in lower case and separated by spaces. A long
+/// statement loses some in the middle.
 pub(crate) fn keywords(sql: &str) -> impl Iterator<Item = String> {
     let mut lexer = Lexer::new(sql, DIALECT);
     let mut all = std::iter::from_fn(move || next_token(&mut lexer).ok()?)
@@ -70,10 +71,15 @@ pub(crate) fn keywords(sql: &str) -> impl Iterator<Item = String> {
         all.peek()?;
         let mut words = Vec::new();
         for kind in all.by_ref().take_while(|kind| *kind != Kind::Symbol(';')) {
-            if let Kind::Word(word) | Kind::SystemVariable(word) = kind
-                && words.len() < TOKENS_MAX
-            {
-                words.push(word.to_lowercase());
+            match kind {
+                Kind::Word(word) | Kind::SystemVariable(word) => words.push(word.to_lowercase()),
+                Kind::Quoted(name) => {
+                    words.push(format!("`{}`", name.to_lowercase().replace(' ', "")))
+                }
+                Kind::Text(_) | Kind::Number(_) | Kind::UserVariable(_) | Kind::Symbol(_) => {}
+            }
+            if words.len() > TOKENS_MAX {
+                words.drain(TOKENS_MAX / 2..TOKENS_MAX * 3 / 4);
             }
         }
         Some(words.join(" "))

@@ -1,6 +1,7 @@
 //! Runs one client connection: moves bytes between its socket and a `replica::Session`, and sends
 //! events from the log.
 
+mod catch_up;
 mod compressed;
 mod login;
 mod requests;
@@ -196,7 +197,13 @@ impl<'a> Connection<'a> {
         let mut held = line.lock().await;
         loop {
             self.outputs(&mut held).await?;
-            self.upstream.take_if(|_| !held.session.uses_upstream());
+            if self
+                .upstream
+                .take_if(|_| !held.session.uses_upstream())
+                .is_some()
+            {
+                self.place.set_holds_lock(false);
+            }
             let event = if let Some(dump) = &self.dump {
                 let has_all = dump.has_all;
                 let event;

@@ -1,7 +1,8 @@
 //! Runs a client's connection to the query server.
 
+use std::fmt::Display;
+use std::io;
 use std::pin::pin;
-use std::time::Duration;
 
 use kingbus_api::refusal::Refusal;
 use kingbus_binlog::gtid::GtidSet;
@@ -10,12 +11,14 @@ use kingbus_server::{Input, Output, PositionOf, UpstreamReply, UpstreamRequest};
 use kingbus_source::Reply;
 use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use tokio::io::AsyncReadExt;
+use tracing::info;
 
 use super::super::client_writer::ClientWriter;
 use super::{CloseReason, Connection};
 use crate::query::{self, QuerySession, position};
 
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// `ER_BAD_DB_ERROR`.
+const UNKNOWN_DATABASE: u16 = 1049;
 
 /// How often a consistent snapshot is started until no transaction commits at the same moment.
 const SNAPSHOT_ATTEMPTS: usize = 100;
@@ -41,34 +44,52 @@ impl Connection<'_> {
         let reply = match self.take_upstream(node, line).await {
             Err(reply) => reply,
             Ok(mut upstream) => {
-                let result = match request {
-                    UpstreamRequest::Forward(command) => {
-                        self.forward(line, &mut upstream.session, &command).await?
-                    }
-                    UpstreamRequest::BeginSnapshot(statement) => {
-                        upstream.begin_snapshot(node, &statement).await
-                    }
-                    UpstreamRequest::Position(of) => match upstream.executed(node, of).await {
-                        Ok(executed) => {
-                            Ok(
-                                position::status_as_of(node, &self.port.feeds.archive, executed)
-                                    .await
-                                    .map_or_else(failed, UpstreamReply::Position),
-                            )
-                        }
-                        Err(refusal) => Err(refusal),
-                    },
-                };
+                let reply = self.execute(node, line, &mut upstream, request).await?;
                 upstream.session.is_busy = false;
                 self.upstream = Some(upstream);
-                result.unwrap_or_else(|refusal| UpstreamReply::Lost(refusal.text))
+                reply
             }
         };
+        if let UpstreamReply::Closed(text) = &reply {
+            let _span = self.port.span().entered();
+            info!("client {} disconnected: {text}", self.address);
+        }
         line.session.step(Input::Upstream {
             reply,
             unix_time: os::unix_time(),
         });
+        self.place
+            .set_holds_lock(line.session.upstream_holds().has_lock());
         Ok(())
+    }
+
+    async fn execute(
+        &mut self,
+        node: &NodeHandle,
+        line: &mut ClientWriter,
+        upstream: &mut Upstream,
+        request: UpstreamRequest,
+    ) -> Result<UpstreamReply, CloseReason> {
+        if self.must_wait(line)
+            && let Err(reply) = self.catch_up(node, line, &mut upstream.session).await
+        {
+            return Ok(reply);
+        }
+        Ok(match request {
+            UpstreamRequest::Forward(command) => {
+                self.forward(line, &mut upstream.session, &command).await?
+            }
+            UpstreamRequest::BeginSnapshot(statement) => upstream
+                .begin_snapshot(node, &statement)
+                .await
+                .unwrap_or_else(lost),
+            UpstreamRequest::Position(of) => match upstream.executed(node, of).await {
+                Ok(executed) => position::status_as_of(node, &self.port.feeds.archive, executed)
+                    .await
+                    .map_or_else(failed, UpstreamReply::Position),
+                Err(refusal) => lost(refusal),
+            },
+        })
     }
 
     /// Returns the connection, after opening it if necessary.
@@ -85,8 +106,8 @@ impl Connection<'_> {
             server,
         ) {
             (Some(open), Some(server)) if open.session.is_to(&server) => Ok(open),
-            (Some(_), _) => Err(UpstreamReply::Lost(
-                "The query server has changed. Connect again.".to_owned(),
+            (Some(_), _) => Err(UpstreamReply::Closed(
+                "the query server has changed".to_owned(),
             )),
             (None, None) => Err(UpstreamReply::NoServer),
             (None, Some(server)) => {
@@ -101,11 +122,12 @@ impl Connection<'_> {
                 .await
                 .map_err(failed)?;
                 for command in &login.commands {
-                    if let Reply::Error { code, message } = session
-                        .command(command)
-                        .await
-                        .map_err(|error| UpstreamReply::Failed(error.to_string()))?
-                    {
+                    let mut reply = session.command(command).await.map_err(closed)?;
+                    if matches!(reply, Reply::Error { code, .. } if code == UNKNOWN_DATABASE) {
+                        self.catch_up(node, line, &mut session).await?;
+                        reply = session.command(command).await.map_err(closed)?;
+                    }
+                    if let Reply::Error { code, message } = reply {
                         return Err(UpstreamReply::Lost(format!(
                             "The query server refuses this session's database or an earlier SET with error \
                              {code}: {message}"
@@ -121,20 +143,20 @@ impl Connection<'_> {
         }
     }
 
-    /// Relays a response at the pace of the client. The inner error is the server's.
+    /// Relays a response at the pace of the client.
     async fn forward(
         &mut self,
         line: &mut ClientWriter,
         server: &mut QuerySession,
         command: &[u8],
-    ) -> Result<Result<UpstreamReply, Refusal>, CloseReason> {
+    ) -> Result<UpstreamReply, CloseReason> {
         let (interrupt, mut input) = (self.place.interrupt.clone(), [0; 256]);
         let mut interrupted = pin!(interrupt.notified());
         server.is_busy = true;
         let mut result = server.send(command).await;
         while result.is_ok() {
             let Some(is_complete) = line.session.relay(&mut server.input) else {
-                return Ok(Err(query::unavailable("its response is malformed")));
+                return Ok(lost(query::unavailable("its response is malformed")));
             };
             while let Some(output) = line.session.poll() {
                 match output {
@@ -155,15 +177,10 @@ impl Connection<'_> {
                     let _ = server.interrupt().await;
                 }
                 received = server.receive() => result = received,
-                read = self.stream.read(&mut input) => match &input[..read?] {
-                    [] => return Err(CloseReason("the client closed the connection".to_owned())),
-                    bytes => line.session.step(Input::Received { bytes, unix_time: os::unix_time() }),
-                },
+                read = self.stream.read(&mut input) => received(line, read.map(|len| &input[..len]))?,
             }
         }
-        Ok(result
-            .map(|()| UpstreamReply::Relayed)
-            .map_err(query::unavailable))
+        Ok(result.map_or_else(closed, |()| UpstreamReply::Relayed))
     }
 }
 
@@ -205,19 +222,34 @@ impl Upstream {
         match of {
             PositionOf::Snapshot => Ok(self.snapshot.clone()),
             PositionOf::Now => self.session.executed(node).await,
-            PositionOf::CaughtUp => {
-                self.session
-                    .executed_with(
-                        node,
-                        &node.current_status().await?.executed,
-                        CATCH_UP_TIMEOUT,
-                    )
-                    .await
-            }
         }
     }
 }
 
-fn failed(refusal: Refusal) -> UpstreamReply {
+/// Passes on what a client sends while its statement is running.
+pub(super) fn received(
+    line: &mut ClientWriter,
+    read: io::Result<&[u8]>,
+) -> Result<(), CloseReason> {
+    let bytes = read?;
+    if bytes.is_empty() {
+        return Err(CloseReason("the client closed the connection".to_owned()));
+    }
+    let unix_time = os::unix_time();
+    line.session.step(Input::Received { bytes, unix_time });
+    Ok(())
+}
+
+pub(super) fn closed(cause: impl Display) -> UpstreamReply {
+    UpstreamReply::Closed(format!(
+        "its connection to the query server has ended: {cause}"
+    ))
+}
+
+pub(super) fn failed(refusal: Refusal) -> UpstreamReply {
     UpstreamReply::Failed(refusal.text)
+}
+
+fn lost(refusal: Refusal) -> UpstreamReply {
+    UpstreamReply::Lost(refusal.text)
 }

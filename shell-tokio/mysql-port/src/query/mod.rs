@@ -22,15 +22,13 @@ use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::mariadb;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 /// On each node, a stream takes at most this many of a server's connections. MySQL allows 151 by default.
 const SESSIONS_MAX: usize = 100;
 
 /// For the login, and for statements that read no table.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-
-const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client may have changed the session's character set and row limit.
 const EXECUTED: &str = "SELECT CAST(@@GLOBAL.gtid_executed AS BINARY) LIMIT 1";
@@ -41,6 +39,7 @@ pub struct QuerySession {
     client: Option<(SqlClient, OwnedSemaphorePermit)>,
     pub server: SourceDefinition,
     pub uuid: String,
+    pub(crate) version: String,
     keys: Keys,
     logins: Logins,
     /// Those of the process, because a statement must also be killed when its stream closes.
@@ -66,8 +65,8 @@ impl QuerySession {
         };
         let connect = SqlClient::connect(&server, keys, logins, options);
         let mut client = in_time(connect).await?;
-        let identity = <[String; 4]>::try_from(in_time(identify(&mut client)).await?);
-        let [id, uuid, comment, gtid_mode] = identity.unwrap_or_default();
+        let identity = <[String; 5]>::try_from(in_time(identify(&mut client)).await?);
+        let [id, uuid, comment, gtid_mode, version] = identity.unwrap_or_default();
         if comment.starts_with("kingbus") || gtid_mode != "ON" {
             let text = format!(
                 "{} is a kingbus node or does not use GTIDs, so it cannot be the query server. Choose a \
@@ -80,6 +79,7 @@ impl QuerySession {
             client: Some((client, permit)),
             server,
             uuid,
+            version,
             keys: keys.clone(),
             logins: logins.clone(),
             tasks: node.host.tasks.clone(),
@@ -100,23 +100,6 @@ impl QuerySession {
         let text = in_time(self.rows(EXECUTED)).await?.concat().concat();
         text.parse()
             .map_err(|error| unavailable(format!("its gtid_executed is malformed: {error}")))
-    }
-
-    /// Returns the server's GTID set as soon as it includes `wanted`, or after `patience`.
-    pub async fn executed_with(
-        &mut self,
-        node: &NodeHandle,
-        wanted: &GtidSet,
-        patience: Duration,
-    ) -> Result<GtidSet, Refusal> {
-        let began = Instant::now();
-        loop {
-            let executed = self.executed(node).await?;
-            if executed.contains_set(wanted) || began.elapsed() >= patience {
-                return Ok(executed);
-            }
-            sleep(POLL_INTERVAL_MAX.min(began.elapsed() / 4)).await;
-        }
     }
 
     /// Returns a warning if the account can read the server's passwords.
@@ -204,7 +187,7 @@ async fn identify(client: &mut SqlClient) -> Result<Vec<String>, SqlError> {
     };
     Ok(client
         .rows(&format!(
-            "SELECT CONNECTION_ID(), {identity}, @@version_comment, {gtid_mode}"
+            "SELECT CONNECTION_ID(), {identity}, @@version_comment, {gtid_mode}, @@version LIMIT 1"
         ))
         .await?
         .concat())

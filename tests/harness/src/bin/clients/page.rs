@@ -18,7 +18,7 @@ The libraries get column names from the binlog if the source has `binlog_row_met
 
 ## Tools that read tables
 
-These need [SQL pass-through](../guides/snapshots.md#sql-pass-through). The end-to-end tests cover them.
+These need [SQL pass-through](../guides/pass-through.md). The end-to-end tests cover them.
 
 | tool | how it is tested |
 |---|---|
