@@ -96,6 +96,7 @@ pub use self::readers::no_gap_no_repeat::{ReplicaProgress, ReplicaStream, check_
 pub use self::readers::one_clock::OneClock;
 pub use self::readers::one_dump_per_replica::one_dump_per_replica;
 pub use self::readers::only_what_is_committed_is_served::check_sent_entry;
+pub use self::readers::pass_through_is_current::{check_answer_is_current, check_may_wait};
 pub use self::readers::positions_match_the_source::{
     dump_is_true, files_are_true, found_by_time_is_true, found_is_true, place_is_refused,
 };

@@ -10,6 +10,7 @@ pub mod failover;
 pub(crate) mod health;
 pub(crate) mod mariadb;
 pub(crate) mod members;
+mod pass_through;
 pub(crate) mod repair;
 pub(crate) mod replicas;
 pub(crate) mod retention;
@@ -40,6 +41,7 @@ pub const ALL: &[Registration] = &[
     mariadb::WORKLOAD,
     disk_restore::WORKLOAD,
     sinks::WORKLOAD,
+    pass_through::WORKLOAD,
 ];
 
 /// What a workload adds to the simulator. The settings and faults that several workloads share are in

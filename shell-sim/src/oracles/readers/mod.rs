@@ -14,4 +14,5 @@ pub(crate) mod no_gap_no_repeat;
 pub(crate) mod one_clock;
 pub(crate) mod one_dump_per_replica;
 pub(crate) mod only_what_is_committed_is_served;
+pub(crate) mod pass_through_is_current;
 pub(crate) mod positions_match_the_source;
