@@ -52,12 +52,41 @@ pub struct DumpRequest {
     /// Whether to send an artificial 8-byte IGNORABLE event with the SCN of the preceding
     /// transaction wherever the stream skips ahead. Never set for MySQL protocol clients.
     pub clock: bool,
-    /// Whether the client accepts the named file even if it is only partly stored.
-    pub over_holes: bool,
+    pub gaps: Gaps,
     /// The node's own scan, which pins no binlog and is not listed as a client.
     pub is_background: bool,
     /// Send no transaction outside this set.
     pub only: Option<GtidSet>,
+}
+
+/// What a dump does where the file that it names is only partly stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Gaps {
+    Refuse,
+    /// The reader wants only what is stored.
+    Ignore,
+    /// Send an INCIDENT event, and continue.
+    Announce,
+    /// The client has those transactions, so only its position is moved.
+    Skip,
+}
+
+impl Gaps {
+    /// Returns the position that stands for a file's first stored transaction until that has arrived. It
+    /// is between the two events of the header, so a client cannot have it from a server's status.
+    pub fn resume_position(format_len: u32) -> u64 {
+        MAGIC.len() as u64 + u64::from(format_len)
+    }
+
+    /// Returns the rule for a dump that starts at `position`.
+    pub fn starting_at(self, position: u64, format_len: u32) -> Gaps {
+        match self {
+            Gaps::Ignore | Gaps::Skip => self,
+            _ if position == Gaps::resume_position(format_len) => Gaps::Skip,
+            Gaps::Announce if position == MAGIC.len() as u64 => self,
+            Gaps::Announce | Gaps::Refuse => Gaps::Refuse,
+        }
+    }
 }
 
 impl DumpRequest {
@@ -113,7 +142,7 @@ impl DumpRequest {
             heartbeat_v2: false,
             checksum: true,
             clock: false,
-            over_holes: true,
+            gaps: Gaps::Ignore,
             is_background: false,
             only: None,
             name: None,

@@ -52,6 +52,9 @@ pub struct Status {
     pub first_file: Option<String>,
     /// Binlog file and position of the end of the stream.
     pub binlog: Coordinate,
+    /// The position that clients are told instead, while a gap may follow the end of the stream.
+    #[serde(skip)]
+    pub resume_position: Option<u64>,
     /// The source's commit time of the latest transaction, in Unix microseconds. Null if none has
     /// arrived since this node started.
     #[serde(default)]

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_api::dump_errors::{DumpError, NO_SUCH_FILE, purged_text};
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::event::{
-    Checksum, MAGIC, for_mid_file_start, kind, make_rotate, make_scn_event, mariadb,
-    without_created,
+    Checksum, MAGIC, dated_after, for_mid_file_start, kind, make_gap_incident, make_rotate,
+    make_scn_event, mariadb, without_created,
 };
 use kingbus_source::number;
 
@@ -154,7 +154,7 @@ impl Replay {
                     file,
                     position: FIRST_POSITION,
                 }),
-                over_holes: true,
+                gaps: Gaps::Ignore,
                 ..self.request.clone()
             }),
         }
@@ -223,6 +223,9 @@ impl File {
             return Ok(());
         }
         self.announce(request, server_id, out);
+        if piece.follows_hole {
+            self.cross_gap(piece, request, server_id, out);
+        }
         if self.is_known && piece.transaction.is_some() {
             (self.skipped, self.knows_clock) = (true, false);
             self.resting = piece.commits.then(|| piece.end()).or(self.resting);
@@ -249,6 +252,38 @@ impl File {
         Ok(())
     }
 
+    fn gaps(&self, request: &DumpRequest) -> Gaps {
+        match self.named {
+            Some(from) => request.gaps.starting_at(from, self.format.len() as u32),
+            None => Gaps::Ignore,
+        }
+    }
+
+    fn cross_gap(
+        &mut self,
+        next: &Piece<'_>,
+        request: &DumpRequest,
+        server_id: u32,
+        out: &mut Vec<u8>,
+    ) {
+        match self.gaps(request) {
+            Gaps::Refuse | Gaps::Ignore => {}
+            Gaps::Announce => {
+                let checksum = self.checksum == Checksum::Crc32;
+                out.extend(make_gap_incident(
+                    server_id,
+                    next.head.timestamp,
+                    next.position,
+                    checksum,
+                ));
+            }
+            Gaps::Skip => {
+                self.skipped = true;
+                self.resting = Some(next.position);
+            }
+        }
+    }
+
     /// Whether the event is at or after the client's start position. Fails if that position is
     /// invalid.
     fn has_reached(
@@ -258,7 +293,11 @@ impl File {
     ) -> Result<bool, Box<FileError>> {
         let name = &self.manifest.name;
         match self.named {
-            Some(from) if from < piece.position && piece.follows_hole && !request.over_holes => {
+            Some(from)
+                if from < piece.position
+                    && piece.follows_hole
+                    && self.gaps(request) == Gaps::Refuse =>
+            {
                 Err(Box::new(FileError::StartInHole {
                     name: name.clone(),
                     next: piece.position,
@@ -294,7 +333,18 @@ impl File {
             // The client has already seen this source restart, and would drop its temporary tables
             // again.
             None if self.is_known => out.extend(without_created(&self.format)),
-            Some(_) | None => out.append(&mut self.format),
+            Some(_)
+                if !self.manifest.whole
+                    && !request.non_block
+                    && self.gaps(request) == Gaps::Announce =>
+            {
+                let first_s = self.manifest.first_commit_us.map(|us| us / 1_000_000);
+                out.extend(dated_after(
+                    &self.format,
+                    first_s.unwrap_or(self.manifest.archived_s),
+                ));
+            }
+            Some(_) | None => out.extend(&self.format),
         }
         out.append(&mut self.previous);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_base::types::{DiskId, Epoch, Index, ReplicaId, SegmentId, Span, Term};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::applied::Applied;
@@ -175,7 +175,7 @@ impl Model {
                 heartbeat_v2: true,
                 checksum: true,
                 clock: false,
-                over_holes: false,
+                gaps: Gaps::Refuse,
                 is_background: false,
                 only: None,
                 name: None,

@@ -1,6 +1,6 @@
 //! Decides where and how a consumer's stream starts, and finds the GTID set for an SCN.
 
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::FoundTransaction;
 use kingbus_api::status::Status;
@@ -224,7 +224,7 @@ pub fn request(client: &str, executed: GtidSet, non_block: bool) -> DumpRequest 
         heartbeat_v2: false,
         checksum: true,
         clock: true,
-        over_holes: false,
+        gaps: Gaps::Refuse,
         is_background: false,
         only: None,
         name: None,

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use kingbus_api::states::{DiskState, NodeRole, SourceState};
 use kingbus_api::status::CorruptionStatus;
 use kingbus_api::timeline::TimelineMessage;
-use kingbus_base::types::{Index, NodeId, TICK_MS, Tick};
+use kingbus_base::types::{Coordinate, Index, NodeId, TICK_MS, Tick};
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::applied::Applied;
 use kingbus_log::state::consumers::ARCHIVE;
@@ -52,6 +52,8 @@ pub enum Event {
     IdentityMismatch(String),
     /// This is now the current binlog file. All earlier files are closed.
     FileStarted(String),
+    /// A client has read past a part of a file that is not stored.
+    GapAnnounced { client: String, end: Coordinate },
     /// The binlog before this file was purged.
     Purged(String),
     /// The archive's position in the Raft log changed, or was removed.

@@ -63,6 +63,7 @@ impl Observer {
             | Event::SchemaHistoryChanged
             | Event::CdcChanged
             | Event::ServerConfigured
+            | Event::GapAnnounced { .. }
             | Event::StreamsChanged
             | Event::SchemaHistoryDue
             | Event::DiskChanged { .. }

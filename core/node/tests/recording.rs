@@ -1,7 +1,7 @@
 //! Tests that recordings round-trip and that corruption or divergence is detected.
 
 use bytes::Bytes;
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_api::facts::SourceFacts;
 use kingbus_api::retention::Limits;
 use kingbus_base::sealed::Sealed;
@@ -154,7 +154,7 @@ fn every_input() -> Vec<Input> {
         heartbeat_v2: true,
         checksum: true,
         clock: false,
-        over_holes: false,
+        gaps: Gaps::Refuse,
         is_background: false,
         only: None,
         name: None,

@@ -119,12 +119,23 @@ impl EventRows {
             (head.kind, head.next_position),
             (kind::FORMAT_DESCRIPTION, 0) | (kind::HEARTBEAT, _)
         );
-        let Some(at) = self.at.as_mut().filter(|_| !is_made) else {
+        let Some(at) = self.at.as_mut() else {
             return;
         };
         let position = at.position;
-        let end = position + u64::from(head.len);
+        let len = match head.kind {
+            // These may stand for a gap.
+            kind::INCIDENT | kind::HEARTBEAT if head.next_position != 0 => {
+                head.next_position.wrapping_sub(position as u32)
+            }
+            _ if is_made => 0,
+            _ => head.len,
+        };
+        let end = position + u64::from(len);
         at.position = end;
+        if is_made {
+            return;
+        }
         let place = (at.file.clone(), position, end);
         self.add(place.clone(), row);
         // Events inside a compressed transaction get its end position.

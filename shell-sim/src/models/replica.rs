@@ -1,7 +1,7 @@
 //! Models a replica that connects to any serving node, requests the transactions that it is
 //! missing, and verifies what it receives.
 
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_base::types::{Coordinate, Index, ReplicaId};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
@@ -264,7 +264,7 @@ impl Replica {
             heartbeat_v2: is_mysql && self.number % 2 == 1,
             checksum: self.checksum(),
             clock: false,
-            over_holes: false,
+            gaps: Gaps::Refuse,
             is_background: false,
             only: None,
             name: None,

@@ -116,6 +116,7 @@ fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
         first_scn: Default::default(),
         first: 0,
         first_file: None,
+        resume_position: None,
         binlog: Default::default(),
         last_commit_us: None,
         quiet_ms: 0,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -250,7 +250,7 @@ impl Port {
         let mut rows = EventRows::new(wanted);
         let request = DumpRequest {
             place: Some(rows.place()),
-            over_holes: false,
+            gaps: Gaps::Announce,
             is_background: false,
             ..DumpRequest::from_file("SHOW BINLOG EVENTS", "")
         };

@@ -29,6 +29,7 @@ macro_rules! tests {
 tests! {
     serving::dumps_equal_the_source => dumps_10_11, slow_dumps_11_8;
     serving::killed_leader_loses_nothing => slow_killed_leader_10_11, slow_killed_leader_11_8;
+    crate::serving::gaps::gap_is_never_skipped_silently => slow_gaps_10_11, gaps_11_8;
     old_times::values_are_exact_or_unreadable => old_times_10_11, slow_old_times_11_8;
     refusals::histories_never_merge => slow_histories_10_11, histories_11_8;
     refusals::flavors_stay_apart => slow_flavors_10_11, slow_flavors_11_8;

@@ -7,6 +7,7 @@ mod clients;
 mod compression;
 mod encrypted;
 mod file_position;
+pub mod gaps;
 mod mysql_tools;
 mod readers;
 mod semi_sync;

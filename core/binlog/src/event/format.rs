@@ -94,6 +94,17 @@ pub fn for_mid_file_start(event: &[u8]) -> Vec<u8> {
     })
 }
 
+/// Like [`without_created`], for a file whose transactions up to this time are missing. Flink CDC
+/// chooses a file by this event's time, and would otherwise miss those that an earlier file has.
+pub fn dated_after(event: &[u8], unix_s: u64) -> Vec<u8> {
+    altered(event, |head| Header {
+        timestamp: head
+            .timestamp
+            .max(u32::try_from(unix_s + 1).unwrap_or(u32::MAX)),
+        ..head
+    })
+}
+
 fn altered(event: &[u8], alter: impl FnOnce(Header) -> Header) -> Vec<u8> {
     let mut out = event.to_vec();
     let Some(head) = Header::parse(event) else {

@@ -13,6 +13,7 @@ mod format;
 mod gtid;
 mod header;
 mod heartbeat;
+mod incident;
 pub mod listing;
 pub mod mariadb;
 mod payload;
@@ -24,10 +25,13 @@ use crate::gtid::GtidError;
 pub use collation::{charset, collation};
 pub use file_extractor::FileExtractor;
 pub use file_fingerprint::FileFingerprint;
-pub use format::{FormatDescription, for_mid_file_start, with_checksum, without_created};
+pub use format::{
+    FormatDescription, dated_after, for_mid_file_start, with_checksum, without_created,
+};
 pub use gtid::{GtidEvent, parse_previous_gtids};
 pub use header::{HEADER_LEN, Header, event_len, flags, kind};
 pub use heartbeat::{Heartbeat, make_heartbeat, make_heartbeat_v2};
+pub use incident::make_gap_incident;
 pub use payload::{PayloadCompression, PayloadHeader};
 pub use query::Query;
 pub use rotate::{Rotate, file_name, make_rotate, rotate_to};

@@ -2,6 +2,7 @@
 //! set, the binlog position and the catalog. It is a pure fold over the log, identical on every
 //! node, both at run time and during recovery.
 
+use kingbus_api::dump::Gaps;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Epoch, Index, Span};
 use kingbus_base::version::Version;
@@ -181,6 +182,16 @@ impl Applied {
     /// Returns the position after the last complete transaction in the current binlog file.
     pub fn complete_position(&self) -> u64 {
         self.open.as_ref().map_or(self.position, |open| open.start)
+    }
+
+    /// Returns [`Gaps::resume_position`] while a source's first file has no transaction. It is not known
+    /// yet how much of that file the source omits.
+    pub fn resume_position(&self) -> Option<u64> {
+        let file = self.file.as_ref()?;
+        let is_first = file.ordinal == self.generations.last().copied().unwrap_or(1);
+        let is_empty = self.commit_times == Some(CommitTimes::EMPTY);
+        (is_first && is_empty && !self.executed.is_empty())
+            .then(|| Gaps::resume_position(file.format_len))
     }
 
     /// Whether a checkpoint is due after one more entry, either because `bytes` have been written

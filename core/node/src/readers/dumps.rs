@@ -13,7 +13,7 @@ use super::freshness::Freshness;
 use crate::consensus::Consensus;
 use crate::disk_reads::Reads;
 use crate::ingest::Ingest;
-use crate::io::{Effect, ReplicaEffect, ReplicaInput};
+use crate::io::{Effect, Event, ReplicaEffect, ReplicaInput};
 use crate::maintenance::Maintenance;
 use crate::state::{Effects, NodeState};
 
@@ -259,6 +259,11 @@ impl DumpHandler<'_> {
                     let has = &cursor.request.executed;
                     self.reads
                         .read_for_replica(self.out, replica, |token| read.effect(token, has));
+                }
+                CursorEffect::GapAnnounced(end) => {
+                    let client = cursor.request.client.clone();
+                    self.out
+                        .push_back(Effect::Event(Event::GapAnnounced { client, end }));
                 }
                 CursorEffect::Refuse(reason, text) => self.refuse(replica, reason, text),
                 CursorEffect::Close => self

@@ -62,6 +62,7 @@ impl Reporter<'_> {
             first_scn: self.node.applied.first_scn(),
             first: self.node.applied.first().0,
             first_file: self.node.applied.first_file.clone(),
+            resume_position: self.node.applied.resume_position(),
             binlog: Coordinate {
                 file: self
                     .node

@@ -22,7 +22,7 @@ pub(crate) struct Both {
     pub(crate) files: Files,
     pub(crate) store: Store,
     pub(crate) manifests: Vec<Arc<Manifest>>,
-    oldest: RetainedStart,
+    pub(crate) oldest: RetainedStart,
 }
 
 impl Both {
@@ -81,7 +81,7 @@ impl Both {
     }
 
     /// Dumps from the archive in blocks of this length, then from the store.
-    fn dump(&self, asked: Asked, block: usize) -> Dump {
+    pub(crate) fn dump(&self, asked: Asked, block: usize) -> Dump {
         let mut replay = Replay::new(asked.request(), 33_070, &self.oldest).expect("it is purged");
         let (mut out, mut dump) = (Vec::new(), Dump::default());
         let rest = loop {

@@ -4,6 +4,7 @@ mod archived;
 mod by_time;
 mod cut;
 mod found;
+mod gaps;
 mod store;
 
 use kingbus_base::types::Coordinate;
@@ -188,6 +189,12 @@ fn client_by_position_is_never_taken_over_a_hole() {
         (dump.refused, &*dump.events),
         (None, bytes(last, binlog.position))
     );
+}
+
+#[test]
+fn earlier_file_is_refused_without_a_wait() {
+    let (_, store) = stored(&vec![Shape::File; 3], 0, false);
+    assert!(store.dump_for(at("other.000002", 4), 100).refused.is_some());
 }
 
 #[test]

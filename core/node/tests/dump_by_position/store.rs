@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_base::types::{Coordinate, Epoch, Index, ReplicaId, SegmentId, Span, TICK_MS};
@@ -44,6 +44,8 @@ pub(crate) struct Store {
 #[derive(Clone, Debug)]
 pub(crate) enum Asked {
     Place(Coordinate),
+    /// By a client that accepts an incident for a gap.
+    Scan(Coordinate),
     Lacking(GtidSet),
     /// By GTID, starting at a file.
     LackingFrom(GtidSet, Coordinate),
@@ -59,6 +61,13 @@ impl Asked {
                 request.limit_to(only);
                 return request;
             }
+            Asked::Scan(place) => {
+                return DumpRequest {
+                    gaps: Gaps::Announce,
+                    non_block: false,
+                    ..Asked::Place(place).request()
+                };
+            }
             Asked::Place(place) => (Some(place), false, GtidSet::new()),
             Asked::Lacking(executed) => (None, true, executed),
             Asked::LackingFrom(executed, place) => (Some(place), true, executed),
@@ -69,7 +78,7 @@ impl Asked {
             place,
             by_gtid,
             server_id: 9,
-            over_holes: false,
+            gaps: Gaps::Refuse,
             is_background: false,
             ..any
         }

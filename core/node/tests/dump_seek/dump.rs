@@ -1,6 +1,6 @@
 //! Runs a dump to its end and checks the result.
 
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_base::types::{Index, ReplicaId};
 use kingbus_binlog::event::{Checksum, Header, Rotate, kind};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
@@ -47,7 +47,7 @@ impl Dump {
                 heartbeat_v2: false,
                 checksum: true,
                 clock: false,
-                over_holes: false,
+                gaps: Gaps::Refuse,
                 is_background: false,
                 only: None,
                 name: None,

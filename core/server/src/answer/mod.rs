@@ -26,7 +26,7 @@ use super::result::{
     ResultSet, STATUS_AUTOCOMMIT, STATUS_IN_TRANSACTION, STATUS_NO_BACKSLASH_ESCAPES, SqlError,
 };
 use super::session::Identity;
-use super::sql::{Assignment, Condition, Show, ShowKind, Statement};
+use super::sql::{Assignment, Condition, Expression, Function, Show, ShowKind, Statement};
 use super::variables::{Charset, SessionVariables, UserVariables, Variable, is_like};
 
 /// The result of a successful statement.
@@ -83,6 +83,8 @@ pub(super) struct SessionState {
     pub(super) upstream_status: Option<u16>,
     /// The warning of the latest statement, other than SHOW WARNINGS.
     pub(super) warning: Option<&'static str>,
+    /// Whether the client has selected `UNIX_TIMESTAMP()`, as a server does before it replicates.
+    pub(super) has_read_clock: bool,
 }
 
 impl SessionState {
@@ -111,6 +113,7 @@ impl SessionState {
             in_transaction: false,
             upstream_status: None,
             warning: None,
+            has_read_clock: false,
         }
     }
 
@@ -286,7 +289,13 @@ impl SessionState {
                     self.assign(assignment, known)?;
                 }
             }
-            Statement::Select(items) => return self.select(items, known).map(Answer::Rows),
+            Statement::Select(items) => {
+                self.has_read_clock |= matches!(
+                    items[0].value,
+                    Expression::Function(Function::UnixTimestamp, _)
+                );
+                return self.select(items, known).map(Answer::Rows);
+            }
             Statement::Show(show) => return self.show(show, known).map(Answer::Rows),
             Statement::Use(name) => self.database = Some(name.clone()),
             Statement::Transaction(begins) => self.in_transaction = *begins,

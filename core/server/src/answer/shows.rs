@@ -240,7 +240,8 @@ impl SessionState {
     fn end(&self, status: Option<&Status>) -> ResultSet {
         let row = |status: &Status| {
             let executed = lines(&status.executed);
-            row![status.binlog.file, status.binlog.position, "", "", executed]
+            let position = status.resume_position.unwrap_or(status.binlog.position);
+            row![status.binlog.file, position, "", "", executed]
         };
         let rows: Vec<Row> = status.map(row).into_iter().collect();
         let longest = rows

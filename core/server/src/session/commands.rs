@@ -1,6 +1,6 @@
 //! Executes the commands of a logged-in client.
 
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_api::dump_errors::FATAL_ERROR_READING_BINLOG;
 
 use super::super::answer::{self, Answer, StatementContext};
@@ -204,6 +204,13 @@ impl Session {
             0 => 0,
             ns => (ns / NS_PER_MS).max(HEARTBEAT_MS_MIN),
         };
+        // A server would stop at the incident too, but only once that is in its relay log.
+        let is_server = self.registration.is_some() && self.conversation.has_read_clock;
+        let gaps = if is_server || !dump.executed.is_empty() {
+            Gaps::Refuse
+        } else {
+            Gaps::Announce
+        };
         let request = DumpRequest {
             executed: dump.executed,
             place: dump.place,
@@ -218,7 +225,7 @@ impl Session {
             heartbeat_v2: dump.heartbeat_v2 && !is_mariadb,
             checksum: checksum.is_some_and(|name| name.eq_ignore_ascii_case("CRC32")),
             clock: false,
-            over_holes: false,
+            gaps,
             is_background: false,
             only: None,
             name: self.registration.as_ref().and_then(|own| own.name()),

@@ -3,7 +3,7 @@
 //! The manifests are the archiver's, and the files are built from the oracles' record of the log. Each reader
 //! may find some of them missing, as after a lifecycle rule has deleted them.
 
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_api::status::Status;
 use kingbus_archive::{Inventory, Next, Replay, RetainedStart};
 use kingbus_base::types::{Coordinate, Index};
@@ -146,7 +146,7 @@ impl Reader {
                 executed: Default::default(),
                 place: Some(place),
                 by_gtid: false,
-                over_holes: true,
+                gaps: Gaps::Ignore,
                 ..request
             };
         }

@@ -460,6 +460,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     use bytes::Bytes;
+    use kingbus_api::dump::Gaps;
     use kingbus_base::types::{SegmentId, Slice, Span};
     use kingbus_binlog::gtid::GtidSet;
     use kingbus_node::io::DiskInput;
@@ -509,7 +510,7 @@ mod tests {
             heartbeat_v2: false,
             checksum: false,
             clock: false,
-            over_holes: false,
+            gaps: Gaps::Refuse,
             is_background: false,
             only: None,
             name: None,

@@ -66,6 +66,7 @@ pub async fn status_as_of(
                  replica_preserve_commit_order = ON";
             return Err(super::unavailable(text.to_owned()));
         }
+        status.resume_position = None;
         status.binlog = Coordinate {
             file: next.file,
             position: next.position,

@@ -69,6 +69,11 @@ pub fn write(event: &Event) {
                 range.gtids
             );
         }
+        Event::GapAnnounced { client, end } => warn!(
+            "client {client} is reading {}, which has a gap before position {}. If the client came from \
+             a MySQL server and needs those transactions, restart it by GTID or reload it",
+            end.file, end.position
+        ),
         Event::Corrupt(range) => warn!("disk: corruption in {range}"),
         Event::Repaired(range) => warn!("disk: repaired {range}"),
         Event::CaughtUp

@@ -4,7 +4,9 @@
 
 use bytes::Bytes;
 use kingbus_base::injected::{Bug, injected};
-use kingbus_binlog::event::{for_mid_file_start, make_rotate, mariadb, without_created};
+use kingbus_binlog::event::{
+    dated_after, for_mid_file_start, make_rotate, mariadb, without_created,
+};
 use kingbus_log::state::index::BinlogFile;
 
 use super::{Cursor, CursorEffect, FIRST_POSITION, ReadRequest, View};
@@ -72,7 +74,9 @@ impl Cursor {
                     false => head.extend_from_slice(&for_mid_file_start(format)),
                 }
             } else {
-                if self.has_first(&file, position, view) {
+                if let Some(unix_s) = self.take_gap_end_s(&file, previous, view) {
+                    head.extend_from_slice(&dated_after(format, unix_s));
+                } else if self.has_first(&file, position, view) {
                     head.extend_from_slice(&without_created(format));
                 } else {
                     head.extend_from_slice(format);

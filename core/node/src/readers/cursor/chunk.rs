@@ -20,14 +20,7 @@ impl Cursor {
         view: &View<'_>,
         effects: &mut Vec<CursorEffect>,
     ) -> Step {
-        if let Some((ordinal, file)) = &self.begins_in
-            && *ordinal == chunk.file_ordinal
-            && !chunk.begins_file
-            && self.position < chunk.start_position
-            && !self.request.over_holes
-        {
-            let file = file.clone();
-            self.refuse_hole(&file, chunk.start_position, effects);
+        if !self.cross_gap(span, chunk, view, effects) {
             return Step::Wait;
         }
         if let Some(only) = &self.request.only {

@@ -7,6 +7,7 @@
 mod announce;
 mod chunk;
 mod disk_reads;
+mod gaps;
 mod gtid_position;
 mod in_flight;
 mod large_transactions;
@@ -31,6 +32,7 @@ use kingbus_log::state::index::{BinlogFile, Content, Row};
 use serde::Serialize;
 
 pub(crate) use self::disk_reads::ReadRequest;
+use self::gaps::LeadingGap;
 use self::in_flight::InFlight;
 use self::sent_gtids::Sent;
 pub(crate) use self::start_position::FIRST_POSITION;
@@ -46,6 +48,7 @@ pub(crate) struct View<'a> {
     pub(crate) applied: &'a Applied,
     pub(crate) log: &'a RaftLog,
     pub(crate) now: Tick,
+    pub(crate) unix_s: Option<u64>,
     pub(crate) server_id: u32,
     /// Whether this node is the leader.
     pub(crate) is_leader: bool,
@@ -63,6 +66,7 @@ impl<'a> View<'a> {
             applied: &node.applied,
             log: consensus.log(),
             now: node.now,
+            unix_s: node.unix_s(),
             server_id: node.config.server_id,
             is_leader: consensus.is_leader(),
             source_gtids: ingest.source_gtids(),
@@ -98,6 +102,8 @@ pub(crate) enum CursorEffect {
     Send { head: Bytes, body: Option<Slice> },
     /// Read from the disk.
     Read(ReadRequest),
+    /// The client was sent an incident for the gap before this position.
+    GapAnnounced(Coordinate),
     /// End the dump with this error.
     Refuse(DumpError, String),
     /// End the dump so that the client can try another node.
@@ -114,6 +120,7 @@ pub(crate) struct Cursor {
     /// GTIDs that the replica has and that may still occur in the log.
     pub(crate) remaining: GtidSet,
     start: Start,
+    leading_gap: LeadingGap,
     /// The domains of a MariaDB client's position that were not stored when the dump started.
     foreign_domains: Vec<u32>,
     /// Whether the dump started from such a position.
@@ -137,7 +144,7 @@ pub(crate) struct Cursor {
     complete_until: Index,
     /// The next file to announce, once it has been read from the index.
     pub(crate) file: Option<BinlogFile>,
-    /// The entry that starts a file and contains its header.
+    /// The entry that starts a file and contains its header, or the one after a gap.
     pub(crate) header: Option<(Span, Bytes)>,
     /// The file most recently announced to the replica.
     pub(crate) announced: Option<BinlogFile>,
@@ -185,6 +192,7 @@ impl Cursor {
         let mut cursor = Cursor {
             remaining: GtidSet::new(),
             start: Start::Found,
+            leading_gap: LeadingGap::None,
             foreign_domains: Vec::new(),
             is_by_gtid_position: request.is_by_gtid_position(),
             requested_at: view.now,

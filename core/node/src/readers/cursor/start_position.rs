@@ -4,6 +4,7 @@
 //! The events are then scanned from there, because the position must be at an event boundary.
 
 use bytes::Bytes;
+use kingbus_api::dump::Gaps;
 use kingbus_api::dump_errors::{
     DumpError, NO_SUCH_FILE, POSITION_PAST_END, hole_text, inside_of_event_text,
 };
@@ -14,6 +15,7 @@ use kingbus_log::state::index::{BinlogFile, ChunkRow, Content};
 use kingbus_source::number;
 use serde::Serialize;
 
+use super::gaps::Lookahead;
 use super::{Cursor, CursorEffect, ReadRequest, Step, View};
 use crate::config::{CURSOR_ROWS_MAX, FILES_READ_MAX, POSITION_RETRY_MS, POSITION_WAIT_MS};
 
@@ -30,6 +32,8 @@ pub(super) enum Start {
     Named { coordinate: Coordinate, from: Index },
     /// Searching for the position within the file.
     Inside(Box<Inside>),
+    /// Checking whether the file starts with a gap.
+    LeadingGap(Lookahead),
     /// The client has transactions from the source that the cluster does not have. Check again at
     /// this tick.
     Ahead { again: Tick },
@@ -62,6 +66,7 @@ impl Start {
             Start::Inside(inside) => inside.body.as_ref().map_or(0, |(_, body)| body.len()),
             Start::Found
             | Start::Named { .. }
+            | Start::LeadingGap(_)
             | Start::Ahead { .. }
             | Start::NoSuchFile { .. }
             | Start::Later { .. } => 0,
@@ -85,6 +90,7 @@ impl Cursor {
                 self.ask(ReadRequest::Files(from), effects)
             }
             Start::Inside(inside) => self.find_inside(inside, view, effects),
+            Start::LeadingGap(search) => self.find_leading_gap(search, view, effects),
             Start::Ahead { again } if again > view.now => {
                 self.start = Start::Ahead { again };
                 Step::Wait
@@ -171,6 +177,13 @@ impl Cursor {
     fn found_file(&mut self, coordinate: Coordinate, file: &BinlogFile, view: &View<'_>) {
         self.next = file.first;
         self.begins_in = Some((file.ordinal, file.name.clone()));
+        self.request.gaps = self
+            .request
+            .gaps
+            .starting_at(coordinate.position, file.format_len);
+        if self.request.gaps == Gaps::Announce && !self.request.non_block {
+            self.start = Start::LeadingGap(Lookahead::new(file));
+        }
         if coordinate.position == FIRST_POSITION {
             return;
         }
@@ -370,8 +383,13 @@ impl Cursor {
         effects: &mut Vec<CursorEffect>,
     ) {
         let until = self.requested_at.after_ms(POSITION_WAIT_MS);
-        let first = view.applied.first_file.as_deref().and_then(number);
-        let is_past = number(&coordinate.file).is_some_and(|named| Some(named) < first);
+        // Numbers only increase, so an earlier file will never appear or grow.
+        let last = view
+            .applied
+            .file
+            .as_ref()
+            .and_then(|file| number(&file.name));
+        let is_past = number(&coordinate.file).is_some_and(|named| Some(named) < last);
         if self.request.non_block || is_past || until <= view.now {
             self.ended = true;
             effects.push(CursorEffect::Refuse(reason, text.to_owned()));
