@@ -239,6 +239,7 @@ fn dump_by_gtid(reader: &mut Reader<'_>) -> Result<Dump, BadCommand> {
     };
     let (flags, server_id, file, position, set) = fields().ok_or(malformed(true))?;
     let place = place(file, position)?;
+    check_position(&place).map_err(|error| BadCommand { error, fatal: true })?;
     let executed = GtidSet::decode(set).map_err(|_| BadCommand {
         error: SqlError::new(1773, "HY000", "Malformed GTID set encoding."),
         fatal: true,
@@ -266,15 +267,8 @@ impl Dump {
     }
 }
 
-/// Validates the start position. Clients may terminate the name with a NUL, or send only NULs.
+/// Validates the file name. Clients may terminate the name with a NUL, or send only NULs.
 fn place(name: &[u8], position: u64) -> Result<Coordinate, BadCommand> {
-    if position < FIRST_POSITION {
-        let text = "Client requested source to start replication from position < 4";
-        return Err(BadCommand {
-            error: SqlError::new(1236, "HY000", text),
-            fatal: true,
-        });
-    }
     let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
     if name.len() > FILE_NAME_BYTES_MAX {
         return Err(BadCommand {
@@ -286,6 +280,15 @@ fn place(name: &[u8], position: u64) -> Result<Coordinate, BadCommand> {
         file: String::from_utf8_lossy(name).into_owned(),
         position,
     })
+}
+
+/// Refuses a position before a file's first event.
+pub(super) fn check_position(place: &Coordinate) -> Result<(), SqlError> {
+    if place.position < FIRST_POSITION {
+        let text = "Client requested source to start replication from position < 4";
+        return Err(SqlError::new(1236, "HY000", text));
+    }
+    Ok(())
 }
 
 /// Skips the query attributes and returns the query text.

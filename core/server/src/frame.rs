@@ -1,7 +1,7 @@
 //! Frames events as MySQL packets (header, status byte, event), splitting those that exceed the
 //! maximum packet size.
 
-use kingbus_binlog::event::{Header, event_len, kind};
+use kingbus_binlog::event::{Header, downgrade, event_len, kind};
 
 use super::packets::Extent;
 use super::semi_sync::{self, AckRequests};
@@ -59,6 +59,10 @@ pub(super) struct Framer {
     pub(super) omits_annotations: bool,
     /// Remaining bytes of an omitted event.
     omitted_left: usize,
+    /// Set for a MariaDB client that does not understand GTIDs.
+    pub(super) downgrades: bool,
+    /// What is sent in place of the current event.
+    replacement: Option<Vec<u8>>,
 }
 
 impl Framer {
@@ -85,7 +89,7 @@ impl Framer {
 
     /// Whether the client gets each event in a packet that is the same for all clients.
     pub(super) fn is_plain(&self) -> bool {
-        !self.is_semi_sync() && !self.omits_annotations
+        !self.is_semi_sync() && !self.omits_annotations && !self.downgrades
     }
 
     /// Whether the last event is complete, so that something else may be sent.
@@ -164,7 +168,7 @@ impl Framer {
                 filled += self.open(self.event_left as usize, left);
             }
             let (piece, rest) = events.split_at(events.len().min(self.packet_left));
-            if piece.len() >= DIRECT_BYTES_MIN && !self.copies_all() {
+            if piece.len() >= DIRECT_BYTES_MIN && !self.copies_all() && self.replacement.is_none() {
                 self.took(piece);
                 return Framed {
                     filled,
@@ -175,7 +179,10 @@ impl Framer {
             let left = &mut room[filled..];
             // Leave space for an empty packet, which may have to follow an event that ends here.
             let piece = &piece[..piece.len().min(left.len() - PACKET_HEADER_LEN)];
-            left[..piece.len()].copy_from_slice(piece);
+            left[..piece.len()].copy_from_slice(match &self.replacement {
+                Some(event) => &event[self.event_len - self.event_left as usize..][..piece.len()],
+                None => piece,
+            });
             self.took(piece);
             filled += piece.len();
             filled += self.end(&mut room[filled..]);
@@ -230,6 +237,9 @@ impl Framer {
     /// Writes the prefix of the first event in `events` and returns its length.
     fn begin(&mut self, events: &[u8], room: &mut [u8]) -> usize {
         self.seq = self.seq();
+        if self.downgrades {
+            self.replacement = downgrade(events);
+        }
         let before = match &mut self.asking {
             None => &[STATUS_OK][..],
             Some(asking) => &[STATUS_OK, semi_sync::MAGIC, u8::from(asking.asks(events))],

@@ -134,6 +134,24 @@ impl Dump {
         dump.request_file(server_id, "")
     }
 
+    /// Returns the events from a position to the end of the binlog, after these assignments.
+    pub fn events(port: u16, variables: &str, file: &str, position: u32) -> Vec<Vec<u8>> {
+        const NON_BLOCK: [u8; 2] = [1, 0];
+        let mut dump = Dump::idle(port);
+        dump.execute(&format!(
+            "SET @master_binlog_checksum = 'CRC32', {variables}"
+        ));
+        let request = [
+            &[COM_BINLOG_DUMP][..],
+            &position.to_le_bytes(),
+            &NON_BLOCK,
+            &[0; 4],
+            file.as_bytes(),
+        ];
+        dump.send(0, &request.concat());
+        std::iter::from_fn(|| Some(dump.answer().strip_prefix(&[0])?.to_vec())).collect()
+    }
+
     /// Like [`start`](Self::start), with compression.
     pub fn start_compressed(port: u16, server_id: u32, executed: &str, method: Method) -> Dump {
         Dump::on(

@@ -7,6 +7,7 @@
 pub mod boundary;
 mod collation;
 pub mod crc;
+mod downgrade;
 mod file_extractor;
 mod file_fingerprint;
 mod format;
@@ -23,6 +24,7 @@ mod scn_event;
 
 use crate::gtid::GtidError;
 pub use collation::{charset, collation};
+pub use downgrade::downgrade;
 pub use file_extractor::FileExtractor;
 pub use file_fingerprint::FileFingerprint;
 pub use format::{

@@ -181,12 +181,16 @@ impl Session {
         if !self.conversation.rights.replicate {
             return self.fail(errors::missing_privilege("REPLICATION SLAVE"));
         }
-        match mariadb::gtid_position(&self.conversation, &dump) {
+        let is_server = self.registration.is_some() && self.conversation.has_read_clock;
+        match mariadb::gtid_position(&self.conversation, &dump, is_server) {
             Ok(Some(position)) => (dump.executed, dump.place) = (position, None),
             Ok(None) => {}
             Err(text) => {
                 return self.fail(SqlError::new(FATAL_ERROR_READING_BINLOG, "HY000", text));
             }
+        }
+        if let Some(Err(error)) = dump.place.as_ref().map(command::check_position) {
+            return self.fail(error);
         }
         self.command_bytes = DUMP_SET_COPIES * dump.executed.memory_bytes();
         if let Err(exhausted) = self.reserve(0) {
@@ -205,7 +209,6 @@ impl Session {
             ns => (ns / NS_PER_MS).max(HEARTBEAT_MS_MIN),
         };
         // A server would stop at the incident too, but only once that is in its relay log.
-        let is_server = self.registration.is_some() && self.conversation.has_read_clock;
         let gaps = if is_server || !dump.executed.is_empty() {
             Gaps::Refuse
         } else {
@@ -235,8 +238,7 @@ impl Session {
             true => Framer::semi_sync(self.seq, self.packed.is_some()),
             false => Framer::new(self.seq),
         };
-        self.framer.omits_annotations =
-            self.conversation.flavor().is_mariadb() && !dump.heartbeat_v2;
+        mariadb::adapt_events(&mut self.framer, &self.conversation, dump.heartbeat_v2);
         self.phase = Phase::Dumping;
         self.outputs.push_back(Output::Dump(request));
     }

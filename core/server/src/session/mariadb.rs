@@ -5,14 +5,29 @@ use kingbus_binlog::gtid::GtidSet;
 
 use crate::answer::SessionState;
 use crate::command::Dump;
+use crate::frame::Framer;
 
 /// The `@mariadb_slave_capability` of a client that understands all of MariaDB's events.
 const UNDERSTANDS_GTIDS: u64 = 4;
+/// That of a client that understands ANNOTATE_ROWS, but not a gap in its place.
+const NEEDS_ANNOTATIONS: u64 = 1;
+
+pub(super) fn adapt_events(framer: &mut Framer, session: &SessionState, wants_annotations: bool) {
+    if session.flavor().is_mariadb() {
+        framer.omits_annotations = !wants_annotations && capability(session) != NEEDS_ANNOTATIONS;
+        framer.downgrades = capability(session) < UNDERSTANDS_GTIDS;
+    }
+}
+
+fn capability(session: &SessionState) -> u64 {
+    session.user_variables.number(["mariadb_slave_capability"])
+}
 
 /// Returns the GTID position that the client has set, if any. The error says why it cannot be served.
 pub(super) fn gtid_position(
     session: &SessionState,
     dump: &Dump,
+    is_server: bool,
 ) -> Result<Option<GtidSet>, &'static str> {
     let variables = &session.user_variables;
     let position = variables.text(["slave_connect_state"]);
@@ -23,10 +38,10 @@ pub(super) fn gtid_position(
             .filter(|position| !position.is_empty())
             .map_or(Ok(None), |_| Err(text));
     }
-    if dump.by_gtid || variables.number(["mariadb_slave_capability"]) < UNDERSTANDS_GTIDS {
+    if dump.by_gtid || is_server && capability(session) < UNDERSTANDS_GTIDS {
         return Err(
-            "The source is MariaDB, and kingbus does not convert its events or GTIDs for MySQL \
-                    clients. Use a MariaDB replica or mariadb-binlog, or SET @mariadb_slave_capability = 4",
+            "The source is MariaDB, and kingbus does not convert its GTIDs or serve MySQL replicas. Use a \
+             MariaDB replica, or a client that reads by binlog file and position",
         );
     }
     if variables.text(["slave_until_gtid"]).is_some() {
