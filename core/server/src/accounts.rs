@@ -47,15 +47,15 @@ impl StoredAccounts {
         self.lock().all.get(name).cloned()
     }
 
-    /// Whether a challenge response matches one of the account's passwords. False if no verifier is
-    /// cached yet.
+    /// Returns the verifier of the password that a challenge response matches. There may be none in
+    /// the cache yet.
     pub(super) fn check_response(
         &self,
         account: &Account,
         plugin: Plugin,
         nonce: &Nonce,
         answer: &[u8],
-    ) -> bool {
+    ) -> Option<Verifier> {
         let inner = self.lock();
         let mut verifiers = passwords(account)
             .filter(|kept| kept.plugin == plugin)
@@ -63,7 +63,7 @@ impl StoredAccounts {
                 Plugin::Native => Verifier::of_native_text(&kept.text),
                 Plugin::CachingSha2 => inner.proved.get(&kept.text).cloned(),
             });
-        verifiers.any(|verifier| verifier.check(plugin, nonce, answer))
+        verifiers.find(|verifier| verifier.check(plugin, nonce, answer))
     }
 
     /// Whether this is one of the account's passwords. If so, caches a verifier, so that the next

@@ -122,6 +122,8 @@ pub(super) struct Login {
     /// The account requirement (TLS, certificate) that the connection satisfies.
     secured: Requires,
     state: State,
+    /// The password that the client has proved with `mysql_native_password`.
+    native_password: Option<Verifier>,
 }
 
 /// The next packet expected from the client.
@@ -163,6 +165,7 @@ impl Login {
             key,
             scramble: greeting.scramble,
             secured,
+            native_password: None,
             state: State::Answer(Plugin::CachingSha2),
         };
         let step = login.first(response);
@@ -176,6 +179,15 @@ impl Login {
             Principal::Stored(account) => account.rights,
             Principal::Nobody => Privileges::default(),
         }
+    }
+
+    /// See [`Verifier::certificate_proof`]. Only a client that has logged in may get it.
+    pub(super) fn certificate_proof(&self, fingerprint: &[u8; 32]) -> Option<String> {
+        Some(
+            self.native_password
+                .as_ref()?
+                .certificate_proof(&self.scramble, fingerprint),
+        )
     }
 
     fn first(&mut self, response: &Response<'_>) -> Step {
@@ -244,8 +256,10 @@ impl Login {
     /// Checks a challenge response.
     fn check(&mut self, plugin: Plugin, answer: &[u8]) -> Step {
         let answer = if answer == NO_PASSWORD { &[] } else { answer };
-        let right = match &self.who {
-            Principal::Configured(verifier, _) => verifier.check(plugin, &self.scramble, answer),
+        let matched = match &self.who {
+            Principal::Configured(verifier, _) => verifier
+                .check(plugin, &self.scramble, answer)
+                .then(|| verifier.clone()),
             Principal::Stored(account) => {
                 let stored = &self.account.stored;
                 stored.check_response(account, plugin, &self.scramble, answer)
@@ -253,9 +267,11 @@ impl Login {
             Principal::Nobody => {
                 let verifier = &self.account.verifier;
                 hint::black_box(verifier.check(plugin, &self.scramble, answer));
-                false
+                None
             }
         };
+        let right = matched.is_some();
+        self.native_password = matched.filter(|_| plugin == Plugin::Native);
         let fast = plugin == Plugin::CachingSha2 && !answer.is_empty();
         if fast && !right {
             // Request full authentication, as MySQL does on a cache miss.

@@ -106,6 +106,18 @@ impl Writer<'_> {
         self.ok_with_warnings(0);
     }
 
+    /// Writes OK with a text of at most 250 bytes.
+    pub(super) fn ok_with_info(&mut self, info: &str) {
+        let [low, high] = self.status.to_le_bytes();
+        self.payload(
+            &[
+                &[0, 0, 0, low, high, 0, 0, info.len() as u8],
+                info.as_bytes(),
+            ]
+            .concat(),
+        );
+    }
+
     pub(super) fn ok_with_warnings(&mut self, warnings: u8) {
         self.end(0x00, self.status, warnings);
     }

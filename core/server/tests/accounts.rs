@@ -31,6 +31,7 @@ fn connect_as(stored: &Arc<StoredAccounts>, tls: bool, subject: Option<&str>) ->
         client.bytes(&packet(1, &request));
         assert!(client.encrypted.take().is_some());
         client.step(Input::Encrypted {
+            fingerprint: [0; 32],
             version: "TLSv1.3".to_owned(),
             cipher: "TLS_AES_256_GCM_SHA384".to_owned(),
             subject: subject.map(str::to_owned),

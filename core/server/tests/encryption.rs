@@ -35,6 +35,7 @@ fn client_that_requests_tls_continues_encrypted() {
         );
         assert!(client.sent.is_empty() && client.closed.is_none());
         client.step(Input::Encrypted {
+            fingerprint: [0; 32],
             version: "TLSv1.3".to_owned(),
             cipher: "TLS_AES_256_GCM_SHA384".to_owned(),
             subject: None,
@@ -82,6 +83,7 @@ fn client_without_a_certificate_is_rejected_when_one_is_required() {
         let mut client = connect(Tls::ClientCertRequired);
         client.packet(1, &request);
         client.step(Input::Encrypted {
+            fingerprint: [0; 32],
             version: "TLSv1.3".to_owned(),
             cipher: "TLS_AES_256_GCM_SHA384".to_owned(),
             subject,

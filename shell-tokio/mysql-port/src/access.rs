@@ -7,7 +7,6 @@ use kingbus_platform::tls::{self, Authority};
 use kingbus_protocol::auth::Password;
 use kingbus_protocol::compression::Algorithms;
 use kingbus_server::{Account, StoredAccounts, Tls};
-use tokio_rustls::TlsAcceptor;
 
 /// The settings that apply to a connection from the moment it is accepted.
 pub struct Access {
@@ -18,7 +17,7 @@ pub struct Access {
     /// Permitted compression algorithms.
     pub compression: Algorithms,
     /// The TLS acceptor, or `None` if TLS is unavailable.
-    pub acceptor: Option<TlsAcceptor>,
+    pub acceptor: Option<tls::Acceptor>,
     /// Whether TLS is offered or required.
     pub tls: Tls,
 }

@@ -1,10 +1,15 @@
 //! Tests the parts of MariaDB's protocol and SQL that its clients rely on.
 
+use std::process::Command;
+
 use kingbus_binlog::event::{Header, kind};
 use kingbus_harness::cdc::Stage;
 use kingbus_harness::dump::Dump;
 use kingbus_harness::matrix::Versions;
-use kingbus_harness::mysqld::Version;
+use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::{binaries, http};
+
+use super::assert_replicates;
 
 pub fn libraries_get_the_events_of_the_source(version: Version) {
     let stage = Stage::start("mariadb-libraries", 1, Versions::all(version), &[]);
@@ -40,4 +45,54 @@ pub fn libraries_get_the_events_of_the_source(version: Version) {
         kind::BINLOG_CHECKPOINT,
     ];
     assert_same(&by_gtid, 0, &header);
+}
+
+/// Creates an account whose password is its name.
+fn add_account(stage: &Stage, name: &str) {
+    let account = serde_json::json!({
+        "name": name,
+        "password": name,
+        "plugin": "mysql_native_password",
+        "rights": ["replicate", "monitor", "admin"],
+    });
+    let response = http::request(
+        stage.node().admin(),
+        "POST",
+        "/v1/users",
+        &account.to_string(),
+    );
+    assert_eq!(response.expect("a response").code, 200);
+}
+
+/// Clients skip the verification if the host is spelled 127.0.0.1 or localhost.
+#[test]
+fn certificate_is_verified_by_the_password() {
+    let version = Version::Maria11_8;
+    let stage = Stage::start("mariadb-tls", 1, Versions::all(version), &[]);
+    let port = stage.node().port();
+    let replica = Server::start_version(&stage.scratch, "replica", version, &[]);
+    let change = format!(
+        "CHANGE MASTER TO MASTER_HOST='127.1', MASTER_PORT={port}, MASTER_USER='repl', MASTER_PASSWORD='repl'"
+    );
+    replica.run(&[&change, "START SLAVE"]);
+    stage.run(&["CREATE DATABASE d", "CREATE TABLE d.t SELECT 1 AS n"]);
+    assert_replicates(&stage.source, &replica);
+
+    add_account(&stage, "dba");
+    let output = Command::new(binaries::mysql_tool_of(version, "mysql"))
+        .args([
+            "--no-defaults",
+            "-hLOCALHOST",
+            "--protocol=tcp",
+            "-udba",
+            "-pdba",
+            "--ssl-verify-server-cert",
+        ])
+        .args([&format!("-P{port}"), "-eSHOW STATUS LIKE 'Ssl_version'"])
+        .output()
+        .expect("it runs");
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("TLSv1"),
+        "{output:?}"
+    );
 }

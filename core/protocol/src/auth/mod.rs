@@ -189,6 +189,16 @@ impl Verifier {
         }
     }
 
+    /// Returns the text with which a MariaDB server proves that its certificate belongs to someone who
+    /// knows the password's hash. Clients since 11.4 accept that in place of a CA.
+    pub fn certificate_proof(&self, nonce: &Nonce, fingerprint: &[u8; 32]) -> String {
+        let digest = Sha256::new()
+            .chain_update(self.sha1_twice)
+            .chain_update(nonce)
+            .chain_update(fingerprint);
+        format!("\x01{}", hex::encode_upper(digest.finalize()))
+    }
+
     /// Whether this is the password (full authentication).
     pub fn check_password(&self, password: &Password) -> bool {
         same(

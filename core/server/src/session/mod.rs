@@ -1,5 +1,6 @@
 //! Implements the state machine of one client connection: greeting, login, commands and dump.
 
+mod authentication;
 mod commands;
 mod input;
 mod mariadb;
@@ -18,8 +19,6 @@ use kingbus_base::budget::{Budget, Reservation};
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_binlog::scn::Scn;
-use kingbus_protocol::accounts::Requires;
-use kingbus_protocol::auth;
 use kingbus_protocol::compression::Method;
 use kingbus_protocol::packet::Inbound;
 
@@ -30,8 +29,8 @@ use super::answer::SessionState;
 use super::command::Registration;
 use super::compressed::CompressedStream;
 use super::frame::Framer;
-use super::handshake::{self, Greeting, Response, Tls, capability};
-use super::login::{Account, Login, Step};
+use super::handshake::{self, Greeting, capability};
+use super::login::{Account, Login};
 use super::node_request::{NodeReply, NodeRequest};
 use super::passthrough::{Upstream, UpstreamReply, UpstreamRequest};
 use super::prepared::Prepared;
@@ -87,6 +86,8 @@ pub enum Input<'a> {
         /// The subject of the client's verified certificate, if any, in MySQL's format:
         /// `/O=shop/CN=replica 1`.
         subject: Option<String>,
+        /// The SHA-256 of the node's certificate.
+        fingerprint: [u8; 32],
     },
     /// The reply to [`Output::Route`].
     Routed(Route),
@@ -145,6 +146,8 @@ pub struct Session {
     encrypted: bool,
     /// The subject of the client's certificate.
     subject: Option<String>,
+    /// The SHA-256 of the node's certificate, over TLS.
+    fingerprint: Option<[u8; 32]>,
     account: Arc<Account>,
     key: Option<Arc<ServerKey>>,
     greeting: Option<Greeting>,
@@ -198,7 +201,7 @@ enum Phase {
     /// Authentication needs more packets.
     Login(Login),
     /// Authenticated and waiting for a connection slot; the result is sent then.
-    Admitting { fast: bool },
+    Admitting { fast: bool, proof: Option<String> },
     /// Ready for commands.
     Commands,
     /// Waiting for the node's reply.
@@ -239,6 +242,7 @@ impl Session {
             phase: Phase::Greeted,
             encrypted: false,
             subject: None,
+            fingerprint: None,
             account,
             key,
             conversation: SessionState::new(identity, greeting.as_ref()),
@@ -317,9 +321,11 @@ impl Session {
                 version,
                 cipher,
                 subject,
+                fingerprint,
             } => {
                 self.conversation.encryption = Some((version, cipher));
                 self.subject = subject;
+                self.fingerprint = Some(fingerprint);
             }
             Input::Admitted {
                 has_slot,
@@ -398,126 +404,6 @@ impl Session {
         }
     }
 
-    fn login(&mut self, payload: &[u8]) {
-        if let Phase::Login(login) = &mut self.phase {
-            let step = login.receive(payload);
-            return self.login_step(step);
-        }
-        let greeting = self.greeting.as_ref().expect("a greeted client");
-        if !self.encrypted && handshake::asks_for_tls(payload, greeting) {
-            self.encrypted = true;
-            // Bytes after the request are the start of the client's TLS handshake.
-            let begun = self.input.split().freeze();
-            return self.outputs.push_back(Output::Encrypt(begun));
-        }
-        let Some(response) = handshake::parse_response(payload, greeting) else {
-            return self.fail(errors::bad_handshake());
-        };
-        if greeting.tls == Tls::Required && !self.encrypted {
-            return self.fail(errors::not_encrypted());
-        }
-        match response.compression(&greeting.compression) {
-            Ok(compression) => {
-                self.compression = compression;
-                match self.is_shared {
-                    true => self.route(payload, &response),
-                    false => self.log_in(&response),
-                }
-            }
-            Err(error) => self.fail(error),
-        }
-    }
-
-    /// Starts a login, initially or for COM_CHANGE_USER.
-    fn log_in(&mut self, response: &Response<'_>) {
-        let greeting = self.greeting.as_ref().expect("a greeted client");
-        self.agreed = response.agreed;
-        self.login_name = printable(response.user);
-        let name = self.without_stream(response.user);
-        let mut response = response.clone();
-        response.user = &name;
-        let response = &response;
-        let (user, until) = self.account.split_until(response.user);
-        (self.user, self.until) = (printable(user), until);
-        let host = host(&self.peer);
-        self.conversation
-            .set_login(&self.user, host, response.collation);
-        let database = response.database.filter(|name| !name.is_empty());
-        self.conversation.database =
-            database.map(|name| String::from_utf8_lossy(name).into_owned());
-        let secured = match (&self.conversation.encryption, &self.subject) {
-            (None, _) => Requires::Nothing,
-            (Some(_), None) => Requires::Tls,
-            (Some(_), Some(_)) => Requires::Certificate,
-        };
-        let (account, key) = (self.account.clone(), self.key.clone());
-        let (login, step) = Login::begin(account, key, greeting, response, secured);
-        let configured = self.account.configured();
-        let stored = self.account.stored().clone();
-        self.conversation.may(login.rights(), configured, stored);
-        self.prepare_upstream(response);
-        self.phase = Phase::Login(login);
-        self.login_step(step);
-    }
-
-    fn login_step(&mut self, step: Step) {
-        let tls = self.greeting.as_ref().map(|greeting| greeting.tls);
-        match step {
-            Step::Ask(payload) => self.write(|writer| writer.payload(&payload)),
-            Step::Accepted { .. }
-                if tls == Some(Tls::ClientCertRequired) && self.subject.is_none() =>
-            {
-                let user = &self.user;
-                let reason =
-                    format!("user `{user}` presented no certificate, but require_x509 is set");
-                self.deny(reason, true);
-            }
-            Step::Accepted { fast } => {
-                self.phase = Phase::Admitting { fast };
-                self.outputs.push_back(Output::LogIn);
-            }
-            Step::Denied { with_password } => {
-                let reason = format!("unknown user or wrong password for `{}`", self.login_name);
-                self.deny(reason, with_password);
-            }
-        }
-    }
-
-    fn deny(&mut self, reason: String, with_password: bool) {
-        self.outputs.push_back(Output::Denied(reason));
-        let (user, host) = (&self.login_name, host(&self.peer));
-        let using = if with_password { "YES" } else { "NO" };
-        let text = format!("Access denied for user '{user}'@'{host}' (using password: {using})");
-        self.fail(SqlError::new(1045, "28000", text));
-    }
-
-    /// Completes the login of an authenticated client.
-    fn admitted(&mut self, has_slot: bool) {
-        let Phase::Admitting { fast } = self.phase else {
-            return;
-        };
-        let full = errors::too_many_connections();
-        self.write(|writer| {
-            if fast {
-                writer.payload(auth::FAST_AUTH_OK);
-            }
-            match has_slot {
-                true => writer.ok(),
-                false => writer.error(&full),
-            }
-        });
-        if !has_slot {
-            return self.close(full.text);
-        }
-        self.join_share();
-        let packed = |method| CompressedStream::new(method, self.memory.share());
-        self.packed = self.compression.map(packed);
-        if let Some(packed) = &mut self.packed {
-            packed.received(&self.input.split());
-        }
-        self.phase = Phase::Commands;
-    }
-
     /// Ends the dump, with a final packet unless an event is partly sent.
     fn end_dump(&mut self, last: impl FnOnce(&mut Writer<'_>), reason: String) {
         if !matches!(self.phase, Phase::Dumping) {
@@ -582,10 +468,4 @@ fn printable(name: &[u8]) -> String {
         .take(USER_CHARACTERS_MAX)
         .map(|c| if c.is_control() { '?' } else { c })
         .collect()
-}
-
-/// Strips the port from an address.
-fn host(peer: &str) -> &str {
-    let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host);
-    host.trim_start_matches('[').trim_end_matches(']')
 }

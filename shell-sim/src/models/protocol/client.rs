@@ -353,6 +353,7 @@ impl Client {
                 Output::Encrypt(_) => {
                     let (version, cipher) = ("TLSv1.3".to_owned(), String::new());
                     self.session.step(Input::Encrypted {
+                        fingerprint: [0; 32],
                         version,
                         cipher,
                         subject: None,

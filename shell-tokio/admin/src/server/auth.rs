@@ -16,7 +16,6 @@ use kingbus_platform::tls::{self, Authority};
 use kingbus_store::node::audit;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_rustls::TlsAcceptor;
 use tracing::{Instrument as _, info_span, warn};
 
 use super::connections::ConnectionInfo;
@@ -43,12 +42,12 @@ pub struct AccessPolicy {
     monitor_token: Option<Secret>,
     readers: Vec<ChangeReader>,
     requires_tls: bool,
-    pub(crate) acceptor: TlsAcceptor,
+    pub(crate) acceptor: tls::Acceptor,
 }
 
 impl AccessPolicy {
     /// Returns a policy that requires neither a token nor TLS.
-    pub fn open(acceptor: TlsAcceptor) -> AccessPolicy {
+    pub fn open(acceptor: tls::Acceptor) -> AccessPolicy {
         AccessPolicy {
             configured: Vec::new(),
             token: None,

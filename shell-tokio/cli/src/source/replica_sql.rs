@@ -68,7 +68,7 @@ impl Dialect {
             return format!(
                 "CHANGE MASTER TO MASTER_HOST={host}, MASTER_PORT={port}, MASTER_USER={user},\n  \
                  MASTER_PASSWORD={password}, MASTER_USE_GTID=slave_pos,\n  \
-                 MASTER_SSL=1, MASTER_SSL_VERIFY_SERVER_CERT=0, MASTER_CONNECT_RETRY=1;\n"
+                 MASTER_SSL=1, MASTER_CONNECT_RETRY=1;\n"
             );
         }
         let (has_tls, (verb, prefix)) = (self.0.has_modern_tls(), self.0.change_source());

@@ -91,6 +91,7 @@ impl Connection<'_> {
             version: agreed.version,
             cipher: agreed.cipher,
             subject: agreed.subject,
+            fingerprint: acceptor.fingerprint,
         });
         Ok(())
     }

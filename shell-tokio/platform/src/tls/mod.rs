@@ -20,7 +20,7 @@ pub use self::authority::Authority;
 pub use self::certificate::{Validity, subject};
 pub use self::client::{Given, TlsError, check_source, encrypt};
 pub use self::peer_certificates::PeerCertificates;
-pub use self::server::{acceptor, acceptor_of, check_authorities};
+pub use self::server::{Acceptor, acceptor, acceptor_of, check_authorities};
 pub use self::stream::Stream;
 use crate::os::timestamp::seconds_text;
 use crate::secret::Secret;

@@ -1,6 +1,7 @@
 //! Sets up TLS for replicas and other clients.
 
 use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use kingbus_base::invalid::InvalidValue;
@@ -8,6 +9,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use sha2::{Digest, Sha256};
 use tokio_rustls::TlsAcceptor;
 
 use super::{Authority, certificates, private_key, provider, roots_of};
@@ -17,13 +19,28 @@ use crate::secret::Secret;
 /// An invalid TLS setting: its name and the problem.
 type SettingError = (&'static str, String);
 
+#[derive(Clone)]
+pub struct Acceptor {
+    inner: TlsAcceptor,
+    /// The SHA-256 of its certificate.
+    pub fingerprint: [u8; 32],
+}
+
+impl Deref for Acceptor {
+    type Target = TlsAcceptor;
+
+    fn deref(&self) -> &TlsAcceptor {
+        &self.inner
+    }
+}
+
 /// Builds an acceptor with a configured certificate. Clients may present a certificate issued by
 /// `authorities`.
 pub fn acceptor(
     certificate: &str,
     key: &Secret,
     authorities: Option<&str>,
-) -> Result<TlsAcceptor, SettingError> {
+) -> Result<Acceptor, SettingError> {
     let chain = certificates(certificate).map_err(|error| ("ssl_cert", error.to_string()))?;
     let key = private_key(key).map_err(|error| ("ssl_key", error.to_string()))?;
     with(chain, key, authorities)
@@ -35,7 +52,7 @@ pub fn acceptor_of(
     authority: &Authority,
     listen: &str,
     authorities: Option<&str>,
-) -> Result<TlsAcceptor, SettingError> {
+) -> Result<Acceptor, SettingError> {
     let host = listen.rsplit_once(':').map_or(listen, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let everywhere = host
@@ -53,11 +70,12 @@ fn with(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     authorities: Option<&str>,
-) -> Result<TlsAcceptor, SettingError> {
+) -> Result<Acceptor, SettingError> {
     let verifier = match authorities {
         Some(text) => verifier(text).map_err(|error| ("ssl_ca", error.to_string()))?,
         None => WebPkiClientVerifier::no_client_auth(),
     };
+    let fingerprint = Sha256::digest(chain.first().map_or(&[][..], |leaf| leaf)).into();
     let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("versions that the provider has")
@@ -67,7 +85,10 @@ fn with(
             let text = format!("does not match the certificate in ssl_cert: {error}");
             ("ssl_key", text)
         })?;
-    Ok(TlsAcceptor::from(Arc::new(config)))
+    Ok(Acceptor {
+        inner: TlsAcceptor::from(Arc::new(config)),
+        fingerprint,
+    })
 }
 
 /// Checks that the CAs in `text` can be used to verify clients.
