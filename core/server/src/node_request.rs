@@ -7,7 +7,7 @@ use kingbus_api::status::Status;
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_protocol::accounts::{AccountChange, AllAccounts};
-use kingbus_protocol::encryption::Encryption;
+use kingbus_protocol::encryption::{Encryption, SslMode};
 
 use super::sql::Events;
 
@@ -20,6 +20,8 @@ pub enum NodeRequest {
     Source,
     /// Get the status once these GTIDs are stored, or after a timeout in milliseconds.
     Wait(GtidSet, u64),
+    /// The same for a MariaDB position.
+    WaitForPosition(GtidSet, u64),
     /// List the clients connected to this node: [`NodeReply::Clients`].
     Clients,
     /// List the binlog files: [`NodeReply::Files`].
@@ -70,8 +72,26 @@ pub struct NewSource {
     pub zstd_compression_level: Option<u8>,
     /// Whether TLS is required (`SOURCE_SSL`).
     pub ssl: Option<bool>,
+    /// `SOURCE_SSL_VERIFY_SERVER_CERT`.
+    pub verifies_identity: Option<bool>,
     /// `GET_SOURCE_PUBLIC_KEY`.
     pub get_public_key: Option<bool>,
+}
+
+impl NewSource {
+    /// Returns the TLS mode after the statement, if that sets it.
+    pub fn ssl_mode(&self, current: SslMode) -> Option<SslMode> {
+        let mode = match self.ssl {
+            Some(false) => return Some(SslMode::Disabled),
+            Some(true) => Some(current.max(SslMode::Required)),
+            None => None,
+        };
+        match self.verifies_identity {
+            Some(true) => Some(SslMode::VerifyIdentity),
+            Some(false) if current == SslMode::VerifyIdentity => Some(SslMode::VerifyCa),
+            Some(false) | None => mode,
+        }
+    }
 }
 
 /// A string that is redacted in debug output.

@@ -10,7 +10,9 @@ use kingbus_server::{
 pub(crate) fn tells(question: &NodeRequest) -> NodeReply {
     match question {
         NodeRequest::GtidsAt(_) => panic!("this node has a MySQL source"),
-        NodeRequest::Status | NodeRequest::Wait(..) => NodeReply::Status(Box::new(status())),
+        NodeRequest::Status | NodeRequest::Wait(..) | NodeRequest::WaitForPosition(..) => {
+            NodeReply::Status(Box::new(status()))
+        }
         NodeRequest::Source => NodeReply::Source(Box::new(status()), None),
         NodeRequest::Follow(_) | NodeRequest::SetSource(_) => {
             let mut before = Box::new(status());

@@ -203,6 +203,7 @@ fn operators_change_something_and_replicas_do_not() {
             "CHANGE MASTER TO MASTER_HOST='db2', MASTER_PORT=3307, MASTER_PASSWORD='secret', \
              MASTER_AUTO_POSITION=1, MASTER_COMPRESSION_ALGORITHMS='zstd', MASTER_SSL=1",
             NodeRequest::SetSource(Some(NewSource {
+                verifies_identity: None,
                 host: Some("db2".to_owned()),
                 port: Some(3307),
                 user: None,

@@ -8,10 +8,10 @@ use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::budget::Share;
 use kingbus_base::types::Coordinate;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::ListedFile;
 use kingbus_platform::config::new_source;
 use kingbus_protocol::accounts::AccountOperation;
-use kingbus_protocol::encryption::SslMode;
 use kingbus_server::{
     EventRows, Events, FileSize, NewSource, NodeReply, NodeRequest, USER_LIMIT_REACHED,
 };
@@ -70,11 +70,10 @@ impl Port {
                 }
             }
             NodeRequest::Wait(gtids, ms) => {
-                let until = Instant::now() + Duration::from_millis(ms);
-                let status = requests
-                    .status_when(until, |status| status.executed.contains_set(&gtids))
-                    .await;
-                status.map(NodeReply::Status).ok_or((0, GONE.to_owned()))
+                wait(&requests, ms, |stored| stored.contains_set(&gtids)).await
+            }
+            NodeRequest::WaitForPosition(at, ms) => {
+                wait(&requests, ms, |stored| stored.has_reached(&at)).await
             }
             NodeRequest::Clients => Ok(NodeReply::Clients(self.clients.known())),
             NodeRequest::Files => self.files(&requests).await,
@@ -226,6 +225,7 @@ impl Port {
         };
         let catalog = requests.catalog().await.map_err(refused)?;
         let mode = catalog.source.as_ref().map(|source| source.encryption.mode);
+        let ssl_mode = new.ssl_mode(mode.unwrap_or_default());
         let named = new_source::NewSource {
             host: new.host,
             port: new.port,
@@ -233,10 +233,7 @@ impl Port {
             password: new.password.map(|password| password.0),
             compression_algorithms: new.compression_algorithms,
             zstd_compression_level: new.zstd_compression_level,
-            ssl_mode: new.ssl.map(|ssl| match ssl {
-                true => mode.unwrap_or_default().max(SslMode::Required).to_string(),
-                false => SslMode::Disabled.to_string(),
-            }),
+            ssl_mode: ssl_mode.map(|mode| mode.to_string()),
             get_public_key: new.get_public_key,
             ..new_source::NewSource::default()
         };
@@ -285,6 +282,18 @@ impl Port {
             .map(NodeReply::Events)
             .map_err(|text| (NOT_EXECUTED, text))
     }
+}
+
+async fn wait(
+    node: &NodeHandle,
+    ms: u64,
+    is_reached: impl Fn(&GtidSet) -> bool,
+) -> Result<NodeReply, SqlError> {
+    let until = Instant::now() + Duration::from_millis(ms);
+    let status = node
+        .status_when(until, |status| is_reached(&status.executed))
+        .await;
+    status.map(NodeReply::Status).ok_or((0, GONE.to_owned()))
 }
 
 async fn status_or_done(requests: &NodeHandle) -> NodeReply {

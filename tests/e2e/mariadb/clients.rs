@@ -3,11 +3,13 @@
 use std::process::Command;
 
 use kingbus_binlog::event::{Header, kind};
-use kingbus_harness::cdc::Stage;
+use kingbus_harness::cdc::{Stage, login};
 use kingbus_harness::dump::Dump;
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::{Server, Version};
 use kingbus_harness::{binaries, http};
+use mysql::prelude::Queryable;
+use mysql::{Conn, Row};
 
 use super::assert_replicates;
 
@@ -95,4 +97,61 @@ fn certificate_is_verified_by_the_password() {
         String::from_utf8_lossy(&output.stdout).contains("TLSv1"),
         "{output:?}"
     );
+}
+
+pub fn replication_statements_are_answered(version: Version) {
+    let stage = Stage::start("mariadb-statements", 1, Versions::all(version), &[]);
+    add_account(&stage, "dba");
+    let mut node = Conn::new(login(stage.node().port(), "dba")).expect("a login");
+    let mut source = stage.source.connect();
+    for show in [
+        "SLAVE STATUS",
+        "REPLICA '' STATUS",
+        "ALL SLAVES STATUS",
+        "REPLICA HOSTS",
+        "BINARY LOGS",
+    ] {
+        let [found, mut wanted] = [&mut node, &mut source].map(|sql| {
+            let result = sql.query_iter(format!("SHOW {show}")).expect(show);
+            Vec::from_iter(
+                result
+                    .columns()
+                    .as_ref()
+                    .iter()
+                    .map(|column| column.name_str().into_owned()),
+            )
+        });
+        // 11.6 has added three times.
+        wanted.retain(|name| !name.contains("_time"));
+        assert_eq!(found, wanted, "{show}");
+    }
+
+    node.query_drop("STOP ALL SLAVES").expect("stopped");
+    stage.cluster.wait_source("paused");
+    stage.source.run(&["CREATE DATABASE d"]);
+    let position = stage.source.executed();
+    let wait = |seconds| format!("SELECT MASTER_GTID_WAIT('{position}', {seconds})");
+    assert_eq!(node.query_first(wait(0)).expect("an answer"), Some(-1));
+    assert!(
+        node.query_drop("CHANGE MASTER TO MASTER_USE_GTID = no")
+            .is_err()
+    );
+    let change =
+        "CHANGE MASTER '' TO MASTER_USE_GTID = slave_pos, MASTER_SSL_VERIFY_SERVER_CERT = 0";
+    node.query_drop(change).expect("changed");
+    node.query_drop("START ALL SLAVES").expect("started");
+    assert_eq!(node.query_first(wait(60)).expect("an answer"), Some(0));
+    let status: Option<Row> = node.query_first("SHOW SLAVE STATUS").expect("a status");
+    assert_eq!(
+        status.and_then(|row| row.get("Gtid_IO_Pos")),
+        Some(position)
+    );
+
+    // canal sends this before each dump.
+    node.query_drop("SET @slave_uuid = uuid()").expect("set");
+    let uuids = node
+        .query_first("SELECT @slave_uuid, UUID(), UUID()")
+        .expect("UUIDs");
+    let (a, b, c): (String, String, String) = uuids.expect("a row");
+    assert!(a.len() == 36 && a != b && b != c && a != c);
 }

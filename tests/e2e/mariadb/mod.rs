@@ -32,6 +32,7 @@ tests! {
     serving::killed_leader_loses_nothing => slow_killed_leader_10_11, slow_killed_leader_11_8;
     crate::serving::gaps::gap_is_never_skipped_silently => slow_gaps_10_11, gaps_11_8;
     clients::libraries_get_the_events_of_the_source => libraries_10_11, slow_libraries_11_8;
+    clients::replication_statements_are_answered => statements_10_11, slow_statements_11_8;
     old_times::values_are_exact_or_unreadable => old_times_10_11, slow_old_times_11_8;
     refusals::histories_never_merge => slow_histories_10_11, histories_11_8;
     refusals::flavors_stay_apart => slow_flavors_10_11, slow_flavors_11_8;

@@ -86,6 +86,13 @@ impl GtidSet {
             .collect()
     }
 
+    /// Whether each domain has reached the position's sequence number, as `MASTER_GTID_WAIT` defines it.
+    pub fn has_reached(&self, position: &GtidSet) -> bool {
+        let ends = self.domain_ends();
+        let mut wanted = position.domain_ends().into_iter();
+        wanted.all(|(domain, gtid)| ends.get(&domain).is_some_and(|end| end.gno >= gtid.gno))
+    }
+
     /// Returns the position after this set, like `gtid_binlog_pos`.
     pub fn position(&self) -> GtidSet {
         let mut position = self.of_mysql();

@@ -3,7 +3,9 @@
 use kingbus_api::input::position::parse_gtids;
 use kingbus_api::status::Status;
 use kingbus_base::types::Coordinate;
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::Flavor;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use sha2::{Digest, Sha256};
 
 use super::columns::{Shape, text, text_or_null};
 use super::{SessionState, StatementContext};
@@ -85,31 +87,45 @@ impl SessionState {
         })
     }
 
-    /// Returns the wait request of the first WAIT_FOR_EXECUTED_GTID_SET in the select list, if any.
+    /// Returns the request for the first function in the select list that waits, if any.
     pub(super) fn waits(
         &self,
         items: &[Item],
         known: StatementContext<'_>,
     ) -> Result<Option<NodeRequest>, SqlError> {
-        let arguments = items.iter().find_map(|item| match &item.value {
-            Expression::Function(Function::WaitForGtids, arguments) => Some(arguments),
+        let call = items.iter().find_map(|item| match &item.value {
+            Expression::Function(
+                function @ (Function::WaitForGtids | Function::WaitForPosition),
+                arguments,
+            ) => Some((*function, arguments)),
             _ => None,
         });
-        let Some(arguments) = arguments else {
+        let Some((function, arguments)) = call else {
             return Ok(None);
         };
         let Some(gtids) = self.gtids(&arguments[0], known)? else {
             return Ok(None);
         };
+        let is_position = function == Function::WaitForPosition;
+        if is_position && (self.flavor() == Flavor::MySql || gtids.flavor() == Some(Flavor::MySql))
+        {
+            let text = "MASTER_GTID_WAIT needs a MariaDB source and a position such as 0-1-100";
+            return Err(SqlError::new(1941, "HY000", text));
+        }
         let seconds = match arguments.get(1) {
             Some(seconds) => self.evaluate(seconds, known)?.0.text(),
             None => None,
         };
         let seconds = seconds.and_then(|text| text.parse::<f64>().ok());
-        // 0 means no timeout, like an omitted argument.
-        let seconds = seconds.filter(|seconds| *seconds > 0.0);
+        // In MySQL, 0 means no timeout, like an omitted argument.
+        let seconds = seconds.filter(|seconds| *seconds > 0.0 || is_position && *seconds == 0.0);
         let ms = seconds.unwrap_or(WAIT_SECONDS_MAX).min(WAIT_SECONDS_MAX) * 1000.0;
-        Ok(Some(NodeRequest::Wait(gtids, ms as u64)))
+        let request = if is_position {
+            NodeRequest::WaitForPosition
+        } else {
+            NodeRequest::Wait
+        };
+        Ok(Some(request(gtids, ms as u64)))
     }
 
     /// Returns the request for a BINLOG_GTID_POS in the select list.
@@ -304,6 +320,20 @@ impl SessionState {
                     .is_some_and(|status| status.executed.contains_set(&wanted));
                 number(u64::from(!has), 0)
             }
+            Function::WaitForPosition => {
+                let shape = Shape::Number {
+                    length: 2,
+                    flags: 0,
+                };
+                let Some(position) = self.gtids(&arguments[0], known)? else {
+                    return Ok((Value::Null, shape));
+                };
+                let has = known
+                    .status()
+                    .is_some_and(|status| status.executed.has_reached(&position));
+                (Value::Integer(if has { 0 } else { -1 }), shape)
+            }
+            Function::Uuid(token) => of_text(self.random_uuid(token).to_string()),
             Function::BinlogGtidPos => {
                 let Some(NodeReply::GtidsAt(_, gtids)) = known.told else {
                     let text = "BINLOG_GTID_POS needs a MariaDB source, \
@@ -332,6 +362,19 @@ impl SessionState {
                 }
             }
         })
+    }
+
+    fn random_uuid(&self, token: usize) -> Uuid {
+        let call = format!("UUID {} {token}", self.statements);
+        let digest = Sha256::new()
+            .chain_update(self.seed)
+            .chain_update(call)
+            .finalize();
+        let mut bytes = *digest.first_chunk::<16>().expect("it has 32 bytes");
+        // Version 4 of RFC 9562.
+        bytes[6] = bytes[6] & 0x0f | 0x40;
+        bytes[8] = bytes[8] & 0x3f | 0x80;
+        Uuid(bytes)
     }
 
     /// Evaluates an argument as a GTID set; None for NULL.

@@ -67,6 +67,8 @@ pub(super) struct SessionState {
     stored: Arc<StoredAccounts>,
     /// Random and unique per connection.
     seed: [u8; 32],
+    /// The number of statements so far.
+    statements: u64,
     /// `DATABASE()`.
     pub(super) database: Option<String>,
     /// TLS version and cipher suite.
@@ -105,6 +107,7 @@ impl SessionState {
             configured: Vec::new(),
             stored: Arc::default(),
             seed: greeting.map_or([0; 32], |g| g.seed),
+            statements: 0,
             database: None,
             encryption: None,
             connection_id: greeting.map_or(0, |g| g.connection_id),
@@ -272,6 +275,7 @@ impl SessionState {
         statement: &Statement,
         known: StatementContext<'_>,
     ) -> Result<Answer, SqlError> {
+        self.statements += 1;
         let shows_warnings = |show: &Show| matches!(show.what, ShowKind::Warnings { .. });
         if !matches!(statement, Statement::Show(show) if shows_warnings(show)) {
             self.warning = None;

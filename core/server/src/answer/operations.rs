@@ -13,6 +13,8 @@ use crate::sql::{Expression, Operation};
 const IGNORED_OPTIONS: &str =
     "SOURCE_AUTO_POSITION SOURCE_CONNECT_RETRY SOURCE_RETRY_COUNT SOURCE_HEARTBEAT_PERIOD";
 
+const GTID_MODES: [&str; 3] = ["slave_pos", "replica_pos", "current_pos"];
+
 const COMMITS_BLOCKED: &str = "The source uses semi-sync. Its commits are blocked until kingbus replicates \
     from it again, or semi-sync is disabled there.";
 const FUTURE_PURGE: &str = "The time is in the future, so only the current binlog file is kept.";
@@ -129,6 +131,12 @@ impl SessionState {
                     new.zstd_compression_level = Some(value.parse().unwrap_or(0));
                 }
                 "SOURCE_SSL" => new.ssl = Some(value != "0"),
+                "SOURCE_SSL_VERIFY_SERVER_CERT" => new.verifies_identity = Some(value != "0"),
+                "SOURCE_USE_GTID" if GTID_MODES.contains(&&*value.to_ascii_lowercase()) => {}
+                "SOURCE_USE_GTID" => {
+                    let text = "kingbus always replicates by GTID. Use MASTER_USE_GTID = slave_pos";
+                    return Err(SqlError::new(1235, "42000", text));
+                }
                 "GET_SOURCE_PUBLIC_KEY" => new.get_public_key = Some(value != "0"),
                 name if IGNORED_OPTIONS.split(' ').any(|harmless| harmless == name) => {}
                 name => {

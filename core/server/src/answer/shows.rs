@@ -93,8 +93,16 @@ impl SessionState {
             ShowKind::End => self.end(known.status()),
             ShowKind::Transaction(_) => self.transaction(known),
             ShowKind::Events(_) => self.events(known.events()),
-            ShowKind::Replicas { old } => self.replicas(known.clients(), *old),
-            ShowKind::Source { old } => self.source_status(known, *old),
+            ShowKind::Replicas { old: false } => self.replicas(known.clients(), false),
+            ShowKind::Replicas { old: true } => {
+                self.without_mysql_column(self.replicas(known.clients(), true))
+            }
+            // Monitoring tools try it to detect MariaDB.
+            ShowKind::Source { all: true, .. } if !self.flavor().is_mariadb() => {
+                let text = "SHOW ALL SLAVES STATUS needs a MariaDB source. Use SHOW REPLICA STATUS";
+                return Err(SqlError::new(1235, "42000", text));
+            }
+            ShowKind::Source { old, all } => self.source_status(known, *old, *all),
         })
     }
 
@@ -203,8 +211,12 @@ impl SessionState {
             ("File_size", long(21)),
             ("Encrypted", text(3)),
         ];
-        // Clients choose the number of columns by version, and 5.6 and 5.7 have no `Encrypted`.
-        let count = if self.is_before_8_0() { 2 } else { 3 };
+        // Clients choose the number of columns by version, and `Encrypted` came with MySQL 8.0.
+        let count = if self.is_before_8_0() || self.flavor().is_mariadb() {
+            2
+        } else {
+            3
+        };
         let rows = files.iter().map(|file| {
             let mut row = row![file.name, file.bytes, "No"];
             row.truncate(count);
@@ -249,7 +261,7 @@ impl SessionState {
             .filter_map(|row| row[4].as_ref())
             .map(String::len);
         let longest = longest.max().unwrap_or(0) as u32;
-        let mut set = self.table(
+        let set = self.table(
             &[
                 ("File", text(512)),
                 ("Position", long(21)),
@@ -259,6 +271,11 @@ impl SessionState {
             ],
             rows,
         );
+        self.without_mysql_column(set)
+    }
+
+    /// Removes the last column if the source is MariaDB.
+    fn without_mysql_column(&self, mut set: ResultSet) -> ResultSet {
         if self.flavor().is_mariadb() {
             set.columns.pop();
             set.rows.iter_mut().for_each(|row| drop(row.pop()));

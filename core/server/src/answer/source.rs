@@ -20,7 +20,7 @@ const IO_ERROR: u32 = 2003;
 const STORED: &str = "(stored)";
 
 /// The columns of MySQL 9.7, and where their values come from.
-const COLUMNS: [(&str, Shape, Value); 60] = {
+const COLUMNS: [Column; 60] = {
     use Value::*;
     [
         ("Replica_IO_State", text(14), State),
@@ -94,6 +94,48 @@ const COLUMNS: [(&str, Shape, Value); 60] = {
     ]
 };
 
+/// MariaDB shares this many of those.
+const SHARED_COLUMNS: usize = 40;
+
+/// The columns that follow them in MariaDB.
+const MARIADB_COLUMNS: [Column; 14] = {
+    use Value::*;
+    [
+        ("Master_SSL_Crl", text(512), Is("")),
+        ("Master_SSL_Crlpath", text(512), Is("")),
+        ("Using_Gtid", text(11), Is("Slave_Pos")),
+        ("Gtid_IO_Pos", text(30), GtidPosition),
+        ("Replicate_Do_Domain_Ids", text(512), Is("")),
+        ("Replicate_Ignore_Domain_Ids", text(512), Is("")),
+        ("Parallel_Mode", text(12), Is("none")),
+        ("SQL_Delay", short(11), Is("0")),
+        ("SQL_Remaining_Delay", short(9), Null),
+        ("Slave_SQL_Running_State", text(20), StoresState),
+        ("Slave_DDL_Groups", long(20), Is("0")),
+        ("Slave_Non_Transactional_Groups", long(20), Is("0")),
+        ("Slave_Transactional_Groups", long(20), Is("0")),
+        ("Replicate_Rewrite_DB", text(24), Is("")),
+    ]
+};
+
+/// What SHOW ALL SLAVES STATUS adds before the others.
+const ALL_PREFIX: [Column; 2] = [
+    ("Connection_name", text(192), Value::Is("")),
+    ("Slave_SQL_State", text(30), Value::StoresState),
+];
+
+/// What it adds after them in 10.11.
+const ALL_SUFFIX: [Column; 6] = [
+    ("Retried_transactions", short(10), Value::Is("0")),
+    ("Max_relay_log_size", long(10), Value::Is("0")),
+    ("Executed_log_entries", short(10), Value::Is("0")),
+    ("Slave_received_heartbeats", short(10), Value::Is("0")),
+    ("Slave_heartbeat_period", text(10), Value::Is("0.000")),
+    ("Gtid_Slave_Pos", text(30), Value::GtidPosition),
+];
+
+type Column = (&'static str, Shape, Value);
+
 #[derive(Clone, Copy, Debug)]
 enum Value {
     Is(&'static str),
@@ -111,6 +153,7 @@ enum Value {
     ErrorText,
     Behind,
     Executed,
+    GtidPosition,
     OfSource(&'static str),
     UsesTls,
     VerifiesIdentity,
@@ -120,28 +163,50 @@ enum Value {
 }
 
 impl SessionState {
-    pub(super) fn source_status(&self, known: StatementContext<'_>, old: bool) -> ResultSet {
-        let columns = COLUMNS.map(|(name, shape, _)| {
-            let name = match old {
-                true => name
-                    .replace("Replica_", "Slave_")
-                    .replace("Source", "Master"),
-                false => name.to_owned(),
-            };
-            (name, shape)
+    pub(super) fn source_status(
+        &self,
+        known: StatementContext<'_>,
+        old: bool,
+        all: bool,
+    ) -> ResultSet {
+        let is_mariadb = self.flavor().is_mariadb();
+        let shared = &COLUMNS[..SHARED_COLUMNS];
+        let columns = match (is_mariadb, all) {
+            (false, _) => COLUMNS.to_vec(),
+            (true, false) => [shared, &MARIADB_COLUMNS].concat(),
+            (true, true) => [&ALL_PREFIX, shared, &MARIADB_COLUMNS, &ALL_SUFFIX].concat(),
+        };
+        let names = columns.iter().map(|(name, ..)| {
+            if old || is_mariadb {
+                name.replace("Replica_", "Slave_")
+                    .replace("Source", "Master")
+            } else {
+                (*name).to_owned()
+            }
         });
-        let columns = columns.each_ref().map(|(name, shape)| (&**name, *shape));
+        let names: Vec<_> = names.collect();
+        let headings = names
+            .iter()
+            .zip(&columns)
+            .map(|(name, (_, shape, _))| (&**name, *shape));
+        let headings: Vec<_> = headings.collect();
         // Without a source, MySQL shows nothing.
         let rows = match known.told {
             Some(NodeReply::Source(status, Some(tls))) => {
-                vec![self.source_row(status, tls, known.unix_time)]
+                vec![self.source_row(&columns, status, tls, known.unix_time)]
             }
             Some(_) | None => Vec::new(),
         };
-        self.table(&columns, rows)
+        self.table(&headings, rows)
     }
 
-    fn source_row(&self, status: &Status, tls: &Encryption, unix_time: u64) -> Row {
+    fn source_row(
+        &self,
+        columns: &[Column],
+        status: &Status,
+        tls: &Encryption,
+        unix_time: u64,
+    ) -> Row {
         let source = &status.source;
         let (state, receives) = match source.state {
             SourceState::Streaming => ("Waiting for source to send event", "Yes"),
@@ -201,9 +266,10 @@ impl SessionState {
             Value::Behind if is_receiving => Some(lag_s(status, unix_time).to_string()),
             Value::Behind => None,
             Value::Executed => Some(lines(&status.executed)),
+            Value::GtidPosition => Some(status.executed.position().to_string()),
             Value::OfSource(name) => Some(self.source.get(*name).cloned().unwrap_or_default()),
         };
-        COLUMNS.iter().map(|(.., of)| value(of)).collect()
+        columns.iter().map(|(.., of)| value(of)).collect()
     }
 }
 

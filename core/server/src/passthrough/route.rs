@@ -28,6 +28,7 @@ pub(super) const ADMINISTRATIVE: &[&str] = &[
     "set persist",
     "show binlog",
     "shutdown",
+    "start all",
     "start group_replication",
     "start replica",
     "start slave",
@@ -122,6 +123,7 @@ fn is_own(expression: &Expression) -> bool {
             function,
             Function::ConnectionId
                 | Function::WaitForGtids
+                | Function::WaitForPosition
                 | Function::BinlogGtidPos
                 | Function::Version
                 | Function::User

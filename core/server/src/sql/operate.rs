@@ -30,7 +30,7 @@ impl Parser<'_> {
         }
         let starts = self.word("start");
         if starts || self.word("stop") {
-            if !self.replica() {
+            if !self.replica() && !self.all_replicas() {
                 return None;
             }
             // There is only one connection to the source, so both threads start and stop together.
@@ -44,15 +44,30 @@ impl Parser<'_> {
             return forgets.then_some(Operation::Forget);
         }
         if self.word("change") {
-            let is_change =
-                self.words(&["replication", "source", "to"]) || self.words(&["master", "to"]);
-            return if is_change { self.change() } else { None };
+            let is_change = self.words(&["replication", "source"]) || self.word("master");
+            self.connection_name();
+            return if is_change && self.word("to") {
+                self.change()
+            } else {
+                None
+            };
         }
         None
     }
 
     fn replica(&mut self) -> bool {
-        self.word("replica") || self.word("slave")
+        let is_next = self.word("replica") || self.word("slave");
+        self.connection_name();
+        is_next
+    }
+
+    pub(super) fn all_replicas(&mut self) -> bool {
+        self.words(&["all", "replicas"]) || self.words(&["all", "slaves"])
+    }
+
+    /// Skips MariaDB's form of a channel.
+    pub(super) fn connection_name(&mut self) {
+        self.at += usize::from(matches!(self.peek(), Some(Kind::Text(_))));
     }
 
     /// Skips FOR CHANNEL. The name is ignored, because there is only one channel.

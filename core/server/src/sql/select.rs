@@ -137,6 +137,10 @@ impl Parser<'_> {
         match name.to_ascii_lowercase().as_str() {
             "date_add" | "adddate" => return self.date_add(1),
             "date_sub" | "subdate" => return self.date_add(-1),
+            "uuid" => {
+                let call = Expression::Function(Function::Uuid(self.at), Vec::new());
+                return (self.symbol('(') && self.symbol(')')).then_some(call);
+            }
             "curdate" | "current_date" => {
                 let now = self.function("now")?;
                 return Some(Expression::Function(Function::Date, vec![now]));
@@ -176,6 +180,7 @@ fn function(name: &str) -> Option<(Function, std::ops::RangeInclusive<usize>)> {
         "database" | "schema" => (Function::Database, 0..=0),
         "user" | "current_user" | "session_user" | "system_user" => (Function::User, 0..=0),
         "binlog_gtid_pos" => (Function::BinlogGtidPos, 2..=2),
+        "master_gtid_wait" => (Function::WaitForPosition, 1..=2),
         "gtid_subset" => (Function::GtidSubset, 2..=2),
         "gtid_subtract" => (Function::GtidSubtract, 2..=2),
         "wait_for_executed_gtid_set" => (Function::WaitForGtids, 1..=2),

@@ -42,8 +42,14 @@ impl Parser<'_> {
         if self.word("replicas") {
             return Some(ShowKind::Replicas { old: false });
         }
-        if self.words(&["slave", "hosts"]) {
+        if self.words(&["slave", "hosts"]) || self.words(&["replica", "hosts"]) {
             return Some(ShowKind::Replicas { old: true });
+        }
+        if self.all_replicas() {
+            return self.word("status").then_some(ShowKind::Source {
+                old: true,
+                all: true,
+            });
         }
         if self.word("replica") {
             return self.source(false);
@@ -92,13 +98,14 @@ impl Parser<'_> {
 
     /// Parses the rest of SHOW REPLICA or SHOW SLAVE. There is only one channel.
     fn source(&mut self, old: bool) -> Option<ShowKind> {
+        self.connection_name();
         if !self.word("status") {
             return None;
         }
         if self.words(&["for", "channel"]) {
             self.name()?;
         }
-        Some(ShowKind::Source { old })
+        Some(ShowKind::Source { old, all: false })
     }
 
     /// Parses the rest of SHOW BINLOG EVENTS.

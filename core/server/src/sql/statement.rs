@@ -141,6 +141,10 @@ pub(crate) enum Function {
     WaitForGtids,
     /// MariaDB's `BINLOG_GTID_POS(file, offset)`.
     BinlogGtidPos,
+    /// MariaDB's `MASTER_GTID_WAIT(position, seconds)`: 0 once it is reached, -1 on timeout.
+    WaitForPosition,
+    /// `UUID()`, at this token of the statement.
+    Uuid(usize),
 }
 
 /// A SHOW statement with its row filter.
@@ -203,6 +207,8 @@ pub(crate) enum ShowKind {
     Source {
         /// SLAVE STATUS.
         old: bool,
+        /// MariaDB's ALL SLAVES STATUS.
+        all: bool,
     },
 }
 

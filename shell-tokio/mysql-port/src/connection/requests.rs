@@ -22,7 +22,10 @@ impl Connection<'_> {
         line: &mut ClientWriter,
         request: NodeRequest,
     ) -> Result<(), CloseReason> {
-        let only_waits = matches!(request, NodeRequest::Wait(..));
+        let only_waits = matches!(
+            request,
+            NodeRequest::Wait(..) | NodeRequest::WaitForPosition(..)
+        );
         let (user, share) = (line.session.user().to_owned(), line.session.share().clone());
         let reply = async {
             tokio::select! {
