@@ -141,7 +141,7 @@ impl Connector {
         }
     }
 
-    /// Replaces a time-out by the error of the connection behind it.
+    /// Replaces a timeout with the underlying connection error.
     pub(super) fn explain(&self, error: Error) -> Error {
         let cause = lock(&self.connection_error).clone();
         cause.filter(|_| error.is_unreachable()).unwrap_or(error)

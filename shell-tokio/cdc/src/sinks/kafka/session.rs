@@ -1,6 +1,6 @@
 //! Fences a sink's earlier producers, and sends its batches. Every call blocks.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -124,6 +124,8 @@ impl Session {
 }
 
 fn deliver(producer: &Producer, records: &[Record], batch: &Batch) -> Outcome {
+    // A failure must not leave records in flight, which could arrive after their retries.
+    let partitions = count_partitions(producer, records).map_err(transient)?;
     if batch.is_transaction {
         producer.begin().map_err(transient)?;
     }
@@ -132,11 +134,7 @@ fn deliver(producer: &Producer, records: &[Record], batch: &Batch) -> Outcome {
         let is_queued = match record.route.partition {
             Partition::ByKey => produce(None),
             Partition::First => produce(Some(0)),
-            Partition::Every { .. } => {
-                (0..topic_of(producer, record).partitions().map_err(transient)?)
-                    .map(Some)
-                    .all(produce)
-            }
+            Partition::Every { .. } => (0..partitions[&*record.route.topic]).map(Some).all(produce),
         };
         if !is_queued {
             break;
@@ -166,6 +164,23 @@ fn deliver(producer: &Producer, records: &[Record], batch: &Batch) -> Outcome {
         producer.commit().map_err(transient)?;
     }
     Ok(())
+}
+
+/// Returns the partition count of each topic that gets a marker.
+fn count_partitions<'a>(
+    producer: &Producer,
+    records: &'a [Record],
+) -> Result<HashMap<&'a str, i32>, Error> {
+    let mut counts = HashMap::new();
+    for record in records {
+        if let Partition::Every { .. } = record.route.partition {
+            counts.insert(
+                &*record.route.topic,
+                topic_of(producer, record).partitions()?,
+            );
+        }
+    }
+    Ok(counts)
 }
 
 /// Fails if a topic has been deleted.
