@@ -5,7 +5,7 @@ use kingbus_sink::{Batch, Failure, Outcome};
 use super::{CHANGES_PPM, IRREGULAR_PPM, SINK};
 use crate::models::query_server::QueryServer;
 use crate::rng::Rng;
-use crate::schedule::{Fault, Schedule, What, syntax};
+use crate::schedule::{Fault, Hardware, Schedule, Target, What, syntax};
 
 const SCHEDULES_PPM: u64 = 150_000;
 /// A request that would take longer times out, although it is still applied.
@@ -156,6 +156,14 @@ pub(super) fn extend(schedule: &mut Schedule, rng: &mut Rng) {
     }
     if SINK.get(settings) == 2 {
         SINK.set(settings, *rng.pick(&[2, 3, 4, 4, 4]));
+    }
+    if SINK.get(settings) == 2 && rng.chance(500_000) {
+        let jump = Hardware::ClockJump {
+            target: Target::Involved,
+            by_ms: 4_000,
+        };
+        let fault = Fault::new(rng.below(settings.faults_ms), 0, What::Hardware(jump));
+        schedule.faults.push(fault.when("sink_batch_sent"));
     }
     if SINK.get(settings) > 2 && rng.chance(300_000) {
         let what = What::of_workload(SinkFault::TransactionTimeout);

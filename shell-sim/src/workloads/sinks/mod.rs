@@ -56,6 +56,7 @@ pub const WORKLOAD: Registration = Registration {
     probes: &[
         ("copy_compared", Rate::Expected),
         ("copy_swept", Rate::Expected),
+        ("sink_batch_sent", Rate::Expected),
         ("sink_commit_in_doubt", Rate::Expected),
         ("sink_record_skipped", Rate::Expected),
         ("sink_request_fenced", Rate::Expected),

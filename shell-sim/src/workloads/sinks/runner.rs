@@ -149,6 +149,7 @@ impl Sinks {
 
     fn send(&mut self, env: &mut Env<'_>, node: usize, mut batch: Batch) {
         let call = self.start_call(env, node, Input::Sent(Err((0, timed_out()))));
+        env.probes.hit("sink_batch_sent");
         let (us, outcome) = self.outages.judge(&mut batch, &mut self.rng);
         env.send(node, Channel::ToService, us, move |this: &mut Self, env| {
             let destination = &mut this.outside.as_mut().expect("there is a sink").destination;
