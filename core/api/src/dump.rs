@@ -62,12 +62,14 @@ pub struct DumpRequest {
 /// What a dump does where the file that it names is only partly stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Gaps {
+    /// The rule for a server that replicates.
     Refuse,
     /// The reader wants only what is stored.
     Ignore,
     /// Send an INCIDENT event, and continue.
     Announce,
-    /// The client has those transactions, so only its position is moved.
+    /// Continue as if the dump started after the gap. A MySQL replica would otherwise add up event
+    /// lengths, and reconnect at a wrong position. `mysqlbinlog --raw` would truncate its file.
     Skip,
 }
 
@@ -78,11 +80,19 @@ impl Gaps {
         MAGIC.len() as u64 + u64::from(format_len)
     }
 
+    /// Returns the rule for the files after the first, whose missing transactions the client has.
+    pub fn in_later_file(self) -> Gaps {
+        match self {
+            Gaps::Ignore | Gaps::Announce => Gaps::Ignore,
+            Gaps::Refuse | Gaps::Skip => Gaps::Skip,
+        }
+    }
+
     /// Returns the rule for a dump that starts at `position`.
     pub fn starting_at(self, position: u64, format_len: u32) -> Gaps {
         match self {
             Gaps::Ignore | Gaps::Skip => self,
-            _ if position == Gaps::resume_position(format_len) => Gaps::Skip,
+            _ if position == Gaps::resume_position(format_len) => self.in_later_file(),
             Gaps::Announce if position == MAGIC.len() as u64 => self,
             Gaps::Announce | Gaps::Refuse => Gaps::Refuse,
         }

@@ -154,7 +154,7 @@ impl Replay {
                     file,
                     position: FIRST_POSITION,
                 }),
-                gaps: Gaps::Ignore,
+                gaps: self.request.gaps.in_later_file(),
                 ..self.request.clone()
             }),
         }
@@ -223,7 +223,7 @@ impl File {
             return Ok(());
         }
         self.announce(request, server_id, out);
-        if piece.follows_hole {
+        if piece.follows_hole && self.named != Some(piece.position) {
             self.cross_gap(piece, request, server_id, out);
         }
         if self.is_known && piece.transaction.is_some() {
@@ -255,21 +255,22 @@ impl File {
     fn gaps(&self, request: &DumpRequest) -> Gaps {
         match self.named {
             Some(from) => request.gaps.starting_at(from, self.format.len() as u32),
+            None if request.place.is_some() => request.gaps.in_later_file(),
             None => Gaps::Ignore,
         }
     }
 
     fn cross_gap(
-        &mut self,
+        &self,
         next: &Piece<'_>,
         request: &DumpRequest,
         server_id: u32,
         out: &mut Vec<u8>,
     ) {
+        let checksum = self.checksum == Checksum::Crc32;
         match self.gaps(request) {
             Gaps::Refuse | Gaps::Ignore => {}
             Gaps::Announce => {
-                let checksum = self.checksum == Checksum::Crc32;
                 out.extend(make_gap_incident(
                     server_id,
                     next.head.timestamp,
@@ -277,9 +278,15 @@ impl File {
                     checksum,
                 ));
             }
+            Gaps::Skip if request.by_gtid => {}
             Gaps::Skip => {
-                self.skipped = true;
-                self.resting = Some(next.position);
+                out.extend(make_rotate(
+                    server_id,
+                    &self.manifest.name,
+                    next.position,
+                    checksum,
+                ));
+                out.extend(for_mid_file_start(&self.format));
             }
         }
     }

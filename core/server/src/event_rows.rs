@@ -119,23 +119,17 @@ impl EventRows {
             (head.kind, head.next_position),
             (kind::FORMAT_DESCRIPTION, 0) | (kind::HEARTBEAT, _)
         );
-        let Some(at) = self.at.as_mut() else {
+        let Some(at) = self.at.as_mut().filter(|_| !is_made) else {
             return;
         };
-        let position = at.position;
-        let len = match head.kind {
-            // These may stand for a gap.
-            kind::INCIDENT | kind::HEARTBEAT if head.next_position != 0 => {
-                head.next_position.wrapping_sub(position as u32)
-            }
-            _ if is_made => 0,
-            _ => head.len,
+        let counted = at.position + u64::from(head.len);
+        // The event may follow a gap, or be the incident that stands for one.
+        let end = match head.kind {
+            kind::INCIDENT if head.next_position != 0 => at.position.max(head.next_position.into()),
+            _ => counted.max(head.next_position.into()),
         };
-        let end = position + u64::from(len);
+        let position = at.position.max(end.saturating_sub(head.len.into()));
         at.position = end;
-        if is_made {
-            return;
-        }
         let place = (at.file.clone(), position, end);
         self.add(place.clone(), row);
         // Events inside a compressed transaction get its end position.

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use kingbus_harness::cdc::login;
-use kingbus_harness::check::replica_status;
+use kingbus_harness::check::{follow, replica_status, wait_same_executed};
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::{REPL, Version};
@@ -15,6 +15,11 @@ use mysql::{Conn, Row};
 #[test]
 fn gap_is_never_skipped_silently_on_8_0() {
     gap_is_never_skipped_silently(Version::V8_0);
+}
+
+#[test]
+fn older_gap_is_never_skipped_silently_on_5_7() {
+    gap_is_never_skipped_silently(Version::V5_7);
 }
 
 pub fn gap_is_never_skipped_silently(version: Version) {
@@ -33,8 +38,13 @@ pub fn gap_is_never_skipped_silently(version: Version) {
     source.run(&["CREATE DATABASE kept"]);
     cluster.wait_executed(&source.executed());
 
+    // The tools of 5.7 cannot negotiate TLS with a node.
+    let tools = match source.version() {
+        Version::V5_7 => Version::V8_0,
+        version => version,
+    };
     let read = |position: u64| {
-        let output = Command::new(binaries::mysql_tool_of(source.version(), "mysqlbinlog"))
+        let output = Command::new(binaries::mysql_tool_of(tools, "mysqlbinlog"))
             .args([
                 "--no-defaults",
                 "-R",
@@ -92,4 +102,16 @@ pub fn gap_is_never_skipped_silently(version: Version) {
     });
     let received = replica_status(&replica, "Read_Source_Log_Pos");
     assert_eq!(received, source.binlog_end().1.to_string());
+
+    // The new source's file starts with what the cluster already has.
+    let promoted = versions.start_candidate(&scratch, "promoted", &[]);
+    follow(&promoted, &[source.port()]);
+    wait_same_executed(&source, &promoted);
+    promoted.run_translated(&["STOP REPLICA", "RESET REPLICA ALL", "CREATE DATABASE later"]);
+    cluster.follow(promoted.port(), "now");
+    wait::until("it continues", || {
+        replica.row::<String>("SHOW DATABASES LIKE 'later'")
+    });
+    let received = replica_status(&replica, "Read_Source_Log_Pos");
+    assert_eq!(received, promoted.binlog_end().1.to_string());
 }

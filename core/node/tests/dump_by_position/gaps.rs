@@ -77,6 +77,6 @@ fn gap_is_announced_from_the_start_and_refused_from_inside() {
     }
     for (refused, find) in dumps(resume) {
         assert_eq!((refused, find(kind::INCIDENT)), (None, None));
-        assert!(find(kind::HEARTBEAT).is_some() && find(kind::XID).is_some());
+        assert!(find(kind::XID).is_some());
     }
 }

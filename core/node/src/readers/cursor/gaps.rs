@@ -1,10 +1,12 @@
-//! Handles the gaps in a file that a client has requested by name. The source omitted those
+//! Handles the gaps in the files of a dump by position. The source omitted those
 //! transactions, because they precede the start of the stream or are stored in an earlier file.
 
 use bytes::Bytes;
 use kingbus_api::dump::Gaps;
 use kingbus_base::types::{Coordinate, Index, Span};
-use kingbus_binlog::event::{Checksum, Header, make_gap_incident, parse_previous_gtids};
+use kingbus_binlog::event::{
+    Checksum, Header, for_mid_file_start, make_gap_incident, make_rotate, parse_previous_gtids,
+};
 use kingbus_log::state::index::{BinlogFile, ChunkRow};
 use serde::Serialize;
 
@@ -114,23 +116,40 @@ impl Cursor {
         view: &View<'_>,
         effects: &mut Vec<CursorEffect>,
     ) -> bool {
-        let Some((ordinal, file)) = &self.begins_in else {
-            return true;
-        };
         let position = chunk.start_position;
-        if *ordinal != chunk.file_ordinal || chunk.begins_file || position <= self.position {
+        let is_by_position = self.sent.is_none();
+        if !is_by_position || chunk.begins_file || position <= self.position {
             return true;
         }
-        let file = file.clone();
-        match self.request.gaps {
+        let (file, gaps) = match (&self.begins_in, &self.announced) {
+            (Some((ordinal, file)), _) if *ordinal == chunk.file_ordinal => {
+                (file.clone(), self.first_file_gaps)
+            }
+            (_, Some(file)) if file.ordinal == chunk.file_ordinal => {
+                (file.name.clone(), self.request.gaps.in_later_file())
+            }
+            _ => return true,
+        };
+        let checksum = self.announced.as_ref().is_some_and(|file| file.checksum);
+        match gaps {
             Gaps::Refuse => {
                 self.refuse_hole(&file, position, effects);
                 return false;
             }
             Gaps::Ignore => {}
-            Gaps::Skip => self.skipped = true,
+            Gaps::Skip => {
+                let Some(file) = self.announced.clone().filter(|_| !self.request.by_gtid) else {
+                    return true;
+                };
+                let Some(entry) = self.read_entry(file.span, effects) else {
+                    return false;
+                };
+                let mut head = make_rotate(view.server_id, &file.name, position, checksum);
+                head.extend(for_mid_file_start(file.header_in(&entry).0));
+                self.send(Bytes::from(head), None, view, effects);
+                self.position = position;
+            }
             Gaps::Announce => {
-                let checksum = self.announced.as_ref().is_some_and(|file| file.checksum);
                 let Some(timestamp) = self.timestamp_at(span, chunk.events_from, effects) else {
                     return false;
                 };
@@ -150,10 +169,15 @@ impl Cursor {
         offset: u32,
         effects: &mut Vec<CursorEffect>,
     ) -> Option<u32> {
-        let Some((_, body)) = self.header.take().filter(|(read, _)| *read == span) else {
+        let entry = self.read_entry(span, effects)?;
+        Some(Header::parse(&entry[offset as usize..]).map_or(0, |head| head.timestamp))
+    }
+
+    fn read_entry(&mut self, span: Span, effects: &mut Vec<CursorEffect>) -> Option<Bytes> {
+        let Some((_, entry)) = self.header.take().filter(|(read, _)| *read == span) else {
             self.ask(ReadRequest::Header(span), effects);
             return None;
         };
-        Some(Header::parse(&body[offset as usize..]).map_or(0, |head| head.timestamp))
+        Some(entry)
     }
 }

@@ -18,7 +18,7 @@ mod usage;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, Gaps};
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::states::ReplicaState;
 use kingbus_base::injected::{Bug, injected};
@@ -121,6 +121,7 @@ pub(crate) struct Cursor {
     pub(crate) remaining: GtidSet,
     start: Start,
     leading_gap: LeadingGap,
+    first_file_gaps: Gaps,
     /// The domains of a MariaDB client's position that were not stored when the dump started.
     foreign_domains: Vec<u32>,
     /// Whether the dump started from such a position.
@@ -193,6 +194,7 @@ impl Cursor {
             remaining: GtidSet::new(),
             start: Start::Found,
             leading_gap: LeadingGap::None,
+            first_file_gaps: request.gaps,
             foreign_domains: Vec::new(),
             is_by_gtid_position: request.is_by_gtid_position(),
             requested_at: view.now,

@@ -177,11 +177,11 @@ impl Cursor {
     fn found_file(&mut self, coordinate: Coordinate, file: &BinlogFile, view: &View<'_>) {
         self.next = file.first;
         self.begins_in = Some((file.ordinal, file.name.clone()));
-        self.request.gaps = self
+        self.first_file_gaps = self
             .request
             .gaps
             .starting_at(coordinate.position, file.format_len);
-        if self.request.gaps == Gaps::Announce && !self.request.non_block {
+        if self.first_file_gaps == Gaps::Announce && !self.request.non_block {
             self.start = Start::LeadingGap(Lookahead::new(file));
         }
         if coordinate.position == FIRST_POSITION {
