@@ -161,6 +161,8 @@ struct RecentLine {
     times: u64,
     /// Repeats suppressed since then.
     again: u64,
+    /// When the last of them occurred.
+    last_at: String,
 }
 
 fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Duration) {
@@ -176,13 +178,18 @@ fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Dur
         while let Some(first) = known.front()
             && (ends || first.written.elapsed() >= again_after || known.len() > KNOWN_MAX)
         {
-            let RecentLine { line, again, .. } = known.pop_front().expect("it is there");
+            let RecentLine {
+                line,
+                again,
+                last_at,
+                ..
+            } = known.pop_front().expect("it is there");
             if again > 0 {
                 put(
                     &mut out,
                     json,
                     &timestamp::now(),
-                    &counted(json, &line, again),
+                    &counted(json, &line, again, &last_at),
                 );
             }
         }
@@ -192,7 +199,10 @@ fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Dur
                     known.times += 1;
                     put(&mut out, json, &at, &line);
                 }
-                Some(known) => known.again += 1,
+                Some(known) => {
+                    known.again += 1;
+                    known.last_at = at;
+                }
                 None => {
                     put(&mut out, json, &at, &line);
                     known.push_back(RecentLine {
@@ -200,6 +210,7 @@ fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Dur
                         written: Instant::now(),
                         times: 1,
                         again: 0,
+                        last_at: at,
                     });
                 }
             },
@@ -232,12 +243,15 @@ fn said(json: bool, text: &str) -> String {
     }
 }
 
-/// Formats a line with its repeat count.
-fn counted(json: bool, line: &str, again: u64) -> String {
+/// Formats a line with its repeat count. What it says may no longer be true.
+fn counted(json: bool, line: &str, again: u64, last_at: &str) -> String {
     let line = line.trim_end();
     match json {
-        true => format!("{},\"again\":{again}}}\n", line.trim_end_matches('}')),
-        false => format!("{line} (repeated {again} times)\n"),
+        true => format!(
+            "{},\"again\":{again},\"last_at\":\"{last_at}\"}}\n",
+            line.trim_end_matches('}')
+        ),
+        false => format!("{line} (earlier message, repeated {again} times until {last_at})\n"),
     }
 }
 
@@ -284,10 +298,10 @@ mod tests {
     #[test]
     fn repeated_lines_are_counted() {
         assert_eq!(
-            counted(false, " INFO a\n", 3),
-            " INFO a (repeated 3 times)\n"
+            counted(false, " INFO a\n", 3, "T"),
+            " INFO a (earlier message, repeated 3 times until T)\n"
         );
-        let json = counted(true, "{\"message\":\"a\"}\n", 3);
+        let json = counted(true, "{\"message\":\"a\"}\n", 3, "T");
         let read: serde_json::Value = serde_json::from_str(&json).expect("JSON");
         assert_eq!(
             (read["message"].as_str(), read["again"].as_u64()),
@@ -307,7 +321,8 @@ mod tests {
         let lines: Vec<&str> = out.lines().collect();
         assert_eq!(lines[..5], ["0 a", "1 a", "2 a", "3 a", "4 a"]);
         assert!(
-            lines.len() == 6 && lines[5].ends_with(" a (repeated 3 times)"),
+            lines.len() == 6
+                && lines[5].ends_with(" a (earlier message, repeated 3 times until 7)"),
             "{out}"
         );
     }

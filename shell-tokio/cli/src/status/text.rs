@@ -43,6 +43,16 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     let mut line = |name: &str, text: String| {
         writeln!(out, "{name:<9} {text}").expect("text can be written to a string");
     };
+    let is_alerted = |error: &&String| {
+        status
+            .alerts
+            .iter()
+            .any(|alert| alert.text.contains(*error))
+    };
+    let reason = |text: &str| match status.disk.error.as_ref().filter(is_alerted) {
+        Some(error) => text.replace(error, "see the alert above"),
+        None => text.to_owned(),
+    };
     let leader = status
         .leader
         .map_or("no leader".to_owned(), |id| format!("leader: node {id}"));
@@ -58,7 +68,7 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     line(
         "serving",
         match &status.not_serving_because {
-            Some(because) => format!("no: {because}"),
+            Some(because) => format!("no: {}", reason(because)),
             None => "yes".to_owned(),
         },
     );
@@ -95,7 +105,7 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     line(
         "disk",
         match &status.disk.error {
-            Some(error) => format!("{}: {error}", disk(status.disk.state)),
+            Some(error) => format!("{}: {}", disk(status.disk.state), reason(error)),
             None => disk(status.disk.state).to_owned(),
         },
     );
