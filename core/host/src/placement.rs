@@ -182,6 +182,30 @@ impl View {
             })
     }
 
+    /// Returns the change that gives a stream's placement the current addresses of its nodes.
+    pub(crate) fn next_address_change(&self) -> Option<(StreamId, StreamChange)> {
+        let current = self.nodes();
+        let streams = self.registry().streams.iter();
+        streams
+            .filter(|(_, stream)| stream.is_founded && stream.is_in_place())
+            .find_map(|(id, stream)| {
+                let mut nodes = Addresses::new();
+                for member in stream.placement.voters.keys() {
+                    let node = configured(*member);
+                    nodes.insert(node, current.get(&node)?.clone());
+                }
+                let mut voters = stream.placement.voters.iter();
+                let is_stale =
+                    voters.any(|(member, address)| nodes[&configured(*member)] != *address);
+                let change = StreamChange::Move {
+                    version: stream.placement.version,
+                    nodes,
+                    copies: stream.copies,
+                };
+                is_stale.then_some((*id, change))
+            })
+    }
+
     /// Returns the next move of a stream that is on a drained or removed node, or has too few copies.
     pub(crate) fn next_automatic_move(&self) -> Option<(StreamId, StreamChange)> {
         let (streams, eligible) = (&self.registry().streams, self.eligible());

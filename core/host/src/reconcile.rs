@@ -352,7 +352,9 @@ impl Round<'_> {
             .default
             .as_ref()
             .is_some_and(|status| status.summary.is_leader)
-            && let Some((id, change)) = view.next_automatic_move()
+            && let Some((id, change)) = view
+                .next_address_change()
+                .or_else(|| view.next_automatic_move())
         {
             self.change(id, change);
         }

@@ -245,3 +245,17 @@ fn report_leaves_out_the_alerts_that_version_4_cannot_decode() {
         Some(with(vec![alert(Kind::DiskFull)]))
     );
 }
+
+#[test]
+fn stream_takes_a_new_address_and_keeps_its_copies() {
+    let mut view = cluster("abc", 1);
+    assert_eq!(view.next_address_change(), None);
+    view.saved.members.insert(NodeId(2), "new".to_owned());
+    let (id, change) = view.next_address_change().expect("a change");
+    view.saved
+        .registry
+        .apply(&RegistryChange::Stream(id, "s0".to_owned(), change));
+    let stream = &view.registry().streams[&id];
+    assert_eq!(stream.placement.voters, *view.members());
+    assert!(stream.leaving.is_empty());
+}

@@ -15,6 +15,7 @@ fn member(id: u64, role: Role) -> Member {
         outgoing: false,
         disk: None,
         becomes_voter: false,
+        has_moved: false,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Integration tests of `kingbus-node`, linked into one executable.
 
+mod addresses;
 mod bounds;
 mod cluster;
 mod disconnected_replicas;

@@ -154,6 +154,10 @@ impl PendingMemberChanges {
             match change {
                 Change::Add => MemberChange::Add { id, address },
                 Change::AddVoter => MemberChange::AddVoter { id, address },
+                Change::Update => MemberChange::Update {
+                    id,
+                    address: format!("moved-{}.{address}", self.asked),
+                },
                 Change::Promote => MemberChange::Promote(id),
                 Change::Demote => MemberChange::Demote(id),
                 Change::Remove => MemberChange::Remove(id),

@@ -137,6 +137,8 @@ pub enum Change {
     Demote,
     /// The node leaves the cluster.
     Remove,
+    /// The member gets another address.
+    Update,
 }
 
 /// The membership changes of one step.
@@ -360,4 +362,5 @@ syntax! {
     "promote" [] => Promote,
     "demote" [] => Demote,
     "remove" [] => Remove,
+    "update" [] => Update,
 }

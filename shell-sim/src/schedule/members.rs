@@ -28,6 +28,7 @@ impl Schedule {
             outgoing: false,
             disk: None,
             becomes_voter: false,
+            has_moved: false,
         };
         Members::new((1..=inside).map(member).collect())
     }

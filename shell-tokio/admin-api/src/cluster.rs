@@ -72,6 +72,14 @@ pub enum Change {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         voter: bool,
     },
+    /// Changes a member's peer address. The node keeps its ID and its data.
+    Update {
+        /// Node ID.
+        #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
+        node: u64,
+        /// The new peer address.
+        address: String,
+    },
     /// Promotes a learner to voter.
     Promote(#[cfg_attr(feature = "schema", schemars(range(min = 1)))] u64),
     /// Demotes a voter to learner.
@@ -90,6 +98,10 @@ impl From<Change> for MemberChange {
             } => match (NodeId(node), voter) {
                 (id, true) => MemberChange::AddVoter { id, address },
                 (id, false) => MemberChange::Add { id, address },
+            },
+            Change::Update { node, address } => MemberChange::Update {
+                id: NodeId(node),
+                address,
             },
             Change::Promote(node) => MemberChange::Promote(NodeId(node)),
             Change::Demote(node) => MemberChange::Demote(NodeId(node)),

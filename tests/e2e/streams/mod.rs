@@ -1,5 +1,6 @@
 //! Tests several sources in one cluster.
 
+mod addresses;
 mod isolation;
 mod placement;
 mod query_server;

@@ -6,7 +6,7 @@ use raft_proto::eraftpb::ConfChangeV2;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Members;
-use crate::state::stored::{self, v1, v2};
+use crate::state::stored::{self, v1, v2, v5};
 
 /// A Raft configuration change, as stored in a log entry.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,6 +39,9 @@ impl Reconfiguration {
     pub fn encode(&self) -> Vec<u8> {
         let mut change = self.change.clone();
         let context = match self.members.future_voters().next() {
+            _ if self.members.moved().next().is_some() => {
+                stored::encode(&[5], &v5::Members::from(&self.members))
+            }
             None => stored::encode(&[1], &v1::members(&self.members)),
             Some(_) => stored::encode(&[2], &v2::Members::from(&self.members)),
         };
@@ -56,6 +59,7 @@ impl Reconfiguration {
         let members: Members =
             match stored::version("a membership change", &context, 1, supported_version)? {
                 (Version::FIRST, members) => stored::decode::<Vec<v1::Member>>(members)?.into(),
+                (Version::FIFTH, members) => stored::decode::<v5::Members>(members)?.into(),
                 (_, members) => stored::decode::<v2::Members>(members)?.into(),
             };
         let right =

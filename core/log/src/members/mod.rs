@@ -5,10 +5,10 @@
 //! assignment. The configuration that Raft derives from the same entry is checked against it.
 
 mod entry;
+mod error;
 
 use std::fmt;
 
-use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::MemberRole;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, NodeId};
@@ -18,6 +18,7 @@ use raft_proto::eraftpb::{
 use serde::{Deserialize, Serialize};
 
 pub use self::entry::Reconfiguration;
+pub use self::error::MembersError;
 
 /// Maximum number of voters.
 pub const VOTERS_MAX: usize = 7;
@@ -54,6 +55,9 @@ pub struct Member {
     pub disk: Option<DiskId>,
     /// Whether it is a learner that the leader promotes once it has caught up. Since version 2.
     pub becomes_voter: bool,
+    /// Whether an operator has changed its address, which then takes precedence over the nodes'
+    /// configuration files. Since version 5.
+    pub has_moved: bool,
 }
 
 impl Member {
@@ -66,6 +70,7 @@ impl Member {
             outgoing: false,
             disk: None,
             becomes_voter: false,
+            has_moved: false,
         }
     }
 }
@@ -124,6 +129,13 @@ pub enum MemberChange {
         /// Address at which other nodes reach it.
         address: String,
     },
+    /// Change the member's address. Since version 5.
+    Update {
+        /// Node ID.
+        id: NodeId,
+        /// Address at which other nodes reach it.
+        address: String,
+    },
 }
 
 impl fmt::Display for MemberChange {
@@ -132,6 +144,9 @@ impl fmt::Display for MemberChange {
             MemberChange::Add { id, address } => write!(f, "add node {id} at {address}"),
             MemberChange::AddVoter { id, address } => {
                 write!(f, "add node {id} at {address} as a voter")
+            }
+            MemberChange::Update { id, address } => {
+                write!(f, "change the address of node {id} to {address}")
             }
             MemberChange::Promote(id) => write!(f, "promote node {id}"),
             MemberChange::Demote(id) => write!(f, "demote node {id}"),
@@ -146,6 +161,7 @@ impl MemberChange {
         match self {
             MemberChange::Add { id, .. }
             | MemberChange::AddVoter { id, .. }
+            | MemberChange::Update { id, .. }
             | MemberChange::Promote(id)
             | MemberChange::Demote(id)
             | MemberChange::Remove(id) => *id,
@@ -158,96 +174,19 @@ impl MemberChange {
             MemberChange::Add { address, .. } | MemberChange::AddVoter { address, .. } => {
                 Some(address)
             }
-            MemberChange::Promote(_) | MemberChange::Demote(_) | MemberChange::Remove(_) => None,
+            MemberChange::Promote(_)
+            | MemberChange::Demote(_)
+            | MemberChange::Remove(_)
+            | MemberChange::Update { .. } => None,
         }
     }
-}
 
-/// The reason why a membership change is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MembersError {
-    /// Another change is in progress.
-    Running,
-    /// The list of changes is empty.
-    Nothing,
-    /// A node is listed twice.
-    DuplicateNodeId(NodeId),
-    /// 0 is not a valid node ID.
-    Zero,
-    /// The node is already a member.
-    AlreadyMember(NodeId),
-    /// The address is empty or too long.
-    Address(String),
-    /// The address is used by this member.
-    AddressInUse(String, NodeId),
-    /// The node is not a member.
-    Unknown(NodeId),
-    /// The node is already a voter.
-    Voter(NodeId),
-    /// The node is already a learner.
-    Learner(NodeId),
-    /// No voter would be left.
-    NoVoter,
-    /// There would be too many voters or members.
-    TooMany,
-}
-
-impl From<MembersError> for Refusal {
-    fn from(error: MembersError) -> Refusal {
-        let code = match error {
-            MembersError::Running => ErrorCode::InProgress,
-            MembersError::Voter(_) => ErrorCode::AlreadyVoter,
-            MembersError::Unknown(_) => ErrorCode::NotFound,
-            MembersError::Nothing
-            | MembersError::DuplicateNodeId(_)
-            | MembersError::Zero
-            | MembersError::Address(_)
-            | MembersError::AddressInUse(..) => ErrorCode::InvalidRequest,
-            MembersError::AlreadyMember(_)
-            | MembersError::Learner(_)
-            | MembersError::NoVoter
-            | MembersError::TooMany => ErrorCode::Rejected,
+    /// Returns the new address of an existing member.
+    pub fn updated_address(&self) -> Option<&str> {
+        let MemberChange::Update { address, .. } = self else {
+            return None;
         };
-        Refusal::new(code, error.to_string())
-    }
-}
-
-impl fmt::Display for MembersError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MembersError::Running => {
-                f.write_str("another membership change is running; try again when it has finished")
-            }
-            MembersError::Nothing => f.write_str("no membership change was given"),
-            MembersError::DuplicateNodeId(id) => {
-                write!(f, "node {id} is listed more than once")
-            }
-            MembersError::Zero => f.write_str("0 is not a valid node ID; IDs start at 1"),
-            MembersError::AlreadyMember(id) => write!(
-                f,
-                "node {id} is already a member. Use another node ID, or remove that node first"
-            ),
-            MembersError::Address(address) => write!(
-                f,
-                "invalid address `{address}`: it must have 1 to {ADDRESS_BYTES_MAX} bytes"
-            ),
-            MembersError::AddressInUse(address, id) => {
-                write!(f, "{address} is already used by node {id}")
-            }
-            MembersError::Unknown(id) => {
-                write!(f, "node {id} is not a member; see `kingbus members`")
-            }
-            MembersError::Voter(id) => write!(f, "node {id} is already a voter"),
-            MembersError::Learner(id) => write!(f, "node {id} is already a learner"),
-            MembersError::NoVoter => f.write_str(
-                "this would leave no voter. Promote a learner first, or in the same step",
-            ),
-            MembersError::TooMany => write!(
-                f,
-                "a cluster can have at most {VOTERS_MAX} voters and {MEMBERS_MAX} members, including those \
-                 being removed in the same step"
-            ),
-        }
+        Some(address)
     }
 }
 
@@ -317,6 +256,18 @@ impl Members {
         self
     }
 
+    /// Returns the members whose address an operator has changed.
+    pub fn moved(&self) -> impl Iterator<Item = &Member> {
+        self.all.iter().filter(|member| member.has_moved)
+    }
+
+    /// Marks exactly these members as moved.
+    pub fn set_moved(&mut self, ids: &[NodeId]) {
+        for member in &mut self.all {
+            member.has_moved = ids.contains(&member.id);
+        }
+    }
+
     /// Returns the voters from before the change in progress.
     pub fn outgoing(&self) -> impl Iterator<Item = NodeId> {
         let outgoing = self.all.iter().filter(|member| member.outgoing);
@@ -349,11 +300,19 @@ impl Members {
             }
             after.make(change)?;
         }
+        // A node that rejoins under a new ID is still at the address that it has moved to.
+        for member in &mut after.all {
+            member.has_moved |= self.moved().any(|old| old.address == member.address);
+        }
+        let singles: Vec<_> = changes.iter().filter_map(single).collect();
+        if singles.is_empty() {
+            return Ok(after.found());
+        }
         let voters: Vec<NodeId> = after.voters().collect();
         if voters.is_empty() {
             return Err(MembersError::NoVoter);
         }
-        let joint = !voters.iter().copied().eq(self.voters()) || changes.len() > 1;
+        let joint = !voters.iter().copied().eq(self.voters()) || singles.len() > 1;
         if joint {
             after.keep_outgoing(self);
         }
@@ -365,7 +324,7 @@ impl Members {
         if joint {
             change.set_transition(ConfChangeTransition::Explicit);
         }
-        change.set_changes(changes.iter().map(single).collect::<Vec<_>>().into());
+        change.set_changes(singles.into());
         Ok(Reconfiguration {
             members: after,
             change,
@@ -417,7 +376,7 @@ impl Members {
     pub fn found(&self) -> Reconfiguration {
         let voter = self.voters().next().expect("a leader is a voter");
         let mut change = ConfChangeV2::default();
-        change.set_changes(vec![single(&MemberChange::Promote(voter))].into());
+        change.set_changes(Vec::from_iter(single(&MemberChange::Promote(voter))).into());
         Reconfiguration {
             members: self.clone(),
             change,
@@ -435,12 +394,7 @@ impl Members {
                 if at.is_some() {
                     return Err(MembersError::AlreadyMember(id));
                 }
-                if let Some(owner) = self.all.iter().find(|member| member.address == *address) {
-                    return Err(MembersError::AddressInUse(address.clone(), owner.id));
-                }
-                if address.is_empty() || address.len() > ADDRESS_BYTES_MAX {
-                    return Err(MembersError::Address(address.clone()));
-                }
+                self.check_address(id, address)?;
                 let place = self.all.partition_point(|member| member.id < id);
                 let member = Member {
                     role: Role::Learner,
@@ -448,6 +402,12 @@ impl Members {
                     ..Member::voter(id, address)
                 };
                 self.all.insert(place, member);
+            }
+            MemberChange::Update { address, .. } => {
+                let at = at.ok_or(MembersError::Unknown(id))?;
+                self.check_address(id, address)?;
+                self.all[at].address.clone_from(address);
+                self.all[at].has_moved = true;
             }
             MemberChange::Promote(_) => {
                 let member = &mut self.all[at.ok_or(MembersError::Unknown(id))?];
@@ -466,6 +426,19 @@ impl Members {
             MemberChange::Remove(_) => {
                 self.all.remove(at.ok_or(MembersError::Unknown(id))?);
             }
+        }
+        Ok(())
+    }
+
+    fn check_address(&self, id: NodeId, address: &str) -> Result<(), MembersError> {
+        if let Some(owner) = self
+            .iter()
+            .find(|other| other.id != id && other.address == address)
+        {
+            return Err(MembersError::AddressInUse(address.to_owned(), owner.id));
+        }
+        if address.is_empty() || address.len() > ADDRESS_BYTES_MAX {
+            return Err(MembersError::Address(address.to_owned()));
         }
         Ok(())
     }
@@ -535,7 +508,8 @@ impl Members {
     }
 }
 
-fn single(change: &MemberChange) -> ConfChangeSingle {
+/// Returns `None` for a change that does not concern Raft.
+fn single(change: &MemberChange) -> Option<ConfChangeSingle> {
     let mut single = ConfChangeSingle {
         node_id: change.id().0,
         ..ConfChangeSingle::default()
@@ -549,8 +523,9 @@ fn single(change: &MemberChange) -> ConfChangeSingle {
             }
         }
         MemberChange::Remove(_) => ConfChangeType::RemoveNode,
+        MemberChange::Update { .. } => return None,
     });
-    single
+    Some(single)
 }
 
 /// Whether two configurations are equal, ignoring order.

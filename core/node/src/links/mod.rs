@@ -5,6 +5,7 @@
 
 mod bulk_order;
 mod meter;
+mod routes;
 mod tcp;
 
 use kingbus_base::types::NodeId;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::bulk_order::BulkOrder;
 pub use self::meter::{Channel, Meter, SILENT_MS};
+pub use self::routes::{Advertisement, Routes};
 pub use self::tcp::{TcpSample, TcpWatch};
 use crate::config::HEARTBEAT_TICKS;
 

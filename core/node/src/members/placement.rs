@@ -6,7 +6,7 @@
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
-use kingbus_log::members::{MemberChange, configured};
+use kingbus_log::members::{MemberChange, Members, configured};
 use kingbus_log::state::catalog::{Command, SourceDefinition};
 use kingbus_log::state::streams::{Placement, Stream};
 
@@ -43,10 +43,36 @@ impl MembershipHandler<'_> {
         if self.membership.placed.0 != applied.catalog.placement.version {
             self.membership.placed = (applied.catalog.placement.version, applied.index);
         }
+        self.adopt_addresses();
         for step in self.placement_steps() {
             if self.propose_change(&step).is_ok() {
                 return;
             }
+        }
+    }
+
+    /// Copies changed addresses from the placement, all at once because nodes may have swapped them.
+    /// Nobody dials them, but a stale one would keep out a new node at that address.
+    fn adopt_addresses(&mut self) {
+        let applied = &self.node.applied;
+        if applied.cluster_version < Version::FIFTH
+            || applied.members.is_joint()
+            || !self.consensus.leads_with_all_applied()
+            || self.consensus.has_pending_conf_change()
+        {
+            return;
+        }
+        let mut all: Vec<_> = applied.members.iter().cloned().collect();
+        for member in &mut all {
+            if let Some(address) = applied.catalog.placement.voters.get(&member.id)
+                && !address.is_empty()
+            {
+                member.address.clone_from(address);
+            }
+        }
+        let members = Members::with_founder(applied.members.founder(), all);
+        if members != applied.members {
+            self.consensus.propose_members(self.node, &members.found());
         }
     }
 
@@ -121,6 +147,14 @@ impl MembershipHandler<'_> {
     pub(super) fn check_streams(&self, changes: &[MemberChange]) -> Result<(), Refusal> {
         let catalog = &self.node.applied.catalog;
         if catalog.placement.version > 0 {
+            if changes
+                .iter()
+                .any(|change| change.updated_address().is_some())
+            {
+                return Err(Refusal::rejected(
+                    "A node has one address for all streams. Omit --stream.",
+                ));
+            }
             return Err(Refusal::rejected(
                 "Use `kingbus stream move` to change the nodes of a stream.",
             ));

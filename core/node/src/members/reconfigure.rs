@@ -245,7 +245,12 @@ impl MembershipHandler<'_> {
             .members()
             .future_voters()
             .eq(pending.wanted.future_voters());
-        if outside || (same_conf(&is, &wanted) && same_future && self.is_commit_known_to_quorum()) {
+        let same_addresses = pending.wanted.moved().all(|wanted| {
+            let is = self.node.members().get(wanted.id);
+            is.is_some_and(|is| is.has_moved && is.address == wanted.address)
+        });
+        let is_applied = same_conf(&is, &wanted) && same_future && same_addresses;
+        if outside || (is_applied && self.is_commit_known_to_quorum()) {
             self.membership.pending = None;
             self.request_handler().answer_done(token);
         } else if pending.deadline < self.node.now {

@@ -49,7 +49,16 @@ impl Node {
                 }
             }
             AdminInput::ChangeMembers { token, changes } => {
-                self.execute_or_forward(token, LeaderRequest::ChangeMembers(changes));
+                let moves = changes
+                    .iter()
+                    .any(|change| change.updated_address().is_some());
+                if !moves
+                    || self
+                        .failover_handler()
+                        .require_version(token, Version::FIFTH)
+                {
+                    self.execute_or_forward(token, LeaderRequest::ChangeMembers(changes));
+                }
             }
             AdminInput::Purge { token, to } => {
                 self.execute_or_forward(token, LeaderRequest::Purge(to))

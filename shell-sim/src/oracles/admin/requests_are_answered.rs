@@ -194,6 +194,9 @@ fn has(members: &Members, change: &MemberChange) -> bool {
         }
         MemberChange::AddVoter { id, .. } => members.future_voters().any(|future| future == id),
         MemberChange::Promote(id) => role(id) == Some(Role::Voter),
+        MemberChange::Update { id, ref address } => members
+            .moved()
+            .any(|member| member.id == id && member.address == *address),
         MemberChange::Remove(id) => role(id).is_none(),
     }
 }

@@ -52,6 +52,15 @@ pub enum MembersCommand {
         #[arg(long)]
         voter: bool,
     },
+    /// Change a member's peer address. The node keeps its ID and its data
+    Update {
+        #[command(flatten)]
+        cluster: ClusterArgs,
+        /// Node ID
+        id: u64,
+        /// The new peer address, as HOST:PORT
+        address: String,
+    },
     /// Promote learners that have caught up to voters
     Promote {
         #[command(flatten)]
@@ -146,6 +155,16 @@ impl MembersCommand {
                 cluster.client()?.call(&endpoints::UNDRAIN.of(id))?;
                 return message(&format!("Node {id} can take streams again."));
             }
+            MembersCommand::Update {
+                cluster,
+                id,
+                address,
+            } => {
+                let update = Change::Update { node: id, address };
+                let text = describe(&update);
+                change(&cluster.client()?, vec![update])?;
+                return message(&text);
+            }
             MembersCommand::Rejoin { node } => return rejoin(&node.client()?),
             MembersCommand::Add {
                 node,
@@ -191,6 +210,10 @@ impl MembersCommand {
 fn describe(change: &Change) -> String {
     match change {
         Change::Add { node, .. } => format!("Added node {node} as a learner."),
+        Change::Update { node, address } => format!(
+            "Changed the address of node {node} to {address}. If it is not there yet, change its own \
+             entry in cluster.nodes, and restart it."
+        ),
         Change::Promote(node) => format!("Promoted node {node} to voter."),
         Change::Demote(node) => format!("Demoted node {node} to learner."),
         Change::Remove(node) => format!("Removed node {node}."),

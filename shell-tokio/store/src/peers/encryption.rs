@@ -6,14 +6,13 @@
 //! of two secrets is in use during a rotation. An operator may provide certificates instead. Those
 //! must be valid for the host at which the node is dialed.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
-use kingbus_log::members::Members;
+use kingbus_node::links::Routes;
 use kingbus_platform::os::TcpStream;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls::{self, Authority, PeerCertificates, Stream, reason};
@@ -30,14 +29,19 @@ use crate::peers::error::PeerError;
 
 /// The TLS configuration for incoming and outgoing peer connections.
 pub struct Encryption {
-    acceptor: TlsAcceptor,
-    /// One per cluster secret, the current one first.
-    connectors: Vec<TlsConnector>,
+    endpoints: Mutex<Endpoints>,
     names: Names,
     /// Whether version 0.1 nodes, which have no TLS, may still be members.
     allows_plaintext: AtomicBool,
-    /// Members' addresses, from the Raft log and this node's configuration.
-    hosts: Mutex<BTreeMap<NodeId, String>>,
+    /// The nodes' addresses, whose hosts their certificates must name.
+    routes: Mutex<Routes>,
+}
+
+#[derive(Clone)]
+struct Endpoints {
+    acceptor: TlsAcceptor,
+    /// One per cluster secret, the current one first.
+    connectors: Vec<TlsConnector>,
 }
 
 /// The kind of name that peer certificates must have.
@@ -81,11 +85,13 @@ impl Encryption {
         });
         let marks = authorities.iter().map(Authority::mark);
         Encryption {
-            connectors: connectors.collect(),
-            acceptor: acceptor(server(roots).with_cert_resolver(Arc::new(shown))),
+            endpoints: Mutex::new(Endpoints {
+                connectors: connectors.collect(),
+                acceptor: acceptor(server(roots).with_cert_resolver(Arc::new(shown))),
+            }),
             names: Names::Numbers(marks.collect()),
             allows_plaintext: AtomicBool::new(false),
-            hosts: Mutex::default(),
+            routes: Mutex::default(),
         }
     }
 
@@ -101,11 +107,13 @@ impl Encryption {
             .with_single_cert(chain, key)
             .expect("a certificate with its key");
         Ok(Encryption {
-            connectors: keys.each().map(|_| connector.clone()).collect(),
-            acceptor: acceptor(server),
+            endpoints: Mutex::new(Endpoints {
+                connectors: keys.each().map(|_| connector.clone()).collect(),
+                acceptor: acceptor(server),
+            }),
             names: Names::Hosts,
             allows_plaintext: AtomicBool::new(false),
-            hosts: Mutex::default(),
+            routes: Mutex::default(),
         })
     }
 
@@ -120,12 +128,31 @@ impl Encryption {
         self.allows_plaintext.load(Ordering::Relaxed)
     }
 
-    /// Sets the members' addresses. Those in `own`, from this node's configuration, take
-    /// precedence.
-    pub fn set_members(&self, members: &Members, own: &BTreeMap<NodeId, String>) {
-        let in_log = members.iter().map(|one| (one.id, one.address.clone()));
-        let own = own.iter().map(|(id, address)| (*id, address.clone()));
-        *self.hosts.lock().unwrap_or_else(PoisonError::into_inner) = in_log.chain(own).collect();
+    /// Uses these certificates for new connections. The node must have started with provided ones too.
+    pub fn renew(
+        &self,
+        given: &PeerCertificates,
+        keys: &Keys,
+    ) -> Result<(), (&'static str, String)> {
+        if matches!(self.names, Names::Hosts) {
+            let renewed = Encryption::from_certificates(given, keys)?.endpoints();
+            *self
+                .endpoints
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = renewed;
+        }
+        Ok(())
+    }
+
+    fn endpoints(&self) -> Endpoints {
+        self.endpoints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    pub(super) fn routes(&self) -> MutexGuard<'_, Routes> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts TLS to a peer, using the secret at index `secret`. Returns `None` if the peer may be
@@ -138,7 +165,10 @@ impl Encryption {
         address: &str,
     ) -> Result<Option<Stream>, PeerError> {
         let name = self.name_of(secret, peer, address)?;
-        match self.connectors[secret].connect(name, stream).await {
+        match self.endpoints().connectors[secret]
+            .connect(name, stream)
+            .await
+        {
             Ok(stream) => Ok(Some(Stream::Encrypted(Box::new(stream.into())))),
             // That version mistakes the TLS handshake for an unknown greeting and hangs up.
             Err(error) if has_hung_up(&error) && self.allows_plaintext() => Ok(None),
@@ -150,7 +180,7 @@ impl Encryption {
 
     /// Accepts TLS on a connection that starts with a handshake.
     pub async fn answer(&self, stream: TcpStream) -> Result<Stream, PeerError> {
-        let accepted = self.acceptor.accept(stream).await;
+        let accepted = self.endpoints().acceptor.accept(stream).await;
         let stream = accepted.map_err(|error| PeerError::Tls {
             reason: self.reason(&error),
         })?;
@@ -194,14 +224,17 @@ impl Encryption {
         };
         let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let certificate = shown.first().ok_or(PeerError::NoCertificate)?;
-        let hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
-        let address = hosts.get(&says).map_or(address, String::as_str);
+        let addresses = self.routes().to_verify(says, address);
         let mut wrong = None;
-        for secret in 0..self.connectors.len() {
-            let name = self.name_of(secret, says, address)?;
-            match is_for(certificate, &name) {
-                Ok(()) => return Ok(()),
-                Err(text) => wrong = wrong.or(Some(text)),
+        for secret in 0..self.endpoints().connectors.len() {
+            for address in &addresses {
+                match self
+                    .name_of(secret, says, address)
+                    .and_then(|name| is_for(certificate, &name))
+                {
+                    Ok(()) => return Ok(()),
+                    Err(text) => wrong = wrong.or(Some(text)),
+                }
             }
         }
         Err(wrong.expect("there is a secret"))

@@ -12,6 +12,7 @@ use kingbus_base::types::{NodeId, StreamId};
 use kingbus_log::members::configured;
 use kingbus_node::envelope::Envelope;
 use kingbus_node::io::PeerInput;
+use kingbus_node::links::Advertisement;
 use kingbus_platform::lobby::{Lobby, Ticket};
 use kingbus_platform::os::{self, TcpListener, TcpStream};
 use kingbus_platform::tls::{HANDSHAKE, Stream};
@@ -128,7 +129,8 @@ impl ListenerState {
         let buffers = Buffers::default();
         let gauge = self.switchboard.meters.open(peer);
         let address = frame::read(&mut stream, &buffers, &gauge).await?;
-        let address = std::str::from_utf8(&address.bytes).unwrap_or_default();
+        let advertisement = Advertisement::decode(&address.bytes);
+        let address = &advertisement.address;
         let checked = self.own.encryption.check(stream.get_ref(), peer, address);
         if let Err(text) = checked {
             let what = format!("{from} claims to be node {peer}, but {text}");
@@ -142,6 +144,7 @@ impl ListenerState {
             let text = "it did not send its address, and may run an incompatible version";
             return Err(wrong(text));
         }
+        self.own.encryption.routes().record(peer, advertisement);
         let mut inbound = Inbound {
             stream,
             buffers,

@@ -136,11 +136,16 @@ impl Peers {
         let Some(caller) = &self.caller else {
             return;
         };
-        caller.own.encryption.set_members(members, &caller.nodes);
+        caller
+            .own
+            .encryption
+            .routes()
+            .set_members(members, &caller.nodes);
+        // The connections to a member that has moved look up its address when they reconnect.
         self.peers.retain(|id, peer| {
-            members
-                .get(*id)
-                .is_some_and(|member| *caller.dial_address(*id, &member.address) == *peer.address)
+            members.get(*id).is_some_and(|member| {
+                member.has_moved || *caller.dial_address(*id, &member.address) == *peer.address
+            })
         });
         for member in members.iter().filter(|member| member.id != caller.own.node) {
             self.peers
@@ -203,8 +208,11 @@ impl Peers {
     /// Stops dialing the former node ID at the address of a rejoined member that has connected.
     fn drop_former_id(&mut self, member: NodeId) {
         let address = &self.peers[&member].address;
-        let is_former =
-            |id: NodeId, peer: &Peer| !peer.is_member && id < member && peer.address == *address;
+        let is_former = |id: NodeId, peer: &Peer| {
+            !peer.is_member
+                && id < member
+                && (peer.address == *address || configured(id) == configured(member))
+        };
         let former = self.peers.iter().find(|(id, peer)| is_former(**id, peer));
         if let Some(id) = former.map(|(id, _)| *id) {
             self.peers.remove(&id);

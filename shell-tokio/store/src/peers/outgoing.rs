@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kingbus_base::backoff::Backoff;
 use kingbus_base::types::NodeId;
 use kingbus_node::envelope::{Body, Frame};
-use kingbus_node::links::IDLE_MS_MAX;
+use kingbus_node::links::{Advertisement, IDLE_MS_MAX};
 use kingbus_platform::os::{self, TcpStream};
 use kingbus_platform::secret::DerivedKeys;
 use kingbus_platform::tls::Stream;
@@ -63,13 +63,22 @@ impl Link {
         let mut delay_ms = 0;
         let mut told = None;
         loop {
-            match self.connect().await.map_err(|error| error.to_string()) {
-                Ok(stream) => {
+            let addresses = self
+                .own
+                .encryption
+                .routes()
+                .to_dial(self.peer, &self.address);
+            match self
+                .connect(&addresses)
+                .await
+                .map_err(|error| error.to_string())
+            {
+                Ok((stream, address)) => {
                     let how = match stream {
                         Stream::Encrypted(_) => "over TLS",
                         Stream::Plain(_) | Stream::Gone => "without TLS (kingbus 0.1)",
                     };
-                    info!("connected to node {} at {} {how}", self.peer, self.address);
+                    info!("connected to node {} at {address} {how}", self.peer);
                     delay_ms = 0;
                     told = None;
                     self.state.connected.store(true, Ordering::Relaxed);
@@ -87,11 +96,11 @@ impl Link {
                 Err(text) if told.as_ref() != Some(&text) => {
                     warn!(
                         "cannot reach node {} at {}: {text}",
-                        self.peer, self.address
+                        self.peer, addresses[0]
                     );
                     told = Some(text);
                 }
-                Err(text) => debug!("node {} at {}: {text}", self.peer, self.address),
+                Err(text) => debug!("node {} at {}: {text}", self.peer, addresses[0]),
             }
             if !self.empty(&mut frames) {
                 return;
@@ -101,35 +110,43 @@ impl Link {
         }
     }
 
-    /// Tries each secret in turn, since the peer may not have the current one yet.
-    async fn connect(&self) -> Result<Stream, PeerError> {
+    /// Tries each address and each secret in turn, since the peer may not have the current ones yet.
+    /// The error is that of the first attempt.
+    async fn connect<'a>(&self, addresses: &'a [String]) -> Result<(Stream, &'a str), PeerError> {
         let mut refused = None;
-        for (secret, keys) in self.own.keys.each().enumerate() {
-            let called = timeout(HANDSHAKE_TIMEOUT, self.call(secret, keys)).await;
-            match called.unwrap_or_else(|_| Err(PeerError::Timeout)) {
-                Ok(stream) => return Ok(stream),
-                Err(text) => refused = refused.or(Some(text)),
+        for address in addresses {
+            for (secret, keys) in self.own.keys.each().enumerate() {
+                let called = timeout(HANDSHAKE_TIMEOUT, self.call(address, secret, keys)).await;
+                match called.unwrap_or_else(|_| Err(PeerError::Timeout)) {
+                    Ok(stream) => return Ok((stream, address)),
+                    Err(text) => refused = refused.or(Some(text)),
+                }
             }
         }
-        Err(refused.expect("there is a secret"))
+        Err(refused.expect("there is an address and a secret"))
     }
 
-    async fn call(&self, secret: usize, keys: &DerivedKeys) -> Result<Stream, PeerError> {
+    async fn call(
+        &self,
+        address: &str,
+        secret: usize,
+        keys: &DerivedKeys,
+    ) -> Result<Stream, PeerError> {
         let (own, peer) = (&self.own, self.peer);
         let encrypted = own
             .encryption
-            .call(self.reach().await?, secret, peer, &self.address);
+            .call(Link::reach(address).await?, secret, peer, address);
         let mut stream = match encrypted.await? {
             Some(stream) => stream,
-            None => Stream::Plain(self.reach().await?),
+            None => Stream::Plain(Link::reach(address).await?),
         };
         let known = handshake::call(&mut stream, own, keys, peer).await;
         known.map_err(PeerError::Handshake)?;
         Ok(stream)
     }
 
-    async fn reach(&self) -> Result<TcpStream, PeerError> {
-        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await;
+    async fn reach(address: &str) -> Result<TcpStream, PeerError> {
+        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let stream = stream.map_err(|_| PeerError::Timeout)??;
         super::prepare(&stream)?;
         Ok(stream)
@@ -156,8 +173,11 @@ impl Link {
             write_timeout: WRITE_TIMEOUT,
         };
         let mut out = Outgoing::default();
-        let address = Bytes::copy_from_slice(self.own_address.as_bytes());
-        out.frame(address, Vec::new());
+        let advertisement = Advertisement {
+            address: self.own_address.clone(),
+            has_moved: self.own.encryption.routes().has_moved(self.own.node),
+        };
+        out.frame(Bytes::from(advertisement.encode()), Vec::new());
         loop {
             match timeout(KEEPALIVE_INTERVAL, frames.recv()).await {
                 Ok(None) => return Ok(()),

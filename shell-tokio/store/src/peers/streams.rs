@@ -96,7 +96,12 @@ impl Switchboard {
     /// Keeps connections to exactly these nodes, other than this one. Control connections run on `thread`.
     pub fn connect(&self, own: &Credentials, nodes: &Addresses, thread: &Pool) {
         let mut all = self.nodes.lock();
-        all.retain(|_, one| nodes.get(&one.peer.0) == Some(&one.peer.1));
+        all.retain(|_, one| {
+            let (peer, dialed) = &one.peer;
+            nodes.get(peer).is_some_and(|address| {
+                address == dialed || own.encryption.routes().has_moved(*peer)
+            })
+        });
         let Some(own_address) = nodes.get(&own.node) else {
             return;
         };

@@ -291,6 +291,7 @@ impl From<Vec<Member>> for Members {
             outgoing: member.outgoing,
             disk: member.disk,
             becomes_voter: false,
+            has_moved: false,
         });
         Members::with_founder(founder.and_then(|member| member.disk), all.collect())
     }

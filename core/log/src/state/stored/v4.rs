@@ -64,6 +64,12 @@ pub enum Command {
 impl Extensions {
     /// Returns `None` if version 3 can represent the state.
     pub fn of(applied: &Applied) -> Option<Extensions> {
+        let all = Extensions::new(applied);
+        let is_needed = all.1.iter().any(|one| *one != Extension::default());
+        is_needed.then_some(all)
+    }
+
+    pub(super) fn new(applied: &Applied) -> Extensions {
         let base = applied.base.as_ref().map(|base| &base.applied);
         let all = [applied].into_iter().chain(base).map(|applied| Extension {
             schema_tracking: applied.schema_tracking,
@@ -71,9 +77,7 @@ impl Extensions {
             registry: applied.catalog.registry.clone(),
             placement: applied.catalog.placement.clone(),
         });
-        let all: Vec<Extension> = all.collect();
-        let is_needed = all.iter().any(|one| *one != Extension::default());
-        is_needed.then(|| Extensions(v3::Extensions::of(applied), all))
+        Extensions(v3::Extensions::of(applied), all.collect())
     }
 
     /// Completes a state that was decoded from its version 2 part.

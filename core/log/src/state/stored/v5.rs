@@ -1,15 +1,18 @@
-//! Defines the stored formats of cluster version 5, which adds the state of the sinks' tables.
+//! Defines the stored formats of cluster version 5, which adds the state of the sinks' tables, and
+//! the members that have moved to another address.
 //!
-//! State is stored as in version 4, followed by the deliveries of the state and those of its base.
+//! State is stored as in version 4, followed by the deliveries and moved members of it and its base.
 //! They are omitted while there are none.
 
 use std::collections::BTreeMap;
 
+use kingbus_base::types::NodeId;
 use kingbus_base::version::{Unreadable, Version};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{v2, v4};
+use crate::members;
 use crate::state::applied::Applied;
 use crate::state::base::Base;
 use crate::state::catalog;
@@ -18,7 +21,15 @@ use crate::state::delivery::Delivery;
 
 /// The extensions of a state and of its base: those of version 4, then those of version 5.
 #[derive(Serialize, Deserialize)]
-pub struct Extensions(v4::Extensions, [BTreeMap<String, Delivery>; 2]);
+pub struct Extensions(
+    v4::Extensions,
+    [BTreeMap<String, Delivery>; 2],
+    [Vec<NodeId>; 2],
+);
+
+/// A membership, and its members that have moved.
+#[derive(Serialize, Deserialize)]
+pub struct Members(v2::Members, Vec<NodeId>);
 
 #[derive(Serialize, Deserialize)]
 pub enum Command {
@@ -42,20 +53,30 @@ impl Extensions {
         let of = |applied: &Applied| applied.catalog.cdc.deliveries.clone();
         let of_base = applied.base.as_ref().map(|base| of(&base.applied));
         let deliveries = [of(applied), of_base.unwrap_or_default()];
-        if deliveries.iter().all(BTreeMap::is_empty) {
+        let moved_in_base = applied
+            .base
+            .as_ref()
+            .map(|base| moved_ids(&base.applied.members));
+        let moved = [
+            moved_ids(&applied.members),
+            moved_in_base.unwrap_or_default(),
+        ];
+        if deliveries.iter().all(BTreeMap::is_empty) && moved.iter().all(Vec::is_empty) {
             return None;
         }
-        let earlier = v4::Extensions::of(applied).expect("a delivery belongs to a sink");
-        Some(Extensions(earlier, deliveries))
+        let earlier = v4::Extensions::new(applied);
+        Some(Extensions(earlier, deliveries, moved))
     }
 
     /// Completes a state that was decoded from its version 2 part.
     pub fn restore(self, applied: &mut Applied) {
-        let Extensions(earlier, [own, of_base]) = self;
+        let Extensions(earlier, [own, of_base], [moved, moved_in_base]) = self;
         earlier.restore(applied);
         applied.catalog.cdc.deliveries = own;
+        applied.members.set_moved(&moved);
         if let Some(base) = &mut applied.base {
             base.applied.catalog.cdc.deliveries = of_base;
+            base.applied.members.set_moved(&moved_in_base);
         }
     }
 }
@@ -82,7 +103,10 @@ pub fn decode<T: DeserializeOwned>(
     body: &[u8],
 ) -> Result<(T, Extensions), Unreadable> {
     match v4::decode(version, body) {
-        Ok((value, earlier)) => Ok((value, Extensions(earlier, Default::default()))),
+        Ok((value, earlier)) => Ok((
+            value,
+            Extensions(earlier, Default::default(), Default::default()),
+        )),
         Err(_) if version >= Version::FIFTH => super::decode(body),
         Err(error) => Err(error),
     }
@@ -105,4 +129,22 @@ impl From<Command> for catalog::Command {
             Command::Cdc { by, number, change } => catalog::Command::Cdc { by, number, change },
         }
     }
+}
+
+impl From<&members::Members> for Members {
+    fn from(members: &members::Members) -> Members {
+        Members(members.into(), moved_ids(members))
+    }
+}
+
+impl From<Members> for members::Members {
+    fn from(Members(earlier, moved): Members) -> members::Members {
+        let mut members = members::Members::from(earlier);
+        members.set_moved(&moved);
+        members
+    }
+}
+
+fn moved_ids(members: &members::Members) -> Vec<NodeId> {
+    members.moved().map(|member| member.id).collect()
 }

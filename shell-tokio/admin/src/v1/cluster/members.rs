@@ -25,16 +25,21 @@ const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 impl Port {
     /// Parses and validates the membership changes in a request body.
     fn changes(&self, body: &JsonBody<Vec<Change>>) -> Result<Vec<MemberChange>, InvalidValue> {
-        let changes = body.parse()?;
+        let changes: Vec<MemberChange> =
+            body.parse()?.into_iter().map(MemberChange::from).collect();
+        self.check_changes(&changes)?;
+        Ok(changes)
+    }
+
+    pub(crate) fn check_changes(&self, changes: &[MemberChange]) -> Result<(), InvalidValue> {
         if !self.clustered {
             let text = "this node is standalone. Add a [cluster] section that lists only this node, and \
                         restart it";
             return Err(InvalidValue::new(text));
         }
-        let changes: Vec<MemberChange> = changes.into_iter().map(MemberChange::from).collect();
-        for change in &changes {
-            if let Some(address) = change.new_address()
-                && !config::is_address(address)
+        for change in changes {
+            if let Some(address) = change.new_address().or(change.updated_address())
+                && (!config::is_address(address) || address.contains(['/', ' ']))
             {
                 return Err(InvalidValue::new(format!(
                     "`{address}` is not HOST:PORT, such as 10.0.0.4:7307"
@@ -43,7 +48,7 @@ impl Port {
         }
         let said: Vec<String> = changes.iter().map(MemberChange::to_string).collect();
         info!("request to change the membership: {}", said.join(", "));
-        Ok(changes)
+        Ok(())
     }
 
     /// Changes the membership, unless that would strand a stream that is being moved.
