@@ -265,7 +265,7 @@ fn kingbus_0_8_scripts_still_work() {
     };
     let start = |password: &str| {
         let body = json!({
-            "syncer_id": 7, "syncer_uuid": "", "mysql_addr": format!("127.0.0.1:{}", source.port()),
+            "syncer_id": 33_070, "syncer_uuid": "", "mysql_addr": format!("127.0.0.1:{}", source.port()),
             "mysql_user": REPL, "mysql_password": password, "semi_sync": true,
         });
         ask("PUT", "/binlog/syncer/start", body)
@@ -293,4 +293,48 @@ fn kingbus_0_8_scripts_still_work() {
     assert_eq!(status["data"]["status"], "stopped");
     let (_, server) = ask("GET", "/binlog/server/status", Value::Null);
     assert_eq!(server["data"]["user"], REPL);
+    assert_eq!(start(REPL).0, 200);
+
+    cluster.wait_serving();
+    let server = json!({ "addr": server["data"]["addr"], "user": REPL, "password": REPL });
+    assert_eq!(ask("PUT", "/binlog/server/start", server.clone()).0, 200);
+    let syncer = json!({ "mysql_addr": server["addr"], "mysql_user": "u", "mysql_password": "p" });
+    let member = json!({ "name": "1" });
+    let server = ("PUT", "/binlog/server/start", &server);
+    let syncer = ("PUT", "/binlog/syncer/start", &syncer);
+    let other = || json!("127.0.0.1:1");
+    for ((method, path, body), field, value) in [
+        (server, "addr", other()),
+        (server, "password", other()),
+        (syncer, "syncer_id", json!(7)),
+        (syncer, "syncer_uuid", other()),
+        (syncer, "semisync", json!(true)),
+        (("POST", "/members", &member), "admin_url", other()),
+        (("DELETE", "/members", &member), "peer_url", other()),
+    ] {
+        let mut body = body.clone();
+        body[field] = value;
+        let (code, answer) = ask(method, path, body);
+        assert!(
+            code / 100 == 4 && answer.to_string().contains(field),
+            "{field}: {answer}"
+        );
+    }
+
+    cluster.enable_clustering();
+    cluster.wait_serving();
+    let url = format!("http://127.0.0.1:{}", ports::free());
+    let update = |name| {
+        ask(
+            "PUT",
+            "/members",
+            json!({ "name": name, "new_peer_url": url }),
+        )
+    };
+    assert_eq!(update("5").0, 404);
+    assert_eq!(update("1").1["data"][0]["peerURLs"][0], url);
+    assert_eq!(
+        ask("POST", "/members", json!({ "name": "2", "peer_url": url })).0,
+        409
+    );
 }

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
 use axum::{Json, Router};
 use kingbus_admin_api::source::{leaders_source, source_after};
-use kingbus_api::refusal::Refusal;
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::SourceState;
 use kingbus_api::status::{MemberStatus, Status};
 use kingbus_api::streams::DEFAULT;
@@ -21,22 +21,29 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::members::MemberChange;
 use kingbus_platform::config::new_source::{NewSource, without_values};
 use kingbus_platform::os::TcpListener;
+use kingbus_protocol::auth::Password;
 use kingbus_store::node::{audit, source_settings};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::Port;
 use crate::server::connections::Connections;
 use crate::server::errors::implied_code;
 use crate::server::{cross_site, dispatch};
+use crate::{Port, ReplicaIdentity};
 
 /// Shown where kingbus 0.8 showed a password.
 const MASKED: &str = "******";
 
 /// How long `start` waits for the source to stream or fail.
 const STREAMING_MAX: Duration = Duration::from_secs(10);
+
+/// How long a follower waits to apply a membership change that the leader has confirmed.
+const APPLIED_MAX: Duration = Duration::from_secs(2);
+
+/// Slows down the guessing of passwords.
+const WRONG_PASSWORD_DELAY: Duration = Duration::from_secs(1);
 
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -100,6 +107,10 @@ fn bad(text: impl Display) -> ApiError {
     ApiError::new(StatusCode::BAD_REQUEST, text)
 }
 
+fn conflict(text: impl Display) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, text)
+}
+
 fn internal_error(refusal: Refusal) -> ApiError {
     ApiError(StatusCode::INTERNAL_SERVER_ERROR, refusal)
 }
@@ -144,69 +155,126 @@ async fn members(State(port): State<Port>) -> Answer {
 
 /// A member in a request body. Its name is the node ID.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Member {
     name: String,
     #[serde(default)]
     peer_url: String,
+    #[serde(default)]
+    admin_url: String,
 }
 
 impl Member {
-    fn node(&self) -> Result<u64, ApiError> {
-        let number = self.name.parse::<u64>().ok().filter(|number| *number > 0);
-        let text = "name: must be the node's `cluster.id`";
-        number.ok_or_else(|| bad(text))
+    fn parse(bytes: &[u8]) -> Result<Member, ApiError> {
+        let member: Member = body(bytes)?;
+        if !member.admin_url.is_empty() {
+            return Err(bad(
+                "admin_url: omit it, and set `admin.listen_08` on that node",
+            ));
+        }
+        Ok(member)
     }
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MemberUpdate {
+    name: String,
+    new_peer_url: String,
+}
+
+fn node_id(name: &str) -> Result<NodeId, ApiError> {
+    let number = name.parse::<u64>().ok().filter(|number| *number > 0);
+    number
+        .map(NodeId)
+        .ok_or_else(|| bad("name: must be the node's `cluster.id`"))
+}
+
+fn peer_address(field: &str, url: &str) -> Result<String, ApiError> {
+    let address = url.split_once("://").map_or(url, |(_, address)| address);
+    let address = address.trim_end_matches('/');
+    if !kingbus_platform::config::is_address(address) {
+        return Err(bad(format!(
+            "{field}: must be http://HOST:PORT, with the node's peer address"
+        )));
+    }
+    Ok(address.to_owned())
+}
+
+fn find_member(status: &Status, id: NodeId) -> Result<&MemberStatus, ApiError> {
+    let found = status.members.iter().find(|member| member.node == id.0);
+    found.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, format!("member {id} does not exist")))
+}
+
+fn check_unused(status: &Status, id: NodeId, address: &str) -> Result<(), ApiError> {
+    let mut others = status.members.iter().filter(|member| member.node != id.0);
+    match others.find(|member| member.address == address) {
+        Some(owner) => Err(conflict(format!(
+            "{address} is already used by member {}",
+            owner.node
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Responds with the members once this node, which may be a follower, has applied the change.
 async fn change(port: &Port, change: MemberChange) -> Answer {
-    port.change_members(vec![change])
-        .await
-        .map_err(internal_error)?;
+    let changes = vec![change.clone()];
+    port.check_changes(&changes).map_err(bad)?;
+    port.change_members(changes).await.map_err(internal_error)?;
+    let is_applied = |status: &Status| {
+        let member = find_member(status, change.id()).ok();
+        member.map(|member| &*member.address) == change.new_address().or(change.updated_address())
+    };
+    let node = port.node().await.map_err(internal_error)?;
+    node.status_when(Instant::now() + APPLIED_MAX, is_applied)
+        .await;
     success(listed(&*status(port).await?))
 }
 
 async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
-    let new: Member = body(&bytes)?;
-    let (node, status) = (new.node()?, status(&port).await?);
-    if status.members.iter().any(|member| member.node == node) {
-        let text = format!("member {node} already exists");
-        return Err(ApiError::new(StatusCode::CONFLICT, text));
+    let new = Member::parse(&bytes)?;
+    let id = node_id(&new.name)?;
+    let status = status(&port).await?;
+    if find_member(&status, id).is_ok() {
+        return Err(conflict(format!("member {id} already exists")));
     }
-    let address = new
-        .peer_url
-        .rsplit('/')
-        .next()
-        .unwrap_or_default()
-        .to_owned();
-    if !kingbus_platform::config::is_address(&address) {
-        return Err(bad(
-            "peer_url: must be http://HOST:PORT, with the node's peer address",
-        ));
-    }
-    let id = NodeId(node);
+    let address = peer_address("peer_url", &new.peer_url)?;
+    check_unused(&status, id, &address)?;
     change(&port, MemberChange::Add { id, address }).await
 }
 
-async fn change_member() -> Answer {
-    let text =
-        "a member's address cannot be changed. Remove the member, and add it with a new node ID";
-    Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, text))
+async fn change_member(State(port): State<Port>, bytes: Bytes) -> Answer {
+    let update: MemberUpdate = body(&bytes)?;
+    let id = node_id(&update.name)?;
+    let address = peer_address("new_peer_url", &update.new_peer_url)?;
+    let status = status(&port).await?;
+    find_member(&status, id)?;
+    check_unused(&status, id, &address)?;
+    change(&port, MemberChange::Update { id, address }).await
 }
 
 async fn remove_member(State(port): State<Port>, bytes: Bytes) -> Answer {
-    let gone: Member = body(&bytes)?;
-    let (node, status) = (gone.node()?, status(&port).await?);
-    if !status.members.iter().any(|member| member.node == node) {
-        let text = format!("member {node} does not exist");
-        return Err(ApiError::new(StatusCode::NOT_FOUND, text));
+    let gone = Member::parse(&bytes)?;
+    let id = node_id(&gone.name)?;
+    let status = status(&port).await?;
+    let address = &find_member(&status, id)?.address;
+    if !gone.peer_url.is_empty() && peer_address("peer_url", &gone.peer_url)? != *address {
+        return Err(conflict(format!(
+            "peer_url: member {id} is at {address}. Correct it, or omit it"
+        )));
     }
-    change(&port, MemberChange::Remove(NodeId(node))).await
+    change(&port, MemberChange::Remove(id)).await
 }
 
-/// The body of the syncer start request. `syncer_id` and `syncer_uuid` are ignored in favor of the
-/// cluster's own.
+/// The body of the syncer start request. As in Go, a zero value stands for an omitted field.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Syncer {
+    #[serde(default)]
+    syncer_id: u32,
+    #[serde(default)]
+    syncer_uuid: String,
     mysql_addr: String,
     mysql_user: String,
     mysql_password: String,
@@ -214,8 +282,28 @@ struct Syncer {
     semi_sync: bool,
 }
 
+impl Syncer {
+    /// The cluster's identity cannot change while it runs.
+    fn check_identity(&self, own: &ReplicaIdentity) -> Result<(), ApiError> {
+        if ![0, own.server_id].contains(&self.syncer_id) {
+            return Err(conflict(format!(
+                "syncer_id: omit it, or give {}, the cluster's `identity.server_id`",
+                own.server_id
+            )));
+        }
+        if !self.syncer_uuid.is_empty() && self.syncer_uuid.parse().ok() != Some(own.server_uuid) {
+            return Err(conflict(format!(
+                "syncer_uuid: omit it, or give {}, the cluster's `identity.server_uuid`",
+                own.server_uuid
+            )));
+        }
+        Ok(())
+    }
+}
+
 async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
     let syncer: Syncer = body(&bytes)?;
+    syncer.check_identity(&port.own)?;
     let source = NewSource {
         host: Some(syncer.mysql_addr),
         user: Some(syncer.mysql_user),
@@ -244,8 +332,14 @@ async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
             Some((SourceState::Failed, Some(error))) => {
                 return Err(internal_error(Refusal::rejected(error)));
             }
-            // The node keeps retrying in the background.
-            _ if Instant::now() >= until => return success(0),
+            _ if Instant::now() >= until => {
+                let cause = state
+                    .and_then(|(_, error)| error)
+                    .map_or("no response", String::as_str);
+                let text =
+                    format!("the source is not streaming yet: {cause}. The node keeps retrying");
+                return Err(internal_error(Refusal::new(ErrorCode::Timeout, text)));
+            }
             _ => {}
         }
     }
@@ -302,7 +396,63 @@ fn running(runs: bool) -> &'static str {
     if runs { "running" } else { "stopped" }
 }
 
-async fn start_server(State(port): State<Port>) -> Answer {
+/// The body of the server start request. It can only confirm what the node is configured with.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Server {
+    addr: String,
+    user: String,
+    password: String,
+}
+
+impl Server {
+    async fn check(&self, port: &Port) -> Result<(), ApiError> {
+        let listen = &port.own.replicas;
+        if !self.addr.is_empty() && !covers(listen, &self.addr) {
+            return Err(conflict(format!(
+                "addr: this node serves on {listen}. To change that, set `replicas.listen` and restart it"
+            )));
+        }
+        let has_account = !self.user.is_empty() || !self.password.is_empty();
+        if has_account && !self.can_replicate(port) {
+            sleep(WRONG_PASSWORD_DELAY).await;
+            return Err(conflict(
+                "user, password: there is no such replication account. Create it with `kingbus users add`, \
+                 or set `replicas.user` and `replicas.password`",
+            ));
+        }
+        Ok(())
+    }
+
+    fn can_replicate(&self, port: &Port) -> bool {
+        let config = port.config.borrow().clone();
+        if self.user == config.replicas.user {
+            return config.replicas.password.is(&self.password);
+        }
+        let password = Password::new(self.password.as_bytes());
+        port.accounts.all().get(&self.user).is_some_and(|account| {
+            let mut hashes = account.password_before.iter().chain([&account.password]);
+            account.rights.replicate && hashes.any(|hash| hash.is(&password))
+        })
+    }
+}
+
+/// Whether a port that is bound to `listen` accepts connections to the local address `wanted`.
+fn covers(listen: &str, wanted: &str) -> bool {
+    let [listen, wanted] =
+        [listen, wanted].map(|address| address.replace("localhost:", "127.0.0.1:"));
+    match listen.rsplit_once(':') {
+        Some(("0.0.0.0" | "[::]", port)) => wanted.ends_with(&format!(":{port}")),
+        Some(_) | None => listen == wanted,
+    }
+}
+
+async fn start_server(State(port): State<Port>, bytes: Bytes) -> Answer {
+    if !bytes.trim_ascii().is_empty()
+        && let Some(server) = body::<Option<Server>>(&bytes)?
+    {
+        server.check(&port).await?;
+    }
     if status(&port).await?.serving {
         return success("");
     }
