@@ -168,6 +168,12 @@ pub async fn serve(
         process
             .node_thread
             .spawn(tasks.track_critical("peer port", listen));
+        let state = (process.config.clone(), process.credentials.clone());
+        tasks.spawn_restarting(
+            "renewal of the peer certificates",
+            &state,
+            |(config, own)| renew_peer_tls(config, own),
+        );
     }
     manager.ready();
     let state = (manager.clone(), ports.default.mysql.requests.clone());
@@ -299,6 +305,18 @@ fn peer_tls(config: &Config, keys: &Keys) -> Encryption {
         None => Encryption::from_secret(keys, NodeId(config.node())),
         Some(given) => Encryption::from_certificates(given, keys)
             .expect("they were checked when the configuration was read"),
+    }
+}
+
+async fn renew_peer_tls(mut changes: watch::Receiver<Arc<Config>>, own: Credentials) {
+    while changes.changed().await.is_ok() {
+        if let Some(cluster) = &changes.borrow_and_update().cluster
+            && let Some(given) = &cluster.certificates
+        {
+            own.encryption
+                .renew(given, &own.keys)
+                .expect("they were checked when the configuration was read");
+        }
     }
 }
 

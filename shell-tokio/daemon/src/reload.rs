@@ -1,4 +1,5 @@
-//! Reloads the configuration on SIGHUP, and warns about expiring certificates.
+//! Reloads the configuration on SIGHUP, loads renewed certificates and secrets, and warns about
+//! expiring certificates.
 //!
 //! Each port applies its part of the published configuration. Other changes take effect at the next
 //! restart and are logged: see [`RESTART_REQUIRED`].
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_platform::config::Config;
+use kingbus_platform::config::renewal::Files;
 use kingbus_platform::os;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -17,6 +19,9 @@ use crate::logging;
 use crate::systemd::ServiceManager;
 
 const DAY: Duration = Duration::from_secs(86_400);
+
+/// A changed file is loaded once two checks in a row find the same content.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Publishes the configuration each time it is reloaded.
 pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
@@ -33,8 +38,10 @@ pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
             .ambiguous
             .iter()
             .for_each(|value| warn!("{value}"));
+        let current = config.borrow().clone();
         tokio::select! {
             () = sleep(DAY) => {}
+            renewed = next_renewal(current) => drop(config.send_replace(Arc::new(renewed))),
             _ = asked.recv() => {
                 manager.reloading();
                 reloads += 1;
@@ -42,6 +49,49 @@ pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
                 manager.ready();
             }
         }
+    }
+}
+
+/// Waits until changed files can be loaded. Each state of the files is tried and reported once.
+async fn next_renewal(config: Arc<Config>) -> Config {
+    let mut files = config.inputs.files.clone();
+    loop {
+        files = next_change(&files).await;
+        let renewal = os::blocking({
+            let config = config.clone();
+            let files = files.clone();
+            move || config.renew(&files)
+        });
+        match renewal.await {
+            Some(Ok(renewal)) => {
+                renewal.skipped.iter().for_each(|reason| warn!("{reason}"));
+                if !renewal.loaded.is_empty() {
+                    info!("loaded the changed files of {}", renewal.loaded.join(", "));
+                    return renewal.config;
+                }
+            }
+            Some(Err(error)) => {
+                warn!("cannot load the changed files: {error}. The previous ones stay in effect")
+            }
+            // The panic has already been reported.
+            None => {}
+        }
+    }
+}
+
+/// Waits until the files differ from `known` and have stopped changing.
+async fn next_change(known: &Files) -> Files {
+    let mut previous = known.clone();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let files = known.clone();
+        let Some(current) = os::blocking(move || files.read_again()).await else {
+            continue;
+        };
+        if current == previous && current != *known {
+            return current;
+        }
+        previous = current;
     }
 }
 
@@ -102,8 +152,20 @@ pub const RESTART_REQUIRED: [(&str, Differ); 10] = [
     ("log.format", |a, b| a.log.json != b.log.json),
     ("[identity]", |a, b| a.identity != b.identity),
     ("[source]", |a, b| a.source != b.source),
-    ("[cluster]", |a, b| a.cluster != b.cluster),
+    ("[cluster]", cluster_differs),
 ];
+
+/// Provided certificates can be replaced, but not added or removed.
+fn cluster_differs(a: &Config, b: &Config) -> bool {
+    let mut renewed = a.cluster.clone();
+    if let (Some(old), Some(new)) = (&mut renewed, &b.cluster)
+        && old.certificates.is_some()
+        && new.certificates.is_some()
+    {
+        old.certificates.clone_from(&new.certificates);
+    }
+    renewed != b.cluster
+}
 
 /// Returns the changed settings that require a restart.
 fn fixed(began: &Config, read: &Config) -> Vec<&'static str> {

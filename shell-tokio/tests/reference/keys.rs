@@ -49,6 +49,8 @@ A secret can be set inline, with the key that ends in `_file`, or in the environ
 default. A trailing newline in a file or a variable is ignored.
 
 The column `reload` shows whether a change takes effect on SIGHUP (`kill -HUP`) or needs a restart.
+Most certificates and secrets are [loaded automatically](../operations/security.md#renewed-files) when their
+files change.
 ";
 
 /// Renders the page.

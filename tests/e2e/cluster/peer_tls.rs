@@ -1,6 +1,9 @@
-//! Tests that traffic between nodes is encrypted, and that the cluster secret can be rotated.
+//! Tests that traffic between nodes is encrypted, and that its secret and certificates can be rotated.
 
 use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
 
 use kingbus_harness::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_harness::eavesdrop::{contains_text, record_traffic};
@@ -94,4 +97,62 @@ fn rolling_secret_rotation_under_load() {
     wait_same_executed(&source, &replica);
     assert_eq!(load::rows(&replica), rows);
     assert_same_data(&source, &replica);
+}
+
+/// Writes a self-signed `cert` and its `key`.
+fn issue(directory: &Path) {
+    let arguments = "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -days 90 -subj /CN=node \
+        -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE -keyout key -out cert";
+    let made = Command::new("openssl")
+        .args(arguments.split(' '))
+        .current_dir(directory)
+        .output()
+        .expect("openssl runs");
+    assert!(made.status.success(), "{made:?}");
+}
+
+#[test]
+fn renewed_certificates_are_loaded_without_a_signal() {
+    let scratch = Scratch::new("renewal");
+    let [old, new] = ["old", "new"].map(|name| scratch.directory(name));
+    issue(&old);
+    issue(&new);
+    let [mount, next] = ["mount", "next"].map(|name| scratch.path().join(name));
+    symlink(&old, &mount).expect("linked");
+    let [cert, key] = ["cert", "key"].map(|name| mount.join(name).display().to_string());
+    let mut cluster = Cluster::prepare(&scratch, 2, false);
+    for node in &cluster.nodes {
+        let pair = format!("ssl_cert = '{cert}'\nssl_key = '{key}'");
+        change_config(node, |config| {
+            config
+                .replace("[admin]", &format!("[admin]\n{pair}"))
+                .replace(
+                    "[cluster]",
+                    &format!("[cluster]\n{pair}\nssl_ca = '{cert}'"),
+                )
+        });
+    }
+    cluster.bootstrap();
+    let [running, restarted] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
+    let wait_for_log = |text| wait::until(text, || running.log().contains(text).then_some(()));
+
+    fs::copy(new.join("cert"), old.join("cert")).expect("copied");
+    wait_for_log("does not match the certificate");
+    // This is how Kubernetes replaces a mounted secret.
+    symlink(&new, &next).expect("linked");
+    fs::rename(&next, &mount).expect("renamed");
+    wait_for_log("loaded the changed files");
+
+    // The restarted node trusts only the new certificate, and a transfer needs both nodes.
+    restarted.stop();
+    restarted.start();
+    let url = format!("https://127.0.0.1:{}", running.admin());
+    wait::until("leadership is transferred", || {
+        let output = Command::new(&running.program)
+            .args(["leader", "transfer", "--admin", &url, "--ca", &cert])
+            .output();
+        output.expect("it runs").status.success().then_some(())
+    });
 }

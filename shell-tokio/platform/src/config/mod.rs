@@ -10,6 +10,7 @@ mod hooks;
 mod log;
 pub mod new_source;
 pub mod rejoined;
+pub mod renewal;
 pub mod sections;
 pub mod stream;
 pub mod token;
@@ -49,6 +50,8 @@ pub const CONNECTIONS_MAX_DEFAULT: usize = 1_000;
 pub struct Config {
     /// The file that this was read from.
     pub file: PathBuf,
+    /// The text of that file, and of those that it names.
+    pub inputs: renewal::Inputs,
     /// The data directory, private to this node.
     pub data: PathBuf,
     /// Size of a new segment file, in bytes.
@@ -263,7 +266,7 @@ impl Config {
         text: &str,
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Config, ConfigError> {
-        file::parse(file, text, env)
+        file::parse(file, text, renewal::Files::default(), env)
     }
 
     /// Returns this node's ID in the stream's Raft group.

@@ -19,7 +19,8 @@ impl Config {
         let Some(file) = self.admin.token_file_missing.take() else {
             return Ok(self);
         };
-        let token = generate(&file).and_then(|()| user_input::read(&file));
+        let token =
+            generate(&file).and_then(|()| self.inputs.files.read("admin.token_file", &file));
         let token = token.map_err(|error| {
             let file = file.display();
             InvalidValue::new(format!(

@@ -21,6 +21,7 @@ use kingbus_node::config::{
 use kingbus_node::members::rejoin::REJOIN_STEP;
 use kingbus_protocol::compression::{Algorithms, CompressionSettings};
 
+use super::renewal::{Files, Inputs};
 use super::sections::{
     AdminSection, File, IdentitySection, OperatorSection, ReplicasSection, SourceSection,
 };
@@ -46,6 +47,7 @@ struct ConfigReader<'a> {
     env: &'a dyn Fn(&str) -> Option<String>,
     /// Validity periods of the certificates read so far.
     certificates: RefCell<Vec<tls::Validity>>,
+    files: RefCell<Files>,
 }
 
 /// A secret as read from the configuration, a file or the environment.
@@ -58,12 +60,14 @@ struct Given {
 pub(super) fn parse(
     path: &Path,
     text: &str,
+    files: Files,
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Config, ConfigError> {
     let at = ConfigReader {
         file: path,
         env,
         certificates: RefCell::default(),
+        files: RefCell::new(files),
     };
     let file: File = toml::from_str(text).map_err(|error| at.unreadable(text, &error))?;
     let quantities = at.quantities(&file)?;
@@ -112,6 +116,10 @@ pub(super) fn parse(
     if !SEGMENT_MIB_RANGE.contains(&segment_mib) {
         return Err(at.error("segment_mib", "must be 8 to 4096; the default is 256"));
     }
+    if let Some(archive) = &file.archive {
+        at.watch("archive.ca_file", archive.ca_file.as_deref());
+        at.watch("archive.key_file", archive.key_file.as_deref());
+    }
     Ok(Config {
         file: path.to_owned(),
         data: at.path("data", &file.data)?,
@@ -132,6 +140,10 @@ pub(super) fn parse(
         archive: (file.archive.map(archive::read).transpose())
             .map_err(|(key, text)| at.error(key, text))?,
         certificates: at.certificates.into_inner(),
+        inputs: Inputs {
+            text: Secret::new(text),
+            files: at.files.into_inner(),
+        },
         record: None,
         stream: None,
     })
@@ -186,6 +198,15 @@ impl ConfigReader<'_> {
         meant.map_err(|text| self.error(key, text))
     }
 
+    /// Records the content of a file that its section reads, and reports errors for, itself.
+    fn watch(&self, key: &str, file: Option<&Path>) {
+        if let Some(Ok(file)) = file.map(|file| self.path(key, file))
+            && file.is_file()
+        {
+            let _ = self.files.borrow_mut().read(key, &file);
+        }
+    }
+
     /// Reads a secret from its value, its file or, if neither is set, the environment.
     fn secret(
         &self,
@@ -208,7 +229,7 @@ impl ConfigReader<'_> {
             (None, Some(file)) => {
                 let key = format!("{key}_file");
                 let file = self.path(&key, &file)?;
-                let text = user_input::read(&file).map_err(|error| {
+                let text = self.files.borrow_mut().read(&key, &file).map_err(|error| {
                     let file = file.display();
                     let text = format!("cannot read {file}: {error}");
                     self.error(&key, text)
@@ -361,7 +382,7 @@ impl ConfigReader<'_> {
     fn pem(&self, key: &str, file: Option<&Path>) -> Result<Option<String>, ConfigError> {
         let Some(file) = file else { return Ok(None) };
         let file = self.path(key, file)?;
-        let text = user_input::read(&file);
+        let text = self.files.borrow_mut().read(key, &file);
         let wrong = |error| self.error(key, format!("cannot read {}: {error}", file.display()));
         let text = text.map_err(wrong)?;
         let good = tls::Validity::of_file(key, &file, &text);
@@ -415,7 +436,8 @@ impl ConfigReader<'_> {
             let found = std::fs::metadata(file);
             found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
         };
-        let missing = file.clone().filter(is_missing);
+        let is_known = self.files.borrow().has("admin.token_file");
+        let missing = file.clone().filter(|file| !is_known && is_missing(file));
         let missing = missing.filter(|_| section.token.is_none());
         let token = match missing {
             Some(_) => None,
