@@ -1,5 +1,6 @@
 //! Creates librdkafka's clients, and makes a producer's blocking calls in steps that can be cancelled.
 
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -155,6 +156,9 @@ impl Connector {
         for (key, value) in extra {
             config.set(*key, *value);
         }
+        if config.get("ssl.ca.pem").is_none() && !openssl_finds_authorities() {
+            config.set("ssl.ca.location", "probe");
+        }
         config.set_log_level(RDKafkaLogLevel::Debug);
         let callbacks = Callbacks {
             connector: self.clone(),
@@ -173,6 +177,13 @@ impl Connector {
                 other => SinkError::Client(other),
             })
     }
+}
+
+/// Debian's OpenSSL looks in a directory that minimal images lack. librdkafka can probe the usual
+/// locations instead, but then ignores OpenSSL's variables.
+fn openssl_finds_authorities() -> bool {
+    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    is_set("SSL_CERT_FILE") || is_set("SSL_CERT_DIR") || Path::new("/usr/lib/ssl").exists()
 }
 
 impl Producer {

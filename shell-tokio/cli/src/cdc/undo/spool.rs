@@ -23,7 +23,7 @@ pub(super) struct Spool {
 impl Spool {
     pub(super) fn new() -> Result<Spool> {
         Ok(Spool {
-            file: tempfile::tempfile().map_err(failed)?,
+            file: temporary_file().map_err(failed)?,
             offsets: vec![0],
             block: Vec::new(),
             len: 0,
@@ -85,10 +85,26 @@ impl Spool {
     }
 }
 
+/// Unless TMPDIR is set, falls back to other directories: a container may have only its volume.
+fn temporary_file() -> io::Result<File> {
+    let usual = tempfile::tempfile();
+    if usual.is_ok() || std::env::var_os("TMPDIR").is_some() {
+        return usual;
+    }
+    [
+        Some("/var/tmp".into()),
+        std::env::home_dir(),
+        Some(".".into()),
+    ]
+    .into_iter()
+    .flatten()
+    .find_map(|directory| tempfile::tempfile_in(directory).ok())
+    .map_or(usual, Ok)
+}
+
 fn failed(error: io::Error) -> anyhow::Error {
     anyhow!(
-        "cannot keep the rows in {}: {error}. Set TMPDIR to another directory",
-        std::env::temp_dir().display()
+        "cannot keep the rows in a temporary file: {error}. Set TMPDIR to a directory with free space"
     )
 }
 
