@@ -40,6 +40,12 @@ spec:
             - name: KINGBUS_CLUSTER_ID
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            # A failover points servers at this name. The limit is 60 characters, which leaves 36 for the namespace.
+            - name: KINGBUS_REPORT_HOST
+              value: kingbus-$(KINGBUS_CLUSTER_ID).kingbus-nodes.$(NAMESPACE)
           ports:
             - {name: replicas, containerPort: 3307}
             - {name: nodes, containerPort: 7307}
@@ -64,7 +70,9 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/kingbus}
             - {name: config, mountPath: /etc/kingbus, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - name: config
           projected:
             defaultMode: 0440
@@ -103,6 +111,17 @@ spec:
   selector: {app: kingbus}
   ports:
     - {name: replicas, port: 3307, targetPort: replicas}
+---
+# Routes HTTP clients to a node that is serving.
+apiVersion: v1
+kind: Service
+metadata:
+  name: kingbus-admin
+  labels: {app: kingbus}
+spec:
+  selector: {app: kingbus}
+  ports:
+    - {name: api, port: 9306, targetPort: admin}
 ---
 # Preserves quorum when machines are drained.
 apiVersion: policy/v1

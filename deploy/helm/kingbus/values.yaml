@@ -2,6 +2,8 @@ image:
   repository: kingbus
   # The default is the chart's appVersion.
   tag: ""
+  # sha256:..., which takes precedence over the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   # Names of secrets for a private registry.
   pullSecrets: []
@@ -33,6 +35,10 @@ existingSecret: ""
 # Names of further secrets whose keys become files in /etc/kingbus, such as certificates or the archive's key.
 extraSecrets: []
 
+# Further volumes and their mounts, for example a directory for the archive.
+extraVolumes: []
+extraVolumeMounts: []
+
 # The container's environment, for example the archive's credentials.
 env: []
 envFrom: []
@@ -42,6 +48,9 @@ storage:
   size: 100Gi
   # The default is the cluster's default class.
   className: ""
+  # The share of a volume that a stream's binlog may fill, unless config has retain_for or retain_bytes. 0 keeps
+  # everything.
+  retainPercent: 60
 
 resources:
   requests: {cpu: 250m, memory: 256Mi}
@@ -53,7 +62,23 @@ antiAffinity: required
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
+podLabels: {}
+# Labels for the pods and all other objects.
+commonLabels: {}
 priorityClassName: ""
+
+# On OpenShift, which assigns the IDs, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
 
 # The service through which replicas reach a node that is serving.
 service:
@@ -65,3 +90,11 @@ service:
 serviceMonitor:
   enabled: false
   labels: {}
+
+# For a cluster that has permanently lost quorum; see docs/operations/disaster-recovery.md.
+recover:
+  # Stops all nodes, and runs `kingbus recover` on the volumes of the pods with these numbers.
+  nodes: []
+  # Makes the one listed node a new cluster. Otherwise, nothing is changed.
+  forceNewCluster: false
+  stream: ""

@@ -16,6 +16,13 @@
 {{- include "kingbus.refuseOwnKeys" (list .Values.config $own) -}}
 {{- include "kingbus.refuseUnsafeValues" (list "config" .Values.config) -}}
 {{- $config := mergeOverwrite (deepCopy .Values.config) $own -}}
+{{- $percent := int .Values.storage.retainPercent -}}
+{{- if and $percent (not (hasKey $config "retain_bytes")) (not (hasKey $config "retain_for")) -}}
+  {{- $bytes := include "kingbus.volumeBytes" . | int64 -}}
+  {{- $_ := set $config "retain_bytes" (div (mul $bytes $percent) 100) -}}
+  {{- /* Lagging readers may use half of the rest. */ -}}
+  {{- $_ := set $config "retain_grace_bytes" (dig "retain_grace_bytes" (div (mul $bytes (sub 100 $percent)) 200) $config) -}}
+{{- end -}}
 data = "/var/lib/kingbus"
 {{- range $key, $value := $config }}
   {{- if not (kindIs "map" $value) }}
@@ -31,6 +38,16 @@ data = "/var/lib/kingbus"
     {{- end }}
   {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/* The size of a node's volume, which may have been expanded since the installation. */}}
+{{- define "kingbus.volumeBytes" -}}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-1" (include "kingbus.name" .)) -}}
+{{- $size := dig "spec" "resources" "requests" "storage" .Values.storage.size $claim | toString -}}
+{{- $units := dict "m" 0.001 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12
+  "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
+{{- $unit := get $units (regexFind "[A-Za-z]*$" $size) | required "The volume's size has an unknown unit. Set config.retain_bytes." -}}
+{{- mulf (regexReplaceAll "[A-Za-z]*$" $size "") $unit | int64 -}}
 {{- end -}}
 
 {{/* Fails if the user's settings have one of the chart's keys, or the inline form of one of its secrets. */}}

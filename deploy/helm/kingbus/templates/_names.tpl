@@ -14,8 +14,21 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{- define "kingbus.labels" -}}
-{{ include "kingbus.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- $own := dict
+  "app.kubernetes.io/version" .Chart.AppVersion
+  "app.kubernetes.io/managed-by" .Release.Service
+  "helm.sh/chart" (printf "%s-%s" .Chart.Name .Chart.Version) -}}
+{{- merge $own (include "kingbus.selector" . | fromYaml) (.Values.commonLabels | default dict) | toYaml -}}
+{{- end -}}
+
+{{/* A name that outlives the pod's IP address. MySQL allows 60 characters, so a long one gives way to the service's. */}}
+{{- define "kingbus.reportHost" -}}
+{{- $name := include "kingbus.name" . -}}
+{{- $domain := printf "%s-nodes.%s" $name .Release.Namespace -}}
+{{- $service := printf "%s.%s" $name .Release.Namespace -}}
+{{- if le (len (printf "%s-1.%s" $name $domain)) 60 -}}
+  {{ $name }}-$(KINGBUS_CLUSTER_ID).{{ $domain }}
+{{- else -}}
+  {{ le (len $service) 60 | ternary $service $name }}
+{{- end -}}
 {{- end -}}

@@ -6,10 +6,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "kingbus.name" . }}
-  labels: {{- include "kingbus.labels" . | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{ mergeOverwrite (include "kingbus.labels" . | fromYaml) (.Values.serviceMonitor.labels | default dict) | toJson }}
 spec:
   selector:
     matchLabels: {{- include "kingbus.selector" . | nindent 6 }}

@@ -24,3 +24,14 @@ spec:
   selector: {{- include "kingbus.selector" . | nindent 4 }}
   ports:
     - {name: replicas, port: 3307, targetPort: replicas}
+---
+# Routes HTTP clients to a node that is serving. Its port has another name, so that it is not scraped.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "kingbus.name" . }}-admin
+  labels: {{- include "kingbus.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "kingbus.selector" . | nindent 4 }}
+  ports:
+    - {name: api, port: 9306, targetPort: admin}

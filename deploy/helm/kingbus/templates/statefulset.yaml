@@ -12,7 +12,7 @@ metadata:
     kingbus/nodes: {{ .Values.nodes | quote }}
 spec:
   serviceName: {{ $name }}-nodes
-  replicas: {{ .Values.nodes }}
+  replicas: {{ if (.Values.recover).nodes }}0{{ else }}{{ .Values.nodes }}{{ end }}
   ordinals: {start: 1}
   # A new cluster elects its first leader only once all nodes are running.
   podManagementPolicy: Parallel
@@ -20,7 +20,7 @@ spec:
     matchLabels: {{- include "kingbus.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "kingbus.labels" . | nindent 8 }}
+      labels: {{ merge (include "kingbus.labels" . | fromYaml) (.Values.podLabels | default dict) | toJson }}
       annotations:
         checksum/config: {{ include "kingbus.config" . | sha256sum }}
         {{- with .Values.podAnnotations }}
@@ -43,41 +43,20 @@ spec:
                 labelSelector:
                   matchLabels: {{- include "kingbus.selector" $ | nindent 20 }}
             {{- end }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ quote . }}
-      {{- end }}
-      {{- with .Values.serviceAccountName }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
-      {{- end }}
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      {{- include "kingbus.pod" . | nindent 6 }}
       containers:
         - name: kingbus
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "kingbus.container" . | nindent 10 }}
           env:
             - name: KINGBUS_CLUSTER_ID
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+            {{- if not (toJson .Values.env | contains `"name":"KINGBUS_REPORT_HOST"`) }}
+            - {name: KINGBUS_REPORT_HOST, value: {{ include "kingbus.reportHost" . | quote }}}
+            {{- end }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          envFrom: {{ toJson .Values.envFrom }}
           ports:
             - {name: replicas, containerPort: 3307}
             - {name: nodes, containerPort: 7307}
@@ -93,23 +72,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 7
             failureThreshold: 6
-          resources: {{ toJson .Values.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/kingbus}
-            - {name: config, mountPath: /etc/kingbus, readOnly: true}
-      volumes:
-        - name: config
-          projected:
-            defaultMode: 0440
-            sources:
-              - configMap: {name: {{ $name }}}
-              {{- range prepend .Values.extraSecrets (include "kingbus.secretName" .) }}
-              - secret: {name: {{ quote . }}}
-              {{- end }}
+      volumes: {{- include "kingbus.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data
