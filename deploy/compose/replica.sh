@@ -2,6 +2,8 @@
 # Configures an empty replica that fails over between nodes; see docs/guides/replicas.md. Replication starts
 # when the container restarts the server after initialization.
 mysql --defaults-extra-file=/run/secrets/mysql/client.cnf <<SQL
+-- For when it is promoted.
+INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so';
 RESET BINARY LOGS AND GTIDS;
 CHANGE REPLICATION SOURCE TO SOURCE_HOST='node1', SOURCE_PORT=3307, SOURCE_USER='repl',
   SOURCE_PASSWORD='$(cat /run/secrets/mysql/replicas.password)', SOURCE_AUTO_POSITION=1, SOURCE_SSL=1,

@@ -4,6 +4,13 @@
 mysql --defaults-extra-file=/run/secrets/mysql/client.cnf <<SQL
 CREATE USER 'kingbus'@'%' IDENTIFIED BY '$(cat /run/secrets/mysql/source.password)';
 GRANT REPLICATION SLAVE, REFERENCES ON *.* TO 'kingbus'@'%';
+-- For failover.
+GRANT REPLICATION CLIENT, RELOAD, PROCESS, EVENT, REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN
+  ON *.* TO 'kingbus'@'%';
+-- For snapshots.
+CREATE USER 'reader'@'%' IDENTIFIED BY '$(cat /run/secrets/mysql/reader.password)';
+GRANT REPLICATION CLIENT ON *.* TO 'reader'@'%';
+GRANT SELECT ON shop.* TO 'reader'@'%';
 INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so';
 SET PERSIST_ONLY rpl_semi_sync_source_timeout = 3600000;
 SET PERSIST_ONLY rpl_semi_sync_source_enabled = ON;
