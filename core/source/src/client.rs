@@ -19,11 +19,14 @@ const COM_QUERY: u8 = 0x03;
 const PAYLOAD_BYTES_MAX: usize = 8 << 20;
 
 /// Overrides the global settings and the effects of `init_connect` that would change or cut short a result.
-/// MariaDB ignores the first comment, and MySQL the second.
+/// MariaDB ignores the first comment, and MySQL the others. `sql_mode` is not set to `''`, which is NULL
+/// under MariaDB's `EMPTY_STRING_IS_NULL`.
 pub const SESSION_SETUP: &str = "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci, autocommit = 1, \
     completion_type = 'NO_CHAIN', sql_select_limit = 18446744073709551615, sql_big_selects = 1, \
-    sql_safe_updates = 0, sql_auto_is_null = 0 \
-    /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0 */";
+    sql_safe_updates = 0, sql_auto_is_null = 0, sql_mode = 'NO_ENGINE_SUBSTITUTION', \
+    sql_quote_show_create = 1 \
+    /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0 */ \
+    /*M!100304 , system_versioning_asof = DEFAULT */";
 
 /// The state machine of a connection for statements. The caller enforces timeouts.
 #[derive(Debug)]

@@ -24,7 +24,10 @@ const QUICK_RETRY_MS: u64 = 200;
 const RECONNECT_MS: u64 = 5_000;
 
 /// The errors of a server without user-level locks: `ER_NOT_SUPPORTED_YET` and `ER_SP_DOES_NOT_EXIST`.
-pub(crate) const UNSUPPORTED: [u16; 2] = [1235, 1305];
+const UNSUPPORTED: [u16; 2] = [1235, 1305];
+
+/// `ER_UNKNOWN_ERROR`, with which XtraDB Cluster's strict mode refuses them. It also has transient causes.
+const UNKNOWN_ERROR: u16 = 1105;
 
 const ERROR_CHARS_MAX: usize = 512;
 
@@ -163,7 +166,7 @@ impl Lease {
                     pause_ms: Some(0),
                 };
             }
-            Reply::Error { code, .. } if UNSUPPORTED.contains(code) => {
+            Reply::Error { code, message } if is_unsupported(*code, message) => {
                 self.permission = Permission::Granted;
                 let text = "the source has no user-level locks".to_owned();
                 return Step {
@@ -268,6 +271,11 @@ impl Lease {
     }
 }
 
+/// Whether an error means that the server has no user-level locks.
+pub(crate) fn is_unsupported(code: u16, message: &str) -> bool {
+    UNSUPPORTED.contains(&code) || code == UNKNOWN_ERROR && message.contains("pxc_strict_mode")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -305,6 +313,23 @@ mod tests {
 
     fn rival(rival: Rival) -> Option<LeaseReport> {
         Some(LeaseReport::Rival(rival))
+    }
+
+    #[test]
+    fn strict_xtradb_cluster_is_asked_only_once() {
+        let mut lease = lease(Standing::New, None);
+        assert!(lease.receive(&error(1105)).pause_ms.is_some() && !lease.may_dump());
+        let message = "prohibits use of GET_LOCK with pxc_strict_mode = ENFORCING".to_owned();
+        assert_eq!(
+            lease
+                .receive(&Reply::Error {
+                    code: 1105,
+                    message
+                })
+                .pause_ms,
+            None
+        );
+        assert!(lease.may_dump());
     }
 
     #[test]

@@ -2,8 +2,9 @@
 //! stream into chunks, using [`Assembler`] for the step from events to chunks.
 //!
 //! It takes bytes and returns bytes and chunks, without a socket or a clock. It sends the same
-//! commands in the same order as a MySQL 9.7 replica, minus those without effect. It uses no query
-//! attributes and plain EOF packets, which every version since 5.6 supports.
+//! commands in the same order as a MySQL 9.7 replica, minus those without effect, after
+//! [`SESSION_SETUP`]. It uses no query attributes and plain EOF packets, which every version since
+//! 5.6 supports.
 
 #![forbid(unsafe_code)]
 

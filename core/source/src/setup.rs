@@ -7,10 +7,10 @@ use std::sync::Arc;
 use kingbus_api::facts::{MIRRORED_VARIABLES, NATIVE_FOREIGN_KEYS, SourceFacts};
 use kingbus_binlog::Flavor;
 
-use super::lease::UNSUPPORTED;
+use super::lease::is_unsupported;
 use super::release::Release;
 use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
-use super::{Failure, Misconfiguration, Settings, mariadb};
+use super::{Failure, Misconfiguration, SESSION_SETUP, Settings, mariadb};
 
 const NO_BINARY_LOGGING: u16 = 1381;
 pub(super) const COM_QUERY: u8 = 0x03;
@@ -48,9 +48,12 @@ const VERSION_BYTES_MAX: usize = 255;
 /// The setup steps, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
+    /// Overrides the global settings that would change the results below.
+    Session,
     Facts,
     Variables,
-    /// Lifts a global `sql_select_limit` that has cut the list of variables short.
+    /// Lifts a global `sql_select_limit` that has cut the list of variables short, on a server that
+    /// has refused the session setup.
     LiftLimit,
     /// Identifies a server on which the first query failed.
     Kind,
@@ -100,7 +103,7 @@ impl Setup {
     pub(super) fn new(settings: &Settings, flavor: Flavor, registers: bool) -> (Setup, Vec<u8>) {
         let setup = Setup {
             flavor,
-            step: Step::Facts,
+            step: Step::Session,
             registers,
             lease: None,
             reader: AnswerReader::default(),
@@ -126,7 +129,7 @@ impl Setup {
                 Ok(Next::Send(self.command(settings)))
             }
             None => Ok(Next::Done(
-                self.facts.take().expect("the first step brings them"),
+                self.facts.take().expect("an earlier step brings them"),
             )),
         }
     }
@@ -134,6 +137,7 @@ impl Setup {
     /// Describes the current step, for error messages.
     pub(super) fn what(&self) -> &'static str {
         match self.step {
+            Step::Session => "the session setup",
             Step::Facts => "the version and GTID query",
             Step::Variables | Step::LiftLimit => "the binlog format query",
             Step::Kind => "the server type query",
@@ -152,6 +156,7 @@ impl Setup {
 
     fn command(&self, settings: &Settings) -> Vec<u8> {
         let text = match self.step {
+            Step::Session => SESSION_SETUP.to_owned(),
             Step::Facts if self.flavor.is_mariadb() => mariadb::FACTS.to_owned(),
             Step::Facts => FACTS.to_owned(),
             Step::Variables => {
@@ -201,6 +206,8 @@ impl Setup {
             return Err(unsupported_source(lacks, &answer).into());
         }
         let error = match (self.step, answer) {
+            // A proxy or a binlog server may not know every variable.
+            (Step::Session, _) => return Ok(Some(Step::Facts)),
             (Step::Facts, Answer::Rows(rows)) if !rows.is_empty() => {
                 let facts = match self.flavor {
                     Flavor::MySql => facts(&rows[0])?,
@@ -221,7 +228,7 @@ impl Setup {
             // These variables are optional, so a failure is ignored.
             (Step::Variables, answer) => {
                 if let Answer::Rows(rows) = answer {
-                    let facts = self.facts.as_mut().expect("the first step brings them");
+                    let facts = self.facts.as_mut().expect("an earlier step brings them");
                     facts.read_only = rows.iter().any(|row| is_on(row, READ_ONLY));
                     facts.semi_sync_enabled = semi_sync_enabled(&rows);
                     facts.variables = Arc::new(
@@ -255,7 +262,7 @@ impl Setup {
                     .map(Step::SemiSyncCount));
             }
             (Step::SemiSyncCount(clients), answer) => {
-                let facts = self.facts.as_mut().expect("the first step brings them");
+                let facts = self.facts.as_mut().expect("an earlier step brings them");
                 facts.has_spare_acknowledgements = clients > counter(&answer).unwrap_or(1);
                 return Ok(None);
             }
@@ -282,7 +289,7 @@ impl Setup {
             (Step::SemiSync(_), Answer::Done) => {
                 self.facts
                     .as_mut()
-                    .expect("the first step brings them")
+                    .expect("an earlier step brings them")
                     .semi_sync = true;
                 return Ok(None);
             }
@@ -298,7 +305,7 @@ impl Setup {
                 self.lacks = Some(error);
                 Ok(Some(Step::Kind))
             }
-            Step::Lease if UNSUPPORTED.contains(&error.code) => Ok(Some(Step::Heartbeat)),
+            Step::Lease if is_unsupported(error.code, &error.message) => Ok(Some(Step::Heartbeat)),
             Step::SemiSyncSource if error.code == UNKNOWN_SYSTEM_VARIABLE => {
                 Ok(Some(Step::SemiSyncMaster))
             }

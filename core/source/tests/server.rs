@@ -151,6 +151,11 @@ impl Wire {
         assert!(Verifier::new(&Password::new("repl")).check(plugin, &NONCE, &answer));
         self.says(2, &[1, 3]);
         self.says(3, OK);
+        assert_eq!(
+            self.next().1[1..],
+            *kingbus_source::SESSION_SETUP.as_bytes()
+        );
+        self.says(1, OK);
     }
 
     /// Encodes server packets for the wire, compressing them if negotiated.

@@ -95,7 +95,7 @@ fn the_password_goes_encrypted_where_the_source_asks_for_it() {
     let password = key.decrypt_password(&NONCE, &sent);
     assert_eq!(password, Some(Password::new("repl")));
     wire.says(6, OK);
-    assert!(wire.next().1.starts_with(b"\x03SELECT"));
+    assert!(wire.next().1.starts_with(b"\x03SET NAMES"));
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn an_account_of_another_plugin_is_followed() {
         }
         assert!(verifier.check(account, &nonce, &answer));
         wire.says(seq + 1, OK);
-        assert!(wire.next().1.starts_with(b"\x03SELECT"));
+        assert!(wire.next().1.starts_with(b"\x03SET NAMES"));
     }
 }
 
@@ -431,4 +431,16 @@ fn what_comes_before_the_encryption_is_not_taken_for_encrypted() {
     wire.receives(&both);
     assert!(wire.failure().contains("before the TLS handshake"));
     assert_eq!(wire.encrypted_at, None);
+}
+
+#[test]
+fn source_may_refuse_the_session_setup() {
+    let mut wire = Wire::new(settings());
+    wire.says(0, &greeting("5.6.24-log", Plugin::Native));
+    wire.next();
+    wire.says(2, OK);
+    wire.next();
+    wire.says(1, b"\xff\xa9\x04#HY000Unknown system variable");
+    wire.set_up(&FACTS);
+    assert!(wire.established.is_some());
 }
