@@ -51,8 +51,9 @@ impl Scope {
     }
 
     /// A shadow table that the privileges cover only through its original must be asked for.
-    pub(crate) fn wants(&self, (database, table): &Name) -> bool {
+    pub(crate) fn wants(&self, name @ (database, table): &Name) -> bool {
         self.filter.wants(database, table)
+            && !self.filter.omits_service_table(name)
             && match self.filter.lists(database, table) {
                 true => self.privileges.permits(database, table),
                 false => self.privileges.wants(database, table),

@@ -23,7 +23,7 @@ const TABLE_PRIVILEGES: [&str; 11] = [
 
 /// Whether a database belongs to MySQL itself.
 pub fn is_system_database(name: &str) -> bool {
-    ["mysql", "sys", "performance_schema"].contains(&name)
+    ["mysql", "sys", "performance_schema", "information_schema"].contains(&name)
 }
 
 /// A server, and the privileges of the account that is logged in to it.

@@ -75,6 +75,7 @@ impl History {
         let selected = self.definitions().filter(|((database, table), _)| {
             !is_system_database(database)
                 && filter.wants(database, table)
+                && !filter.omits_service_table(&(database.clone(), table.clone()))
                 && privileges.permits(database, table)
         });
         let tables = selected.map(|(name @ (database, table), known)| {

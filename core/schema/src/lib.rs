@@ -35,6 +35,7 @@ mod merge;
 mod presumption;
 mod renames;
 mod schedule;
+pub mod service_tables;
 mod snapshot;
 mod source_traits;
 mod stale;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use kingbus_api::stream_position::Job;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_rows::key::RowKey;
-use kingbus_schema::{Name, Selection, fold_case, is_system_database};
+use kingbus_schema::{Name, Selection, fold_case, is_system_database, service_tables};
 
 use super::Rows;
 use crate::snapshot::error::ReadError;
@@ -105,8 +105,12 @@ impl Target {
             ("replicate_ignore_table", Some((database, table))) => {
                 !self.wants(&(database.into(), table.into()))
             }
-            ("replicate_wild_ignore_table", Some((database, _))) => {
-                !database.contains('%') && !self.wants_some_of(&database.replace('\\', ""))
+            ("replicate_wild_ignore_table", Some((database, table))) => {
+                let name = (database.replace('\\', ""), table.replace('\\', ""));
+                if service_tables::is_service_filter(&field, rule) {
+                    return !self.wants(&name);
+                }
+                !database.contains('%') && !self.wants_some_of(&name.0)
             }
             _ => rule.is_empty() || !field.starts_with("replicate_"),
         };
@@ -168,5 +172,27 @@ fn listed_tables_have_the_case_of_their_row_events() {
         options.source.folds_case = Some(folds_case);
         let target = Target::of(&Job::default(), &options).expect("valid");
         assert_eq!(target.tables(&listing), [(database.into(), table.into())]);
+    }
+}
+
+#[test]
+fn filters_of_managed_replicas_do_not_block_a_snapshot() {
+    let target = Target::of(&Job::default(), &StreamOptions::default()).expect("valid");
+    for (field, rules) in [
+        (
+            "Replicate_Ignore_Table",
+            "mysql.plugin,mysql.rds_monitor,innodb_memcache.cache_policies",
+        ),
+        (
+            "Replicate_Wild_Ignore_Table",
+            r"mysql.\_\_%,information_schema.%,sys.%,innodb\_memcache.config\_options",
+        ),
+    ] {
+        assert!(target.check_filter(field, rules).is_ok(), "{rules}");
+        assert!(
+            target
+                .check_filter(field, &format!("{rules},shop.t"))
+                .is_err()
+        );
     }
 }

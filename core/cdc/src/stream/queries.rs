@@ -1,7 +1,7 @@
 //! Handles query events: transaction control, DDL and statement-format writes.
 
 use kingbus_binlog::event::Query;
-use kingbus_schema::{Ddl, Statement};
+use kingbus_schema::{Ddl, Statement, service_tables};
 
 use super::decoder::{Decoder, Pending, Purpose};
 use super::{Unreadable, ddl};
@@ -51,6 +51,9 @@ impl Decoder {
                 self.end(out);
             }
             StatementKind::Define => self.define(statement, out),
+            StatementKind::Change if self.is_service_write(&statement) => {
+                self.end_unless_block(out)
+            }
             // It may change any table, whatever its default database is.
             StatementKind::Change => {
                 self.report_statement(accessed_databases(query));
@@ -68,6 +71,10 @@ impl Decoder {
             }
         }
         Ok(())
+    }
+
+    fn is_service_write(&self, statement: &Statement<'_>) -> bool {
+        service_tables::only_target(statement).is_some_and(|name| !self.tables.scope.wants(&name))
     }
 
     fn define(&mut self, statement: Statement<'_>, out: &mut Vec<u8>) {

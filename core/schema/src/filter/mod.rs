@@ -16,7 +16,7 @@ pub use self::columns::{MaskKey, Treatment};
 pub use self::pattern::InvalidPattern;
 use self::pattern::{Glob, Pattern, parse_list};
 pub use self::sets::pattern_of;
-use crate::{History, Name, Renames, fold_case};
+use crate::{History, Name, Renames, fold_case, service_tables};
 
 /// The tables and columns that a request asks for, or that a token may read. The default is all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -209,6 +209,13 @@ impl Selection {
             .iter()
             .find(is_unmatched)
             .map(TablePattern::text)
+    }
+
+    /// Whether this is a service table that no inclusion asks for by the name of its database.
+    pub fn omits_service_table(&self, name @ (database, table): &Name) -> bool {
+        let asks =
+            |one: &TablePattern| one.database.literal().is_some() && one.matches(database, table);
+        service_tables::contains(name) && !self.included.iter().any(asks)
     }
 
     /// Whether an inclusion matches the table.

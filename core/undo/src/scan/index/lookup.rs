@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use kingbus_rows::key::RowKey;
-use kingbus_schema::{Definition, History, Name};
+use kingbus_schema::{Definition, History, Name, service_tables};
 
 use super::{Span, hash};
 
@@ -46,6 +46,10 @@ impl Lookup {
 
     /// Takes the table's spans, and returns the hashes to search for. `None` means that it takes a scan.
     pub fn plan(&mut self, spans: &[Span]) -> Option<Vec<u64>> {
+        // They are not indexed.
+        if service_tables::contains(&self.table) {
+            return None;
+        }
         let mut keys = BTreeSet::from([None]);
         for span in spans {
             let first = span.first.max(*self.wanted.start());
@@ -150,6 +154,13 @@ mod tests {
             decoding,
         }]);
         asked.ranges(1..=900, &[300].into())
+    }
+
+    #[test]
+    fn service_table_takes_a_scan() {
+        let mut asked = lookup("INT", "1", 1..=9);
+        asked.table = ("mysql".into(), "heartbeat".into());
+        assert_eq!(asked.plan(&[]), None);
     }
 
     #[test]
