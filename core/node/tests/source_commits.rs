@@ -55,6 +55,19 @@ fn alerts(alone: &mut Alone) -> Vec<String> {
 }
 
 #[test]
+fn settings_of_another_server_at_the_address_cause_no_reconnection() {
+    let mut alone = streaming(source(None));
+    let epoch = alone.epoch;
+    let mut replica = source(Some(true));
+    replica.server_uuid.0[0] ^= 1;
+    replica.read_only = true;
+    for _ in 0..5 {
+        probe(&mut alone, epoch, replica.clone());
+    }
+    assert_eq!(alone.epoch, epoch);
+}
+
+#[test]
 fn plugin_that_is_loaded_later_makes_the_node_reconnect() {
     let mut alone = streaming(source(None));
     let epoch = alone.epoch;

@@ -157,6 +157,7 @@ impl IngestHandler<'_> {
                 .push_back(Effect::Source(SourceEffect::Disconnect { epoch }));
         }
         self.ingest.state = next;
+        self.ingest.endpoint.disconnected();
         self.ingest.queue.clear();
         self.ingest.proposed.clear();
         self.ingest.ahead = None;
@@ -380,6 +381,7 @@ impl IngestHandler<'_> {
         match command {
             Command::SetSource { .. } => {
                 (self.ingest.watch, self.ingest.unlinked_file) = Default::default();
+                self.ingest.endpoint = Default::default();
                 self.ingest.error = None;
                 self.ingest.refusal = None;
                 self.ingest.answered_at = None;

@@ -4,6 +4,7 @@
 
 mod commits;
 mod connection;
+mod endpoint;
 mod lease;
 mod propose_and_ack;
 mod slow_disk_ack;
@@ -24,6 +25,7 @@ use kingbus_log::state::catalog::{Identity, Refusal};
 use serde::Serialize;
 
 use self::commits::SemiSyncWatch;
+use self::endpoint::Endpoint;
 use self::source_reachability::{PROBE, SourceReachability};
 use crate::consensus::Consensus;
 use crate::health::Health;
@@ -109,6 +111,7 @@ pub(crate) struct Ingest {
     /// Why the current connection has no lease on the source.
     lease_error: Option<String>,
     reachability: SourceReachability,
+    endpoint: Endpoint,
     watch: SemiSyncWatch,
 }
 

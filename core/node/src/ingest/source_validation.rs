@@ -16,6 +16,7 @@ use kingbus_log::state::catalog::{Command, Identity, Refusal, Start};
 use kingbus_log::state::meta::Change;
 use kingbus_source::{Failure, HistoryMismatch, lost_text, purged_text};
 
+use super::endpoint::Dump;
 use super::{Ingest, IngestHandler, State};
 use crate::config::PURGED_GTIDS_GRACE_MS;
 use crate::state::NodeState;
@@ -125,9 +126,32 @@ impl IngestHandler<'_> {
         }
     }
 
-    /// Handles the result of a query to the source during streaming. GTIDs added to its
-    /// `gtid_purged` appear in no event, so a new connection has to determine what they are.
+    /// Handles the result of a query to the source's address during streaming.
     pub(super) fn probed(&mut self, facts: &SourceFacts) {
+        let dump = Dump {
+            server: self.ingest.server_uuid.unwrap_or(facts.server_uuid),
+            executed: &self.node.applied.executed,
+            is_busy: !self.ingest.is_sending
+                || self.node.applied.open.is_some()
+                || !self.ingest.queue.is_empty(),
+        };
+        if self.ingest.endpoint.probed(facts, &dump, self.node.now) {
+            let text = format!(
+                "the address now leads to another writable server (server_id {}). Reconnecting",
+                facts.server_id
+            );
+            self.source_failed(self.node.with_source_address(&text).into());
+        } else if facts.server_uuid == dump.server {
+            self.probed_own_server(facts);
+        } else {
+            // Another server's settings and purges say nothing about this connection.
+            self.record_source_gtids(facts);
+        }
+    }
+
+    /// GTIDs added to the source's `gtid_purged` appear in no event, so a new connection has to
+    /// determine what they are.
+    fn probed_own_server(&mut self, facts: &SourceFacts) {
         let mut lost = std::mem::take(&mut self.ingest.executed_at_probe).minus(&facts.executed);
         lost.subtract(&facts.owned);
         if !lost.of_uuid(facts.server_uuid).is_empty() {
@@ -148,6 +172,11 @@ impl IngestHandler<'_> {
             self.ingest.purged = Some((self.node.now, missing.position()));
         }
         self.ingest.read_only = facts.read_only;
+        self.record_source_gtids(facts);
+        self.update_identity(facts);
+    }
+
+    fn record_source_gtids(&mut self, facts: &SourceFacts) {
         let mut has = match facts.flavor() {
             Flavor::MySql => facts.executed.of_uuid(facts.server_uuid),
             Flavor::MariaDb => facts.executed.clone(),
@@ -158,7 +187,6 @@ impl IngestHandler<'_> {
             self.ingest.lagging = Some((self.ingest.probed_at, facts.executed.position()));
             self.ingest.update_lag(self.node);
         }
-        self.update_identity(facts);
     }
 
     /// Records changes to the source's binlog settings since the connection was made. Its version
