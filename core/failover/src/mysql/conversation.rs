@@ -167,7 +167,8 @@ impl Conversation {
 
     /// Adds the durability and expiry settings to the observation.
     pub fn include_settings(&mut self) {
-        self.steps.push_back(Step::Ask(Question::Settings));
+        self.steps
+            .extend([Question::Settings, Question::RdsRetention].map(Step::Ask));
     }
 
     /// Returns what to do next.

@@ -51,7 +51,11 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_sem
 
 const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('sync_binlog', \
     'innodb_flush_log_at_trx_commit', 'binlog_expire_logs_seconds', 'binlog_expire_logs_auto_purge', \
-    'expire_logs_days')";
+    'expire_logs_days', 'binlog_space_limit', 'max_binlog_total_size', 'log_bin_basename', 'basedir', \
+    'aurora_version', 'cloudsql_iam_authentication', 'aad_auth_only')";
+
+/// The setting of RDS and Aurora that replaces the expiry. It is among the variables if it could be read.
+pub const RDS_RETENTION: &str = "binlog retention hours";
 
 const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name LIKE 'Rpl_semi_sync_%' OR Variable_name \
     IN ('Uptime', 'Com_xa_start', 'Com_xa_prepare', 'Com_xa_rollback')";
@@ -159,6 +163,7 @@ pub enum Question {
     XaRollback,
     /// The variables that only `kingbus doctor` needs.
     Settings,
+    RdsRetention,
 }
 
 impl Question {
@@ -232,6 +237,15 @@ impl Question {
             }
             Question::Variables => VARIABLES,
             Question::Settings => SETTINGS,
+            Question::RdsRetention => {
+                let is_rds = seen.variable("basedir").contains("/rdsdbbin/")
+                    || seen
+                        .variable("log_bin_basename")
+                        .ends_with("mysql-bin-changelog");
+                return is_rds.then(|| {
+                    format!("SELECT name, value FROM mysql.rds_configuration WHERE name = '{RDS_RETENTION}'")
+                });
+            }
             Question::Status => STATUS,
             Question::Persisted if can_persist => PERSISTED,
             Question::SetAtRuntime if can_persist && seen.semi_sync().is_some() => SET_AT_RUNTIME,
@@ -327,6 +341,7 @@ impl Question {
                 group.is_online = Some(false)
             }
             (Question::Identity, _) if code == UNKNOWN_VARIABLE => {}
+            (Question::RdsRetention, _) => {}
             // A server without user-level locks can still be observed.
             (
                 Question::Admission | Question::LockBinlogStatus | Question::UnlockBinlogStatus,
@@ -401,7 +416,7 @@ impl Question {
                     is_online: None,
                 });
             }
-            Question::Settings => seen.variables.extend(pairs(rows)?),
+            Question::Settings | Question::RdsRetention => seen.variables.extend(pairs(rows)?),
             Question::Status => {
                 seen.status = pairs(rows)?;
                 seen.boot = seen.status.get("uptime")?.parse::<i128>().ok()? as i64;

@@ -1,8 +1,10 @@
 //! Checks a cluster, its source and its candidates against the production checklist. The shell gathers
 //! the [`Evidence`].
 
+mod binlog_files;
 mod cluster;
 mod servers;
+mod service;
 
 use kingbus_api::doctor::{Diagnosis, Verdict};
 use kingbus_api::status::{SourceStatus, Status};
@@ -12,6 +14,7 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_source::Failure;
 
 pub use self::servers::has_standby;
+use self::service::Service;
 
 /// Everything that the checks look at.
 #[derive(Debug)]
@@ -24,6 +27,8 @@ pub struct Evidence<'a> {
     pub source: Option<SourceEvidence>,
     /// The candidates other than the source, or why they could not be observed.
     pub candidates: Vec<(Server, Result<Observation, Failure>)>,
+    /// The names of the stored binlog files, if they could be listed.
+    pub files: Option<Vec<String>>,
     /// Set if the query server's account can read passwords. It includes the remedy.
     pub password_warning: Option<String>,
     /// Each sink, with what will make its tables stale. The warnings include their remedies.
@@ -65,6 +70,11 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
     if let Some(text) = &evidence.password_warning {
         report.warn("query-server", text, "");
     }
+    let seen = evidence
+        .source
+        .as_ref()
+        .and_then(|source| source.observed.as_ref().ok());
+    binlog_files::check_names(&mut report, evidence, seen);
     if evidence.skips_streams {
         let text = "Only the stream 'default' is checked. Run `kingbus doctor --stream NAME` for each of \
                     the others.";
@@ -98,7 +108,12 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
         !evidence.candidates.is_empty() && !follows,
     );
     report.subject("failover");
-    servers::check_failover(&mut report, failover, evidence.candidates.len());
+    servers::check_failover(
+        &mut report,
+        failover,
+        evidence.candidates.len(),
+        seen.and_then(Service::of),
+    );
     for (server, observed) in &evidence.candidates {
         report.subject(format!("candidate {server}"));
         let mut all = failover.into_iter().flat_map(|status| &status.candidates);

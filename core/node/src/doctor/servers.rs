@@ -9,12 +9,8 @@ use kingbus_failover::mysql::{FOREVER_MS, Observation};
 use kingbus_protocol::encryption::SslMode;
 use kingbus_source::Failure;
 
-use super::{Report, SourceEvidence};
-
-const DAY_S: u64 = 86_400;
-
-/// Long enough for an outage over a weekend.
-const BINLOG_DAYS_MIN: u64 = 3;
+use super::service::Service;
+use super::{Report, SourceEvidence, binlog_files};
 
 const NO_LEADER: &str = "Only the leader checks the candidates, and it has not reported.";
 
@@ -70,6 +66,19 @@ pub(super) fn check_source(
             return report.otherwise_ok("semi-sync", text);
         }
         report.warn(standby::CHECK, standby::RISK, standby::REMEDY);
+    }
+    if let Some(service) = Service::of(seen)
+        && seen.semi_sync().is_none()
+    {
+        let text = format!(
+            "Replication from {service} is asynchronous, so kingbus can be missing the latest commits if the \
+             source is lost."
+        );
+        return report.warn(
+            "semi-sync",
+            text,
+            "Use the service's high availability option to protect them.",
+        );
     }
     match source.definition.semi_sync {
         true => semi_sync(report, seen, status),
@@ -140,7 +149,7 @@ fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {
             replicate from kingbus.";
         report.warn("semi-sync", text, fix);
     }
-    if seen.shows_origins() && !seen.semi_sync_survives_restart() {
+    if Service::of(seen).is_none() && seen.shows_origins() && !seen.semi_sync_survives_restart() {
         let (text, fix) = match seen.is_mariadb() {
             true => (
                 "Semi-sync was set with SET GLOBAL, so kingbus cannot tell whether it survives a restart.",
@@ -166,6 +175,10 @@ fn check_binlog<'a>(
 ) -> Option<&'a Observation> {
     let unreadable = |error| report.skip("settings", format!("Cannot read the settings: {error}"));
     let seen = observed.as_ref().map_err(unreadable).ok()?;
+    let service = Service::of(seen);
+    if let Some(service) = service {
+        report.otherwise_ok("service", format!("The server is managed by {service}."));
+    }
     for name in ["sync_binlog", "innodb_flush_log_at_trx_commit"] {
         let value = seen.variable(name);
         if value != "1" {
@@ -175,28 +188,14 @@ fn check_binlog<'a>(
             report.fail("durability", text, &set(seen, name, "1"));
         }
     }
-    report.otherwise_ok("durability", "Every commit is flushed to disk.");
-
-    let number = |name| seen.variable(name).parse::<u64>().ok();
-    let seconds = number("binlog_expire_logs_seconds");
-    let expiry_s = seconds.unwrap_or(0) + number("expire_logs_days").unwrap_or(0) * DAY_S;
-    let expires = seen.variable("binlog_expire_logs_auto_purge") != "OFF";
-    if expires && (1..BINLOG_DAYS_MIN * DAY_S).contains(&expiry_s) {
-        let text = format!(
-            "The binlog expires after {expiry_s} s. A longer outage of kingbus leaves a gap in its binlog."
+    if service == Some(Service::Aurora) {
+        report.skip(
+            "durability",
+            "Amazon Aurora has its own storage layer, which kingbus cannot check.",
         );
-        let fix = match seconds {
-            Some(_) => set(
-                seen,
-                "binlog_expire_logs_seconds",
-                &(BINLOG_DAYS_MIN * DAY_S).to_string(),
-            ),
-            None => set(seen, "expire_logs_days", &BINLOG_DAYS_MIN.to_string()),
-        };
-        report.warn("binlog-expiry", text, &fix);
     }
-    let text = format!("The binlog is kept for at least {BINLOG_DAYS_MIN} days.");
-    report.otherwise_ok("binlog-expiry", text);
+    report.otherwise_ok("durability", "Every commit is flushed to disk.");
+    binlog_files::check_expiry(report, seen);
     Some(seen)
 }
 
@@ -204,7 +203,17 @@ pub(super) fn check_failover(
     report: &mut Report,
     status: Option<&FailoverStatus>,
     candidates: usize,
+    service: Option<Service>,
 ) {
+    if let Some(service) = service
+        && candidates == 0
+    {
+        let text = format!(
+            "{service} handles failover. Check that its high availability option is enabled, and that the \
+             source's host is the writer endpoint."
+        );
+        return report.skip("candidates", text);
+    }
     if candidates == 0 {
         let text = "No candidate can replace the source.";
         return report.warn("candidates", text, "Add one with `kingbus candidates add`.");
@@ -272,7 +281,13 @@ pub(super) fn check_candidate(
 }
 
 /// Says how to change a global variable permanently.
-fn set(seen: &Observation, name: &str, value: &str) -> String {
+pub(super) fn set(seen: &Observation, name: &str, value: &str) -> String {
+    if let Some(service) = Service::of(seen) {
+        return format!(
+            "Set {name} to {value} in the {}, if {service} allows it.",
+            service.settings()
+        );
+    }
     match seen.release().has_set_persist() {
         true => format!("Run `SET PERSIST {name} = {value}`."),
         false => format!("Run `SET GLOBAL {name} = {value}`, and add it to my.cnf."),

@@ -15,6 +15,7 @@ struct Setup {
     definition: SourceDefinition,
     source: Observation,
     candidate: Observation,
+    files: Vec<String>,
 }
 
 impl Setup {
@@ -86,6 +87,7 @@ impl Setup {
             definition,
             source: server.clone(),
             candidate: server,
+            files: vec!["db1-bin.000001".into(), "db1-bin.000002".into()],
         }
     }
 
@@ -120,6 +122,7 @@ impl Setup {
                 observed: Ok(self.source),
             }),
             candidates: vec![(Server { host, port }, Ok(self.candidate))],
+            files: Some(self.files),
             password_warning: None,
             sinks: Vec::new(),
             skips_streams: false,
@@ -258,4 +261,58 @@ fn fix_is_in_the_syntax_of_the_server() {
         fix("5.7.20")
             .contains("'semisync_master.so'`. Run `SET GLOBAL rpl_semi_sync_master_enabled")
     );
+}
+
+#[test]
+fn differing_base_names_are_named() {
+    let mut setup = Setup::production();
+    setup.files.push("db2-bin.000012".into());
+    set(&mut setup.source, "log_bin_basename=/a/db2-bin");
+    set(&mut setup.candidate, "log_bin_basename=/b/db3-bin");
+    let problems = setup.problems();
+    assert!(problems[0].text.contains("db1-bin, db2-bin."));
+    assert!(
+        problems[1]
+            .text
+            .contains("db2-bin on the source, but db3-bin")
+    );
+
+    let mut setup = Setup::production();
+    set(&mut setup.source, "log_bin_basename=/a/db1-bin");
+    set(&mut setup.candidate, r"log_bin_basename=C:\b\db1-bin");
+    assert_eq!(setup.problems(), []);
+}
+
+#[test]
+fn retention_passes_only_if_it_is_known() {
+    use Verdict::{Skipped, Warning};
+    for (version, variables, hours, expected) in [
+        ("8.4.2", "basedir=/rdsdbbin/mysql/", None, Some(Skipped)),
+        ("8.4.2", "", Some(""), Some(Warning)),
+        ("8.4.2", "", Some("24"), Some(Warning)),
+        ("8.4.2", "binlog_expire_logs_seconds=9", Some("72"), None),
+        ("8.0.32", "aurora_version=3.05.2", None, Some(Skipped)),
+        ("8.4.2-google", "", None, Some(Skipped)),
+        ("8.0.21", "aad_auth_only=OFF", None, Some(Warning)),
+        (
+            "8.4.2-azure",
+            "binlog_expire_logs_seconds=604800",
+            None,
+            None,
+        ),
+        ("8.4.2", "binlog_space_limit=1000000", None, Some(Skipped)),
+    ] {
+        let mut setup = Setup::production();
+        setup.source.version = version.into();
+        set(&mut setup.source, variables);
+        let retention = hours.map(|hours| ("binlog retention hours".into(), hours.into()));
+        setup.source.variables.extend(retention);
+        let problems = setup.problems();
+        let found = problems.iter().find(|one| one.check == "binlog-expiry");
+        assert_eq!(
+            found.map(|one| one.verdict),
+            expected,
+            "{version} {variables}"
+        );
+    }
 }

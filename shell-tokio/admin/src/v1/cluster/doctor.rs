@@ -79,10 +79,16 @@ pub(crate) async fn doctor(
         ),
         source,
         candidates,
+        files: file_names(&port).await,
         password_warning,
         sinks,
         skips_streams: port.is_about_all(&named),
     })))
+}
+
+async fn file_names(port: &Port) -> Option<Vec<String>> {
+    let files = port.node().await.ok()?.files().await.ok()?;
+    Some(files.into_iter().map(|listed| listed.file.name).collect())
 }
 
 /// Returns the source's current settings, if it responds quickly.
