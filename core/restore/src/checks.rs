@@ -60,7 +60,7 @@ pub(crate) fn blockers(
             )
         }));
     }
-    all.extend(channel_blockers(seen));
+    all.extend(channel_blockers(server));
     all
 }
 
@@ -193,11 +193,12 @@ fn server_blockers(seen: &Observation, target: &Target) -> Vec<String> {
 }
 
 /// Filters show only on a channel, so these checks are repeated once there is one.
-pub(crate) fn channel_blockers(seen: &Observation) -> Vec<String> {
+pub(crate) fn channel_blockers(server: &Server<'_>) -> Vec<String> {
+    let seen = &server.seen;
     let replica = seen.dialect().replica();
     let channels = seen.channels.iter().flatten();
     let blockers = channels.filter_map(|channel| match is_of_restore(channel) {
-        true if channel.filters.is_empty() => None,
+        true if channel.filters.is_empty() || server.filters.keep_user_data() => None,
         true => Some(format!(
             "Replication filters would leave out changes: {}. Restart the server without them.",
             channel.filters

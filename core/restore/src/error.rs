@@ -47,10 +47,10 @@ pub enum RestoreError {
     #[error("The server is {own}, but the binlog is from {other}. Use a {other} server.")]
     WrongFlavor { own: Flavor, other: Flavor },
     #[error(
-        "The server to restore has no binlog, without which MariaDB keeps no record of local writes. \
-         Restart it with log_bin."
+        "The server may not be at the target: a client has written to it during the restore. See SHOW \
+         USER_STATISTICS. Keep clients away from it and restore the backup again."
     )]
-    NoBinlog,
+    ClientWrites,
     #[error("Another `kingbus restore` is running on this server.")]
     Locked,
     #[error("The server cannot parse `{shown}`.")]

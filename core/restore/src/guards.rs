@@ -5,6 +5,7 @@
 
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_schema::service_tables::PATTERNS;
 use kingbus_source::Release;
 
 use crate::Settings;
@@ -20,7 +21,7 @@ const EVENTS: &str = "information_schema.events WHERE STATUS = 'ENABLED'";
 const SEMI_SYNC: &str = "performance_schema.global_variables WHERE VARIABLE_VALUE = 'ON' AND\n    \
     VARIABLE_NAME IN ('rpl_semi_sync_source_enabled', 'rpl_semi_sync_master_enabled')";
 
-const MARIADB_FILTERS: &str = "information_schema.global_variables WHERE VARIABLE_VALUE <> '' \
+const MARIADB_FILTERS: &str = "information_schema.global_variables WHERE LENGTH(VARIABLE_VALUE) > 0 \
     AND\n    VARIABLE_NAME RLIKE '^REPLICATE_.*_(DB|TABLE)$'";
 
 /// Whether MariaDB has logged a transaction with its own server ID.
@@ -82,7 +83,10 @@ pub fn guards(target: &Target, release: Release) -> String {
     )));
     all.push(match series(release) >= (8, 0) {
         true => guard(
-            &format!("NOT EXISTS (SELECT * FROM {FILTERS})"),
+            &format!(
+                "NOT EXISTS (SELECT * FROM {FILTERS} WHERE\n    {})",
+                affects_user_data("FILTER_NAME", "FILTER_RULE")
+            ),
             "Replication filters would leave out changes: remove them",
         ),
         false => "-- Check that the server has no replicate-* options.\n".to_owned(),
@@ -141,7 +145,10 @@ fn mariadb_guards(target: &Target) -> String {
             &format!("The binlog needs MariaDB {major}.{minor} or later"),
         ),
         guard(
-            &format!("NOT EXISTS (SELECT * FROM {MARIADB_FILTERS})"),
+            &format!(
+                "NOT EXISTS (SELECT * FROM {MARIADB_FILTERS} AND\n    {})",
+                affects_user_data("VARIABLE_NAME", "VARIABLE_VALUE")
+            ),
             "Replication filters would leave out changes: remove them",
         ),
         guard(
@@ -159,6 +166,17 @@ fn mariadb_guards(target: &Target) -> String {
             .to_owned(),
     ]
     .concat()
+}
+
+/// Returns the condition that a filter has rules other than those for service tables. It has no
+/// backslash, whose meaning depends on the SQL mode.
+fn affects_user_data(filter: &str, rules: &str) -> String {
+    let tables = PATTERNS.iter().filter_map(|one| one.strip_prefix("mysql."));
+    let tables = Vec::from_iter(tables).join("|").replace('\\', "/");
+    format!(
+        "({filter} <> 'REPLICATE_WILD_IGNORE_TABLE' OR REPLACE({rules}, CHAR(92 USING ascii), '/')\n    \
+         NOT RLIKE '^(mysql[.]({tables}),?)*$')"
+    )
 }
 
 fn conversion_guard(name: &str) -> String {

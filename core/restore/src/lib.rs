@@ -14,6 +14,7 @@
 
 mod checks;
 pub mod error;
+mod filters;
 pub mod guards;
 mod mariadb;
 mod run;
@@ -23,8 +24,9 @@ mod watch;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::Release;
 
+pub use self::filters::ServiceTables;
 pub use self::guards::{arrival_guard, guards};
-pub use self::run::{Restore, Settings, check, check_channels};
+pub use self::run::{Outcome, Restore, Settings, check, check_channels};
 pub use self::server::{Connection, Server};
 pub use self::watch::Progress;
 
@@ -41,6 +43,7 @@ pub struct Target {
     pub server_ids: Vec<u32>,
     /// The release that wrote the last of them.
     pub release: Option<Release>,
+    pub service_tables: ServiceTables,
 }
 
 /// Returns the major and minor version. MySQL does not replicate to an earlier series.

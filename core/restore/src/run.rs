@@ -1,8 +1,10 @@
 //! Performs the steps of a restore.
 
+use std::collections::BTreeSet;
+
 use kingbus_api::dump::split_until;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_failover::mysql::{Action, StoreAccount, Threads};
+use kingbus_failover::mysql::{Action, Privilege, StoreAccount, Threads};
 
 use crate::Target;
 use crate::checks::{blockers, channel_blockers, local_gtids, shown};
@@ -12,6 +14,9 @@ use crate::watch::{Failure, Progress, Watch};
 
 /// MySQL 5.7 cannot apply an event that is larger than its workers' queue, 16 MiB by default.
 const WORKER_QUEUE_BYTES: u64 = 1 << 30;
+
+/// `ER_SPECIFIC_ACCESS_DENIED_ERROR`.
+const MISSING_PRIVILEGE: u16 = 1227;
 
 /// How to restore.
 #[derive(Clone)]
@@ -43,15 +48,28 @@ pub struct Restore<'a> {
     watch: Watch,
     /// The variables that were changed, with their previous values.
     changed: Vec<(&'static str, String)>,
+    /// The previous rules of the filter, if it was changed.
+    wild_ignored: Option<BTreeSet<String>>,
+    /// The count of clients' writes at the start, on a MariaDB server without a binlog.
+    client_writes: Option<String>,
+}
+
+/// The result of a restore that has reached its target.
+#[derive(Clone, Copy, Debug)]
+pub struct Outcome {
+    /// The number of applied transactions.
+    pub applied: u64,
+    /// Which writes of the server's own clients would have gone unnoticed.
+    pub caveat: Option<&'static str>,
 }
 
 /// Fails with every reason not to restore this server. To see its filters, this creates a channel and
-/// removes it again without starting it.
+/// removes it again without starting it. Returns whether it has filters for service tables.
 pub fn check(
     server: &mut Server<'_>,
     target: &Target,
     settings: &Settings,
-) -> Result<(), RestoreError> {
+) -> Result<bool, RestoreError> {
     server.lock()?;
     let last = |user| split_until(user).map(|(_, last)| last);
     // A target such as `2 hours ago` moves between two attempts.
@@ -66,18 +84,20 @@ pub fn check(
     }
     refuse(blockers(server, target, settings.allows_local_changes))?;
     if server.channel().is_some() || server.seen.executed.contains_set(&target.expected) {
-        return Ok(());
+        return Ok(!server.filters.is_empty());
     }
     server.act(&Action::Connect(String::new()), &settings.account)?;
     server.refresh()?;
-    let blockers = channel_blockers(&server.seen);
+    let blockers = channel_blockers(server);
+    let has_filters = !server.filters.is_empty();
     remove_channel(server, settings)?;
-    refuse(blockers)
+    refuse(blockers)?;
+    Ok(has_filters)
 }
 
 /// Refuses a server with a channel of its own, which may be applying the mistake again.
 pub fn check_channels(server: &Server<'_>) -> Result<(), RestoreError> {
-    refuse(channel_blockers(&server.seen))
+    refuse(channel_blockers(server))
 }
 
 impl<'a> Restore<'a> {
@@ -89,7 +109,8 @@ impl<'a> Restore<'a> {
     ) -> Result<Restore<'a>, RestoreError> {
         server.lock()?;
         remove_channel(&mut server, settings)?;
-        check(&mut server, target, settings)?;
+        let has_filters = check(&mut server, target, settings)?;
+        target.service_tables.check(has_filters)?;
         let mut expected = local_gtids(&server.seen, target);
         expected.union(&target.expected);
         let mut restore = Restore {
@@ -98,10 +119,12 @@ impl<'a> Restore<'a> {
             settings: settings.clone(),
             expected,
             changed: Vec::new(),
+            wild_ignored: None,
+            client_writes: None,
         };
         if restore.watch.total() > 0 {
             restore
-                .replicate()
+                .replicate(&target.service_tables.ignored())
                 .map_err(|error| restore.abandon(error))?;
         }
         Ok(restore)
@@ -133,8 +156,8 @@ impl<'a> Restore<'a> {
         Err(self.abandon(error))
     }
 
-    /// Removes the channel and verifies the result. Returns the number of applied transactions.
-    pub fn finish(mut self) -> Result<u64, RestoreError> {
+    /// Removes the channel and verifies the result.
+    pub fn finish(mut self) -> Result<Outcome, RestoreError> {
         self.clean_up()?;
         assert!(
             self.changed.is_empty(),
@@ -147,10 +170,59 @@ impl<'a> Restore<'a> {
                 missing: shown(&self.expected.minus(executed)),
             });
         }
-        Ok(self.watch.total())
+        if self.client_writes.is_some() && self.server.client_writes()? != self.client_writes {
+            return Err(RestoreError::ClientWrites);
+        }
+        let caveat = if self.server.seen.is_on("log_bin") {
+            None
+        } else if self.client_writes.is_some() {
+            Some(
+                "The server has no binlog, so writes by its clients before this run cannot be detected.",
+            )
+        } else {
+            Some("The server has no binlog, so writes by its clients cannot be detected.")
+        };
+        Ok(Outcome {
+            applied: self.watch.total(),
+            caveat,
+        })
     }
 
-    fn replicate(&mut self) -> Result<(), RestoreError> {
+    /// Without a binlog, a local write leaves no GTID. MariaDB can count them, if the account may ask.
+    fn watch_clients(&mut self) -> Result<(), RestoreError> {
+        let seen = &self.server.seen;
+        if seen.is_on("log_bin") || !seen.is_mariadb() || !seen.has(Privilege::Process) {
+            return Ok(());
+        }
+        if !seen.is_on("userstat") {
+            match self.server.set("userstat", "ON") {
+                Ok(()) => self.changed.push(("userstat", "OFF".to_owned())),
+                Err(RestoreError::Statement {
+                    code: MISSING_PRIVILEGE,
+                    ..
+                }) => return Ok(()),
+                Err(error) => return Err(error),
+            }
+        }
+        self.client_writes = self.server.client_writes()?;
+        Ok(())
+    }
+
+    /// Adds patterns to the filter of the stopped channel.
+    fn ignore(&mut self, patterns: &[&str]) -> Result<(), RestoreError> {
+        self.server.refresh()?;
+        let previous = self.server.filters.wild_ignored();
+        let mut rules = previous.clone();
+        rules.extend(patterns.iter().map(|pattern| (*pattern).to_owned()));
+        if rules != previous {
+            self.server.set_wild_ignored(&rules)?;
+            self.wild_ignored = Some(previous);
+        }
+        Ok(())
+    }
+
+    fn replicate(&mut self, ignored: &[&str]) -> Result<(), RestoreError> {
+        self.watch_clients()?;
         for (name, value) in [
             ("replica_parallel_type", "LOGICAL_CLOCK".to_owned()),
             (
@@ -168,10 +240,13 @@ impl<'a> Restore<'a> {
                 self.changed.push((name, previous));
             }
         }
-        let account = &self.settings.account;
-        self.server.act(&Action::Connect(String::new()), account)?;
         self.server
-            .act(&Action::Start(String::new(), Threads::Both), account)
+            .act(&Action::Connect(String::new()), &self.settings.account)?;
+        self.ignore(ignored)?;
+        self.server.act(
+            &Action::Start(String::new(), Threads::Both),
+            &self.settings.account,
+        )
     }
 
     /// Cleans up as far as possible, and returns the error that made it necessary.
@@ -187,6 +262,9 @@ impl<'a> Restore<'a> {
 
     fn clean_up(&mut self) -> Result<(), RestoreError> {
         remove_channel(&mut self.server, &self.settings)?;
+        if let Some(previous) = self.wild_ignored.take() {
+            self.server.set_wild_ignored(&previous)?;
+        }
         while let Some((name, previous)) = self.changed.pop() {
             self.server.set(name, &previous)?;
         }

@@ -1,5 +1,7 @@
 //! Queries and changes the server that is being restored.
 
+use std::collections::BTreeSet;
+
 use kingbus_api::dump::split_until;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
@@ -9,6 +11,7 @@ use kingbus_failover::mysql::{
 use kingbus_source::{Release, Reply};
 
 use crate::error::RestoreError;
+use crate::filters::{Filters, wild_ignore_statement};
 
 /// A session that executes one statement at a time. An error means that the connection is lost.
 pub type Connection<'a> = &'a mut dyn FnMut(&str) -> Result<Reply, RestoreError>;
@@ -28,6 +31,13 @@ const WORKER_ERROR: &str = "SELECT LAST_ERROR_MESSAGE FROM \
     performance_schema.replication_applier_status_by_worker WHERE LAST_ERROR_NUMBER <> 0 \
     ORDER BY LAST_ERROR_NUMBER = 3030, LAST_ERROR_TIMESTAMP LIMIT 1";
 
+/// Without a binlog, MariaDB refuses the usual query, and only replication leaves GTIDs.
+const GTIDS_WITHOUT_BINLOG: &str = "SELECT '', '', @@GLOBAL.gtid_slave_pos";
+
+/// Grows with each write or DDL of a client while `userstat` is on.
+const CLIENT_WRITES: &str = "SELECT COALESCE(SUM(UPDATE_COMMANDS + ROWS_INSERTED + ROWS_UPDATED + \
+    ROWS_DELETED), 0) FROM information_schema.user_statistics WHERE USER <> '#mysql_system#'";
+
 /// `ER_PARSE_ERROR`, whose message quotes the statement and so perhaps a password.
 const PARSE_ERROR: u16 = 1064;
 
@@ -40,6 +50,7 @@ pub struct Server<'a> {
     pub(crate) seen: Observation,
     /// The GTIDs of other servers in MariaDB's `gtid_binlog_state`.
     pub(crate) logged: GtidSet,
+    pub(crate) filters: Filters,
     pub(crate) has_databases: bool,
     /// A scheduled event that can run.
     pub(crate) enabled_event: Option<String>,
@@ -57,6 +68,7 @@ impl<'a> Server<'a> {
             is_locked: false,
             seen: Observation::default(),
             logged: GtidSet::new(),
+            filters: Filters::default(),
             has_databases: false,
             enabled_event: None,
         };
@@ -69,9 +81,6 @@ impl<'a> Server<'a> {
         }
         let variables = server.execute("SHOW GLOBAL VARIABLES")?;
         Question::Variables.record(&mut server.seen, variables)?;
-        if own.is_mariadb() && !server.seen.is_on("log_bin") {
-            return Err(RestoreError::NoBinlog);
-        }
         server.ask(Question::Grants)?;
         server.refresh()?;
         server.has_databases = server.value(ANY_SCHEMA)?.is_some();
@@ -89,7 +98,12 @@ impl<'a> Server<'a> {
     /// Reads the channels and the GTIDs again.
     pub(crate) fn refresh(&mut self) -> Result<(), RestoreError> {
         self.ask(Question::Channels)?;
-        self.ask(Question::Gtids)?;
+        if self.seen.is_on("log_bin") || !self.seen.is_mariadb() {
+            self.ask(Question::Gtids)?;
+        } else {
+            let gtids = self.execute(GTIDS_WITHOUT_BINLOG)?;
+            Question::Gtids.record(&mut self.seen, gtids)?;
+        }
         if self.seen.is_mariadb() {
             // Replication resumes at `gtid_slave_pos`, whatever the server's own binlog has.
             let state = std::mem::take(&mut self.seen.executed);
@@ -169,11 +183,27 @@ impl<'a> Server<'a> {
             .map(drop)
     }
 
+    pub(crate) fn set_wild_ignored(
+        &mut self,
+        rules: &BTreeSet<String>,
+    ) -> Result<(), RestoreError> {
+        assert!(self.is_locked, "set a filter without the lock");
+        self.execute(&wild_ignore_statement(self.seen.is_mariadb(), rules))
+            .map(drop)
+    }
+
+    pub(crate) fn client_writes(&mut self) -> Result<Option<String>, RestoreError> {
+        self.value(CLIENT_WRITES)
+    }
+
     fn ask(&mut self, question: Question) -> Result<(), RestoreError> {
         let Some(sql) = question.sql(&self.seen, Details::default()) else {
             return Ok(());
         };
         let reply = (self.connection)(&sql)?;
+        if question == Question::Channels {
+            self.filters = Filters::parse(&reply);
+        }
         Ok(question.record(&mut self.seen, reply)?)
     }
 

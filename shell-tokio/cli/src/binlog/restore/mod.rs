@@ -2,6 +2,7 @@
 //! verifies the result. `kingbus_restore` decides the steps.
 
 mod server_args;
+mod service_tables;
 mod steps;
 pub(crate) mod target;
 
@@ -20,7 +21,7 @@ use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::os;
 use kingbus_platform::secret::{Keys, Secret};
 use kingbus_restore::error::RestoreError;
-use kingbus_restore::{Progress, Restore, Server, Settings};
+use kingbus_restore::{Outcome, Progress, Restore, Server, ServiceTables, Settings};
 use kingbus_sql_client::logins::Logins;
 use kingbus_sql_client::{Options, SqlClient};
 use serde_json::json;
@@ -90,7 +91,7 @@ impl RestoreArgs {
             Ok((server.observation().executed.clone(), local))
         })?;
         let point = self.point.resolve(&client, &executed)?;
-        let target = target::target(&client, &point, &executed)?;
+        let mut target = target::target(&client, &point, &executed)?;
         let settings = Settings {
             account: self
                 .channel
@@ -98,10 +99,22 @@ impl RestoreArgs {
             workers: Settings::safe_workers(self.workers, &point.executed.minus(&executed)),
             allows_local_changes: self.allow_local_changes,
         };
-        session(&server, &keys, &client, |mut server, _| {
+        let has_filters = session(&server, &keys, &client, |mut server, _| {
             kingbus_restore::check(&mut server, &target, &settings).map_err(anyhow::Error::from)
         })?;
+        match service_tables::search(&client, &target, &executed, has_filters) {
+            Ok(found) => target.service_tables = found,
+            Err(error) if has_filters => {
+                return Err(error.context("Cannot check the server's replication filters"));
+            }
+            // Without a filter, nothing can be lost.
+            Err(error) => note(&format!(
+                "warning: cannot search the binlog for service tables: {error:#}"
+            )),
+        }
+        target.service_tables.check(has_filters)?;
         let plan = plan(&server, &point, &point.executed.minus(&executed), &settings)
+            + &service_tables_line(&target.service_tables)
             + "The checks have created and removed a stopped replication channel, to see the filters.\n";
         if !self.confirm.proceed("Restore?", || Ok(plan))? {
             return Ok(());
@@ -111,7 +124,7 @@ impl RestoreArgs {
              REPLICA there to stop it. Its replica_parallel_* variables stay changed until it restarts.",
         );
         let began = Instant::now();
-        let applied = session(&server, &keys, &client, |server, _| {
+        let Outcome { applied, caveat } = session(&server, &keys, &client, |server, _| {
             let mut restore = Restore::start(server, &target, &settings)?;
             note(
                 "If this command is interrupted, the server continues up to the target. Run it \
@@ -126,6 +139,9 @@ impl RestoreArgs {
             })?;
             restore.finish().map_err(anyhow::Error::from)
         })?;
+        if let Some(caveat) = caveat {
+            note(caveat);
+        }
         let text = format!(
             "Applied {} in {}. Verified: the server's GTIDs are exactly those of the target.",
             transactions(applied),
@@ -250,6 +266,20 @@ fn plan(
         line("Stop after:      ", &point.last),
         line("Stop before:     ", &point.next),
     )
+}
+
+fn service_tables_line(tables: &ServiceTables) -> String {
+    match tables.mixed {
+        Some(gtid) => format!(
+            "Service tables:  must exist on the server, because a statement in {gtid} may also write user \
+             data\n"
+        ),
+        None if tables.patterns.is_empty() => String::new(),
+        None => format!(
+            "Service tables:  skipping {}\n",
+            tables.ignored().join(", ")
+        ),
+    }
 }
 
 /// Shows the progress until the server has reached the target.
