@@ -42,6 +42,7 @@ tests! {
     candidates::trimmed_source_that_skips_its_transactions_is_blocked => slow_skips_10_11, slow_skips_11_8;
     restore::archive_restores_a_backup => slow_restore_10_11, slow_restore_11_8;
     crate::snapshot::freshness::statements_wait_for_a_replica => slow_freshness_10_11, freshness_11_8;
+    restore::server_without_a_binlog_is_restored => slow_no_binlog_10_11, no_binlog_11_8;
     crate::snapshot::keys::any_table_is_read => slow_snapshot_keys_10_11, slow_snapshot_keys_11_8;
     changes::snapshot_sink_and_undo_are_exact => slow_changes_10_11, slow_changes_11_8;
 }

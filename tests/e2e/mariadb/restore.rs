@@ -1,15 +1,17 @@
 //! Restores a MariaDB backup from the archive, and imports the dumped files.
 
-use std::fs;
+use std::{fs, thread};
 
 use kingbus_harness::check::{checksums, follow};
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::mysqld::{Server, Version};
 use kingbus_harness::scratch::Scratch;
+use kingbus_harness::wait;
+use mysql::prelude::Queryable;
 
 use super::assert_replicates;
 use crate::archive::in_directory;
-use crate::restore::{add_account, assert_fails, by_hand, restore};
+use crate::restore::{add_account, assert_fails, by_hand, load_backup, restore};
 
 const INSERT: &str = "INSERT INTO shop.t (n) VALUES (RAND())";
 
@@ -124,4 +126,78 @@ pub fn archive_restores_a_backup(version: Version) {
     source.run(&[INSERT]);
     follow(&server, &cluster.ports());
     assert_replicates(&source, &server);
+}
+
+pub fn server_without_a_binlog_is_restored(version: Version) {
+    let scratch = Scratch::new("mariadb-default-restore");
+    let source = Server::start_version(&scratch, "source", version, &[]);
+    let defaults = [
+        "--skip-log-bin",
+        "--skip-log-slave-updates",
+        "--gtid-strict-mode=OFF",
+        "--binlog-format=MIXED",
+        "--server-id=1",
+    ];
+    let server = Server::start_version(&scratch, "restored", version, &defaults);
+    let cluster = Cluster::start(&scratch, 1);
+    let node = &cluster.nodes[0];
+    cluster.follow(source.port(), "earliest");
+    source.run(&[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.t (id SERIAL, n DOUBLE)",
+    ]);
+    load_backup(&source, &server);
+    source.run(&[
+        INSERT,
+        "ALTER TABLE shop.t ADD m INT",
+        "SET binlog_format = STATEMENT",
+        INSERT,
+    ]);
+    let expected = checksums(&source);
+    source.run(&["TRUNCATE shop.t"]);
+    let mistake = source.executed();
+    cluster.wait_executed(&mistake);
+
+    let steps = node.succeeds(&["restore-point", &mistake]);
+    by_hand::execute(&server, &steps[..steps.find("-- 2.").expect("a step")]).expect("passed");
+    let output = restore(node, &server, &["--before", &mistake]).expect("restored");
+    assert!(
+        output.contains("Applied 3") && output.contains("before this run"),
+        "{output}"
+    );
+    assert_eq!(checksums(&server), expected);
+    assert_eq!(server.row("SELECT @@userstat OR @@log_bin"), Some(false));
+    by_hand::execute(&server, &steps[steps.find("-- 4.").expect("a step")..]).expect("arrived");
+    assert_fails(
+        restore(node, &server, &["--before", "3"]),
+        &["from after the target"],
+    );
+
+    let mut client = server.connect();
+    client
+        .query_drop("LOCK TABLES shop.t READ")
+        .expect("locked");
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            let waiting =
+                "SELECT ID FROM information_schema.processlist WHERE INFO LIKE 'TRUNCATE%'";
+            wait::until("the applier waits", || server.row::<u64>(waiting));
+            server.run(&["CREATE DATABASE intruder"]);
+            drop(client);
+        });
+        assert_fails(
+            restore(node, &server, &["--through", "latest"]),
+            &["a client has written"],
+        );
+    });
+
+    server.run(&["REVOKE SUPER ON *.* FROM dba"]);
+    source.run(&[INSERT]);
+    cluster.wait_executed(&source.executed());
+    let output = restore(node, &server, &["--through", "latest"]).expect("restored");
+    assert!(
+        output.contains("its clients cannot be detected"),
+        "{output}"
+    );
+    assert_eq!(checksums(&server), checksums(&source));
 }

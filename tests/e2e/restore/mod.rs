@@ -80,6 +80,16 @@ fn state(server: &Server) -> (Vec<(u64, f64)>, String) {
     )
 }
 
+/// Copies the database `shop` to a server, and prepares that for [`restore`].
+pub fn load_backup(source: &Server, server: &Server) {
+    let backup = server.directory().join("backup.sql");
+    source.back_up(&backup);
+    let dump = fs::read_to_string(&backup).expect("a backup");
+    fs::write(&backup, format!("SET sql_log_bin = 0;\n{dump}")).expect("written");
+    server.run_file(&backup);
+    add_account(server);
+}
+
 pub fn add_account(server: &Server) {
     let create = format!("CREATE USER dba IDENTIFIED BY '{REPL}'");
     server.run(&["SET sql_log_bin = 0", &create, "GRANT ALL ON *.* TO dba"]);

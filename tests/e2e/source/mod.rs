@@ -5,4 +5,6 @@ mod content;
 mod faults;
 mod history;
 mod lease;
+mod managed;
+mod session_modes;
 mod start;

@@ -55,7 +55,7 @@ fn run_script(server: &Server, user: &str, script: &str) -> String {
 }
 
 /// Runs `--apply` in the test's directory. Returns its output, and whether it has succeeded.
-fn apply(stage: &Stage, port: u16, arguments: &[&str]) -> (String, bool) {
+pub fn apply(stage: &Stage, port: u16, arguments: &[&str]) -> (String, bool) {
     let output = Command::new(binaries::kingbus())
         .args([
             "undo",

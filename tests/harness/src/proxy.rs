@@ -3,7 +3,7 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -48,6 +48,7 @@ struct Shared {
     doomed_request: Mutex<Option<String>>,
     /// Requests that contain this text are not delivered.
     dropped_request: Mutex<Option<String>>,
+    target: AtomicU16,
     end: AtomicBool,
 }
 
@@ -58,6 +59,7 @@ impl Shared {
             bytes_left: AtomicU64::new(u64::MAX),
             delay_us: AtomicU64::new(0),
             bytes_s: AtomicU64::new(0),
+            target: AtomicU16::new(0),
             forwarded: AtomicU64::new(0),
             stalls_long: AtomicBool::new(false),
             doomed_request: Mutex::new(None),
@@ -111,8 +113,14 @@ impl Proxy {
         let (listener, port) = ports::listen();
         let shared = Shared::passing();
         let for_thread = Arc::clone(&shared);
-        thread::spawn(move || accept(&listener, target, &for_thread, process));
+        shared.target.store(target, Ordering::Relaxed);
+        thread::spawn(move || accept(&listener, &for_thread, process));
         Proxy { port, shared }
+    }
+
+    /// Sends new connections to another port, as a change of a DNS name does.
+    pub fn move_to(&self, target: u16) {
+        self.shared.target.store(target, Ordering::Relaxed);
     }
 
     /// Returns the proxy's port.
@@ -181,11 +189,12 @@ impl Drop for Proxy {
     }
 }
 
-fn accept(listener: &TcpListener, target: u16, shared: &Arc<Shared>, process: Option<u32>) {
+fn accept(listener: &TcpListener, shared: &Arc<Shared>, process: Option<u32>) {
     let of_others = Shared::passing();
     while !shared.ended() {
         match listener.accept() {
             Ok((client, from)) => {
+                let target = shared.target.load(Ordering::Relaxed);
                 let is_meant = process.is_none_or(|process| has_port(process, from.port()));
                 let shared = Arc::clone(if is_meant { shared } else { &of_others });
                 thread::spawn(move || connect(client, target, &shared));
