@@ -265,7 +265,7 @@ fn kingbus_0_8_scripts_still_work() {
     };
     let start = |password: &str| {
         let body = json!({
-            "syncer_id": 33_070, "syncer_uuid": "", "mysql_addr": format!("127.0.0.1:{}", source.port()),
+            "syncer_id": 7, "syncer_uuid": "", "mysql_addr": format!("127.0.0.1:{}", source.port()),
             "mysql_user": REPL, "mysql_password": password, "semi_sync": true,
         });
         ask("PUT", "/binlog/syncer/start", body)
@@ -278,10 +278,9 @@ fn kingbus_0_8_scripts_still_work() {
             .is_some_and(|text| text.contains("login")),
         "{answer}"
     );
-    assert_eq!(
-        start(REPL),
-        (200, json!({ "message": "success", "data": 0 }))
-    );
+    let warning = "\"syncer_id\" was ignored: the cluster uses its own, from [identity]";
+    let success = json!({ "message": "success", "data": 0, "warnings": [warning] });
+    assert_eq!(start(REPL), (200, success));
     let (_, status) = ask("GET", "/binlog/syncer/status", Value::Null);
     assert_eq!(status["data"]["status"], "running");
     assert_eq!(status["data"]["mysql_password"], "******");
@@ -298,18 +297,12 @@ fn kingbus_0_8_scripts_still_work() {
     cluster.wait_serving();
     let server = json!({ "addr": server["data"]["addr"], "user": REPL, "password": REPL });
     assert_eq!(ask("PUT", "/binlog/server/start", server.clone()).0, 200);
-    let syncer = json!({ "mysql_addr": server["addr"], "mysql_user": "u", "mysql_password": "p" });
     let member = json!({ "name": "1" });
     let server = ("PUT", "/binlog/server/start", &server);
-    let syncer = ("PUT", "/binlog/syncer/start", &syncer);
     let other = || json!("127.0.0.1:1");
     for ((method, path, body), field, value) in [
         (server, "addr", other()),
         (server, "password", other()),
-        (syncer, "syncer_id", json!(7)),
-        (syncer, "syncer_uuid", other()),
-        (syncer, "semisync", json!(true)),
-        (("POST", "/members", &member), "admin_url", other()),
         (("DELETE", "/members", &member), "peer_url", other()),
     ] {
         let mut body = body.clone();
@@ -331,6 +324,13 @@ fn kingbus_0_8_scripts_still_work() {
             json!({ "name": name, "new_peer_url": url }),
         )
     };
+    let peer = format!("http://127.0.0.1:{}", ports::free());
+    let learner = json!({ "name": "3", "peer_url": peer, "admin_url": url });
+    assert!(
+        ask("POST", "/members", learner).1["warnings"]
+            .to_string()
+            .contains("admin_url")
+    );
     assert_eq!(update("5").0, 404);
     assert_eq!(update("1").1["data"][0]["peerURLs"][0], url);
     assert_eq!(

@@ -25,8 +25,9 @@ use kingbus_protocol::auth::Password;
 use kingbus_store::node::{audit, source_settings};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
+use tracing::warn;
 
 use crate::server::connections::Connections;
 use crate::server::errors::implied_code;
@@ -103,6 +104,33 @@ fn success(data: impl Into<Value>) -> Answer {
     Ok(Json(json!({ "message": "success", "data": data.into() })))
 }
 
+/// The fields of a request that have no effect. Scripts for 0.8 always send some, so they cannot be refused.
+#[derive(Default, Deserialize)]
+struct Ignored(Map<String, Value>);
+
+impl Ignored {
+    /// Adds a warning for each to the response. As in Go, a zero value stands for an omitted field.
+    fn report(mut self, answer: Answer) -> Answer {
+        let mut answer = answer?;
+        self.0
+            .retain(|_, value| !value.is_null() && *value != 0 && *value != "");
+        let warnings = self.0.keys().map(|field| {
+            let reason = match field.as_str() {
+                "admin_url" => "set `admin.listen_08` on that node instead",
+                "syncer_id" | "syncer_uuid" => "the cluster uses its own, from [identity]",
+                _ => "the field is unknown",
+            };
+            format!("{field:?} was ignored: {reason}")
+        });
+        let warnings: Vec<_> = warnings.collect();
+        if !warnings.is_empty() {
+            warn!("0.8 API: {:.1000}", warnings.join("; "));
+            answer["warnings"] = warnings.into();
+        }
+        Ok(answer)
+    }
+}
+
 fn bad(text: impl Display) -> ApiError {
     ApiError::new(StatusCode::BAD_REQUEST, text)
 }
@@ -155,25 +183,12 @@ async fn members(State(port): State<Port>) -> Answer {
 
 /// A member in a request body. Its name is the node ID.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
 struct Member {
     name: String,
     #[serde(default)]
     peer_url: String,
-    #[serde(default)]
-    admin_url: String,
-}
-
-impl Member {
-    fn parse(bytes: &[u8]) -> Result<Member, ApiError> {
-        let member: Member = body(bytes)?;
-        if !member.admin_url.is_empty() {
-            return Err(bad(
-                "admin_url: omit it, and set `admin.listen_08` on that node",
-            ));
-        }
-        Ok(member)
-    }
+    #[serde(flatten)]
+    ignored: Ignored,
 }
 
 #[derive(Deserialize)]
@@ -233,7 +248,7 @@ async fn change(port: &Port, change: MemberChange) -> Answer {
 }
 
 async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
-    let new = Member::parse(&bytes)?;
+    let new: Member = body(&bytes)?;
     let id = node_id(&new.name)?;
     let status = status(&port).await?;
     if find_member(&status, id).is_ok() {
@@ -241,7 +256,8 @@ async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
     }
     let address = peer_address("peer_url", &new.peer_url)?;
     check_unused(&status, id, &address)?;
-    change(&port, MemberChange::Add { id, address }).await
+    new.ignored
+        .report(change(&port, MemberChange::Add { id, address }).await)
 }
 
 async fn change_member(State(port): State<Port>, bytes: Bytes) -> Answer {
@@ -255,7 +271,7 @@ async fn change_member(State(port): State<Port>, bytes: Bytes) -> Answer {
 }
 
 async fn remove_member(State(port): State<Port>, bytes: Bytes) -> Answer {
-    let gone = Member::parse(&bytes)?;
+    let gone: Member = body(&bytes)?;
     let id = node_id(&gone.name)?;
     let status = status(&port).await?;
     let address = &find_member(&status, id)?.address;
@@ -264,17 +280,15 @@ async fn remove_member(State(port): State<Port>, bytes: Bytes) -> Answer {
             "peer_url: member {id} is at {address}. Correct it, or omit it"
         )));
     }
-    change(&port, MemberChange::Remove(id)).await
+    gone.ignored
+        .report(change(&port, MemberChange::Remove(id)).await)
 }
 
-/// The body of the syncer start request. As in Go, a zero value stands for an omitted field.
+/// The body of the syncer start request.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
 struct Syncer {
-    #[serde(default)]
-    syncer_id: u32,
-    #[serde(default)]
-    syncer_uuid: String,
+    #[serde(flatten)]
+    ignored: Ignored,
     mysql_addr: String,
     mysql_user: String,
     mysql_password: String,
@@ -283,27 +297,21 @@ struct Syncer {
 }
 
 impl Syncer {
-    /// The cluster's identity cannot change while it runs.
-    fn check_identity(&self, own: &ReplicaIdentity) -> Result<(), ApiError> {
-        if ![0, own.server_id].contains(&self.syncer_id) {
-            return Err(conflict(format!(
-                "syncer_id: omit it, or give {}, the cluster's `identity.server_id`",
-                own.server_id
-            )));
-        }
-        if !self.syncer_uuid.is_empty() && self.syncer_uuid.parse().ok() != Some(own.server_uuid) {
-            return Err(conflict(format!(
-                "syncer_uuid: omit it, or give {}, the cluster's `identity.server_uuid`",
-                own.server_uuid
-            )));
-        }
-        Ok(())
+    /// The cluster's identity cannot change while it runs, so only its own values are in effect.
+    fn take_ignored(&mut self, own: &ReplicaIdentity) -> Ignored {
+        let mut ignored = std::mem::take(&mut self.ignored);
+        ignored.0.retain(|field, value| match field.as_str() {
+            "syncer_id" => *value != own.server_id,
+            "syncer_uuid" => *value != own.server_uuid.to_string(),
+            _ => true,
+        });
+        ignored
     }
 }
 
 async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
-    let syncer: Syncer = body(&bytes)?;
-    syncer.check_identity(&port.own)?;
+    let mut syncer: Syncer = body(&bytes)?;
+    let ignored = syncer.take_ignored(&port.own);
     let source = NewSource {
         host: Some(syncer.mysql_addr),
         user: Some(syncer.mysql_user),
@@ -328,7 +336,7 @@ async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
         let source = source_after(&status, named_at);
         let state = source.map(|source| (source.state, source.error.as_ref()));
         match state {
-            Some((SourceState::Streaming, None)) => return success(0),
+            Some((SourceState::Streaming, None)) => return ignored.report(success(0)),
             Some((SourceState::Failed, Some(error))) => {
                 return Err(internal_error(Refusal::rejected(error)));
             }
@@ -398,11 +406,13 @@ fn running(runs: bool) -> &'static str {
 
 /// The body of the server start request. It can only confirm what the node is configured with.
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 struct Server {
     addr: String,
     user: String,
     password: String,
+    #[serde(flatten)]
+    ignored: Ignored,
 }
 
 impl Server {
@@ -448,13 +458,13 @@ fn covers(listen: &str, wanted: &str) -> bool {
 }
 
 async fn start_server(State(port): State<Port>, bytes: Bytes) -> Answer {
-    if !bytes.trim_ascii().is_empty()
-        && let Some(server) = body::<Option<Server>>(&bytes)?
-    {
-        server.check(&port).await?;
-    }
+    let server = match bytes.trim_ascii() {
+        b"" | b"null" => Server::default(),
+        text => body(text)?,
+    };
+    server.check(&port).await?;
     if status(&port).await?.serving {
-        return success("");
+        return server.ignored.report(success(""));
     }
     let text = "the node starts serving on `replicas.listen` automatically once it is ready; see GET \
                 /binlog/server/status";
