@@ -69,6 +69,8 @@ pub struct ReplicaStream {
     checksum: bool,
     /// The requested position, until the header of its file has arrived.
     resumes_at: Option<Coordinate>,
+    /// The position of a replica without auto-positioning, which adds up event lengths.
+    counted: Option<u64>,
 }
 
 impl ReplicaStream {
@@ -82,6 +84,7 @@ impl ReplicaStream {
 
     /// Expects the stream to start at this position.
     pub fn resume_at(&mut self, place: Coordinate) {
+        self.counted = Some(place.position);
         self.resumes_at = Some(place).filter(|place| place.position > 4);
     }
 
@@ -183,10 +186,30 @@ impl ReplicaStream {
                 head.kind
             ));
         }
+        if let Some(counted) = &mut self.counted
+            && !artificial
+            && !beat
+            && self.resumes_at.is_none()
+        {
+            *counted += u64::from(head.len);
+        }
         match head.kind {
             kind::ROTATE if artificial => {
                 let Rotate { file, position } =
                     Rotate::parse(event, checksum).map_err(|e| violation(e.to_string()))?;
+                if let Some(counted) = &mut self.counted {
+                    // After a gap, the dump starts again further on in the same file.
+                    if self.file.as_ref() == Some(&file)
+                        && self.next.is_none()
+                        && *counted < position
+                    {
+                        self.resumes_at = Some(Coordinate {
+                            file: file.clone(),
+                            position,
+                        });
+                    }
+                    *counted = position;
+                }
                 // A position at the end of its file continues in the next one.
                 self.resumes_at.take_if(|place| place.file != file);
                 let requested = self.resumes_at.as_ref().map(|place| place.position);
@@ -337,6 +360,14 @@ impl ReplicaStream {
             return wrong(format!(
                 "{gtid} starts at {}, but the replica is at {}",
                 due.start, self.position
+            ));
+        }
+        if let Some(counted) = self.counted.map(|end| end - event.len() as u64)
+            && counted != due.start
+        {
+            return wrong(format!(
+                "{gtid} starts at {}, but the replica has counted {counted}",
+                due.start
             ));
         }
         self.open = Some((at, 0));

@@ -146,7 +146,7 @@ impl Reader {
                 executed: Default::default(),
                 place: Some(place),
                 by_gtid: false,
-                gaps: Gaps::Ignore,
+                gaps: Gaps::Skip,
                 ..request
             };
         }
