@@ -30,7 +30,7 @@ struct Entry {
     has_all: Arc<AtomicBool>,
     interrupt: Arc<Notify>,
     connection: AbortHandle,
-    /// Whether it holds a lock on the query server.
+    /// Whether it holds a lock that blocks writes on the query server.
     holds_lock: bool,
 }
 

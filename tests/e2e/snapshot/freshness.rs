@@ -98,6 +98,8 @@ pub fn statements_wait_for_a_replica(version: Version) {
             READ,
         ],
         &[SNAPSHOT, "COMMIT"],
+        &[committed, SNAPSHOT],
+        &["BEGIN", "SELECT n FROM d.t WHERE 1 = 0"],
         &["LOCK TABLES d.t READ", "BEGIN"],
     ] {
         let mut sql = test.session(before);
@@ -106,7 +108,7 @@ pub fn statements_wait_for_a_replica(version: Version) {
     }
     holders_keep_their_state(&test);
 
-    let mut sql = test.session(&[]);
+    let mut sql = test.session(&["LOCK TABLES d.t READ"]);
     assert!(sql.query_drop("LOCK TABLES d.missing READ").is_err());
     test.lag(WRITE);
     let status = test.waits(|| sql.query_first::<mysql::Row, _>("SHOW MASTER STATUS"));
@@ -143,11 +145,22 @@ fn holders_keep_their_state(test: &Lagging) {
         let mut later = test.waits(|| test.session(before));
         assert_eq!(read(&mut later), test.current(), "{before:?}");
     }
+    let locked_at = test.stage.source.executed();
     // This is how a parallel dump starts.
     let mut first = test.session(&["FLUSH TABLES WITH READ LOCK"]);
     test.stage.run(&[WRITE]);
-    let mut worker = test.session(&[SNAPSHOT]);
+    let mut worker = test.session(&["USE d", SNAPSHOT]);
     assert_eq!([&mut first, &mut worker].map(read), [test.current() - 1; 2]);
+    let name = if test.replica.version().is_mariadb() {
+        "gtid_binlog_pos"
+    } else {
+        "gtid_executed"
+    };
+    let shown = first.query_first(format!("SHOW GLOBAL VARIABLES LIKE '{name}'"));
+    assert_eq!(
+        shown.expect("a variable"),
+        Some((name.to_owned(), locked_at))
+    );
     first.query_drop("UNLOCK TABLES").expect("unlocked");
     assert_eq!(read(&mut first), test.current());
 }

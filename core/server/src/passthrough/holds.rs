@@ -3,12 +3,17 @@
 
 use crate::sql::{self, Statement};
 
+/// `ER_LOCK_DEADLOCK`, which rolls back the transaction.
+const DEADLOCK: u16 = 1213;
+
 /// Whether a request waits until the query server has the binlog that the cluster has served.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Wait {
     #[default]
     No,
-    /// It starts a snapshot. A parallel dump starts several while its first session holds a lock.
+    /// It starts a snapshot under a lock, which is of use only at some isolation levels.
+    ForIsolationLevel,
+    /// The workers of a parallel dump send it while their first session holds a lock.
     UnlessAccountHoldsLock,
     Yes,
 }
@@ -22,6 +27,9 @@ pub enum Action {
     Read,
     /// It reads rows, which fixes the snapshot of a `REPEATABLE READ` transaction.
     ReadRows,
+    /// It reads a table's definition, which is not part of a snapshot.
+    Describe,
+    Use,
     Begin,
     BeginSnapshot,
     End,
@@ -82,6 +90,13 @@ impl Action {
             ["show", "warnings" | "errors" | "count", ..] | ["get", ..] => Action::Other,
             _ if !has_from && has(&["found_rows", "row_count"]) => Action::Other,
             ["set" | "select", ..] if has_no_table && !has_from => Action::Other,
+            ["use", ..] => Action::Use,
+            ["desc" | "describe", ..] => Action::Describe,
+            ["show", ..] if has(&["create", "columns", "fields", "index", "indexes", "keys"]) => {
+                Action::Describe
+            }
+            // Drivers get a table's columns like this, without reading a row.
+            [.., "where"] | [.., "where" | "limit", "0" | "false"] => Action::Read,
             ["select" | "with", ..] if has_from && !words.iter().any(is_system) => Action::ReadRows,
             _ => Action::Read,
         }
@@ -110,8 +125,21 @@ pub struct Holds {
 }
 
 impl Holds {
-    pub fn has_lock(&self) -> bool {
-        self.table_locks || self.global_lock || self.backup_lock
+    pub fn blocks_writes(&self) -> bool {
+        self.table_locks || self.global_lock
+    }
+
+    pub(crate) fn has_own_state(&self) -> bool {
+        self.has_lock() || self.has_snapshot()
+    }
+
+    /// Under `READ COMMITTED`, a server ignores `WITH CONSISTENT SNAPSHOT`.
+    pub(crate) fn has_snapshot(&self) -> bool {
+        self.snapshot.is_some() && self.is_repeatable()
+    }
+
+    fn has_lock(&self) -> bool {
+        self.blocks_writes() || self.backup_lock
     }
 
     pub fn has_explicit_snapshot(&self) -> bool {
@@ -143,15 +171,29 @@ impl Holds {
         }
     }
 
+    /// Records a statement that has failed with this error.
+    pub(crate) fn record_failure(&mut self, action: Action, code: u16) {
+        // It releases the earlier locks first.
+        self.table_locks &= action != Action::LockTables;
+        if code == DEADLOCK {
+            self.apply(Action::End);
+        }
+    }
+
     fn wait_of(&self, action: Action, is_transactional: bool) -> Wait {
+        let starts_snapshot = action == Action::BeginSnapshot
+            || action == Action::ReadRows && is_transactional && self.snapshot.is_none();
         match action {
+            _ if self.has_lock() && starts_snapshot => Wait::ForIsolationLevel,
             _ if self.has_lock() => Wait::No,
-            Action::Read | Action::ReadRows if self.snapshot.is_some() => Wait::No,
-            Action::ReadRows if is_transactional && self.is_repeatable() => {
+            Action::Read | Action::ReadRows | Action::Use if self.has_snapshot() => Wait::No,
+            Action::Describe if self.has_snapshot() && self.has_explicit_snapshot() => Wait::No,
+            Action::ReadRows if starts_snapshot && self.is_repeatable() => {
                 Wait::UnlessAccountHoldsLock
             }
-            Action::BeginSnapshot => Wait::UnlessAccountHoldsLock,
+            Action::BeginSnapshot | Action::Use => Wait::UnlessAccountHoldsLock,
             Action::Read
+            | Action::Describe
             | Action::ReadRows
             | Action::LockTables
             | Action::LockGlobally
@@ -176,7 +218,7 @@ impl Holds {
             Action::ReadRows if self.is_repeatable() => {
                 self.snapshot.get_or_insert(Snapshot::Implicit);
             }
-            Action::Other | Action::Read | Action::ReadRows => {}
+            Action::Other | Action::Read | Action::ReadRows | Action::Describe | Action::Use => {}
             Action::Begin | Action::BeginSnapshot => {
                 self.snapshot = (action == Action::BeginSnapshot).then_some(Snapshot::Explicit);
                 self.table_locks = false;
@@ -211,7 +253,7 @@ mod tests {
     fn waits(before: &str, request: &str) -> bool {
         let mut holds = Holds::default();
         holds.record(&Action::of_request(before), true);
-        holds.wait(&Action::of_request(request), true) != Wait::No
+        holds.wait(&Action::of_request(request), true) > Wait::ForIsolationLevel
     }
 
     #[test]
@@ -230,6 +272,7 @@ mod tests {
             "BEGIN; SELECT 1; SHOW COLUMNS FROM t",
             "SELECT * FROM `information_schema`.COLUMNS",
             "SELECT * FROM t; COMMIT AND CHAIN",
+            "SELECT * FROM t WHERE 1 = 0; SELECT * FROM t LIMIT 0",
             "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; BEGIN; SELECT * FROM t",
             "LOCK TABLES t READ; BEGIN",
             "FLUSH TABLES `t` WITH READ LOCK; BEGIN",
@@ -237,6 +280,7 @@ mod tests {
         ] {
             assert!(waits(free, "SELECT * FROM t"), "{free}");
         }
+        assert!(waits("SELECT * FROM t", "SHOW FULL COLUMNS FROM u"));
         assert!(waits("SELECT * FROM t", "COMMIT; SELECT * FROM t"));
     }
 

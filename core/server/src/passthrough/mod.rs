@@ -100,7 +100,7 @@ impl Upstream {
     }
 
     pub(crate) fn position_of(&self) -> PositionOf {
-        if self.has_snapshot_position {
+        if self.has_snapshot_position && self.holds.has_snapshot() {
             PositionOf::Snapshot
         } else {
             PositionOf::Now

@@ -35,7 +35,7 @@ pub(crate) struct ResponseReader {
     /// Whether the next packet continues its payload.
     is_continued: bool,
     pub(crate) has_begun: bool,
-    pub(crate) has_failed: bool,
+    pub(crate) error: Option<u16>,
     /// The number of complete results, one for each statement that has succeeded.
     pub(crate) results: usize,
     /// The server's latest status flags.
@@ -52,7 +52,7 @@ impl ResponseReader {
             unread_bytes: 0,
             is_continued: false,
             has_begun: false,
-            has_failed: false,
+            error: None,
             results: 0,
             status: None,
             prepared: None,
@@ -87,7 +87,7 @@ impl ResponseReader {
         let mut r = Reader::new(payload);
         Some(match (self.expected, r.u8()?) {
             (_, 0xff) => {
-                self.has_failed = true;
+                self.error = Some(r.u16().unwrap_or(0));
                 Expected::Nothing
             }
             (Expected::Result, 0) => self.end(ok_status(r)?),
@@ -95,7 +95,9 @@ impl ResponseReader {
             (Expected::Columns(..=1), _) if self.deprecate_eof => Expected::Rows,
             (Expected::Columns(..=1), _) => Expected::EndOfColumns,
             (Expected::Columns(left), _) => Expected::Columns(left - 1),
-            (Expected::EndOfColumns, _) if eof_status(r)? & CURSOR_EXISTS != 0 => Expected::Nothing,
+            (Expected::EndOfColumns, _) if eof_status(r)? & CURSOR_EXISTS != 0 => {
+                self.end(eof_status(r)? & !MORE_RESULTS)
+            }
             // A row starts with this byte only if it fills the packet.
             (Expected::Rows, 0xfe) if !self.is_continued => match self.deprecate_eof {
                 true => self.end(ok_status(r)?),

@@ -88,6 +88,8 @@ pub(crate) fn route(text: &str, statement: Option<&Statement>, upstream: &Upstre
         }
         Statement::Show(show) => match show.what {
             ShowKind::End => Route::Position,
+            // Debezium reads MariaDB's GTID position in this way.
+            ShowKind::Variables { .. } if upstream.holds.has_own_state() => Route::Position,
             ShowKind::Databases | ShowKind::Engines | ShowKind::NoStatistics(_) => Route::Server,
             ShowKind::Warnings { .. } => server_if(upstream.answered_last),
             _ => Route::Node,
@@ -103,7 +105,7 @@ fn contains(expression: &Expression, test: fn(&Expression) -> bool) -> bool {
 
 fn is_executed_set(expression: &Expression) -> bool {
     matches!(expression, Expression::System(name) if Variable::named(name).is_some_and(|known| {
-        matches!(known.origin, Origin::Executed | Origin::Position)
+        matches!(known.origin, Origin::Executed | Origin::Position | Origin::State)
     }))
 }
 

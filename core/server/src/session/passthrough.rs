@@ -153,7 +153,8 @@ impl Session {
         let (parameters, action) = self.upstream.prepared.get(&id).copied().unzip();
         self.upstream.actions.extend(match code {
             number::STMT_EXECUTE => action,
-            number::INIT_DB | number::FIELD_LIST => Some(Action::Read),
+            number::INIT_DB => Some(Action::Use),
+            number::FIELD_LIST => Some(Action::Describe),
             _ => None,
         });
         let expected = match (code, parameters) {
@@ -304,13 +305,17 @@ impl Session {
             let action = self.upstream.actions[0];
             self.upstream.prepared.insert(id, (parameters, action));
         }
+        let failed = self.upstream.actions.get(response.results).copied();
         if let Some(status) = response.status {
             self.conversation.upstream_status = Some(status);
             self.upstream
                 .record(response.results, status & STATUS_IN_TRANSACTION != 0);
         }
+        if let Some((action, code)) = failed.zip(response.error) {
+            self.upstream.holds.record_failure(action, code);
+        }
         if let Some((statement @ (Statement::Set(_) | Statement::Use(_)), _)) = statement
-            && !response.has_failed
+            && response.error.is_none()
         {
             // A later dump reads user variables. The server has already judged the statement.
             let _ = self.conversation.answer(

@@ -59,8 +59,8 @@ pub(in crate::sql) fn tokens(sql: &str) -> Result<Vec<Token>, usize> {
     Ok(tokens)
 }
 
-/// Returns the words of each statement of a request, in lower case and separated by spaces. A long
-/// statement loses some in the middle.
+/// Returns the words and zeros of each statement of a request, in lower case and separated by spaces.
+/// A long statement loses some in the middle.
 pub(crate) fn keywords(sql: &str) -> impl Iterator<Item = String> {
     let mut lexer = Lexer::new(sql, DIALECT);
     let mut all = std::iter::from_fn(move || next_token(&mut lexer).ok()?)
@@ -76,6 +76,7 @@ pub(crate) fn keywords(sql: &str) -> impl Iterator<Item = String> {
                 Kind::Quoted(name) => {
                     words.push(format!("`{}`", name.to_lowercase().replace(' ', "")))
                 }
+                Kind::Number(zero) if zero == "0" => words.push(zero),
                 Kind::Text(_) | Kind::Number(_) | Kind::UserVariable(_) | Kind::Symbol(_) => {}
             }
             if words.len() > TOKENS_MAX {

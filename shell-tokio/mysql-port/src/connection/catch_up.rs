@@ -19,11 +19,12 @@ use crate::query::{QuerySession, RESPONSE_TIMEOUT, unavailable};
 const FINAL_ERRORS: [u16; 3] = [1053, 1927, 4031];
 
 impl Connection<'_> {
-    pub(super) fn must_wait(&self, line: &ClientWriter) -> bool {
+    /// Whether a lock of this session or its account keeps the server from catching up.
+    fn is_exempt(&self, line: &ClientWriter) -> bool {
         match line.session.upstream_wait() {
-            Wait::No => false,
-            Wait::UnlessAccountHoldsLock => !self.port.clients.holds_lock(line.session.user()),
-            Wait::Yes => true,
+            Wait::ForIsolationLevel => true,
+            Wait::UnlessAccountHoldsLock => self.port.clients.holds_lock(line.session.user()),
+            Wait::No | Wait::Yes => false,
         }
     }
 
@@ -42,12 +43,15 @@ impl Connection<'_> {
         let (served, progress) =
             tokio::join!(biased; node.served(), read_progress(server, &queries));
         let mut progress = progress?;
+        line.session.upstream_progressed(&progress);
+        if self.is_exempt(line) {
+            return Ok(());
+        }
         let mut wait = CatchUp::new(served.map_err(|refusal| {
             UpstreamReply::Failed(format!(
                 "Cannot tell whether the query server is current: {refusal}. Try again, or use another node."
             ))
         })?);
-        line.session.upstream_progressed(&progress);
         let mut input = [0; 256];
         loop {
             let pause_ms = match wait.step(&progress, began.elapsed().as_millis() as u64) {

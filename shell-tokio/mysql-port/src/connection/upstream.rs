@@ -7,7 +7,7 @@ use std::pin::pin;
 use kingbus_api::refusal::Refusal;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_platform::os;
-use kingbus_server::{Input, Output, PositionOf, UpstreamReply, UpstreamRequest};
+use kingbus_server::{Input, Output, PositionOf, UpstreamReply, UpstreamRequest, Wait};
 use kingbus_source::Reply;
 use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use tokio::io::AsyncReadExt;
@@ -59,7 +59,7 @@ impl Connection<'_> {
             unix_time: os::unix_time(),
         });
         self.place
-            .set_holds_lock(line.session.upstream_holds().has_lock());
+            .set_holds_lock(line.session.upstream_holds().blocks_writes());
         Ok(())
     }
 
@@ -70,7 +70,7 @@ impl Connection<'_> {
         upstream: &mut Upstream,
         request: UpstreamRequest,
     ) -> Result<UpstreamReply, CloseReason> {
-        if self.must_wait(line)
+        if line.session.upstream_wait() != Wait::No
             && let Err(reply) = self.catch_up(node, line, &mut upstream.session).await
         {
             return Ok(reply);
