@@ -402,7 +402,10 @@ fn status_statement(status: &Status, rng: &mut Rng) -> (String, Vec<String>) {
             "SHOW BINARY LOG STATUS".to_owned(),
             vec![
                 binlog.file.clone(),
-                binlog.position.to_string(),
+                status
+                    .resume_position
+                    .unwrap_or(binlog.position)
+                    .to_string(),
                 executed.to_string(),
             ],
         ),
