@@ -410,7 +410,10 @@ impl Cursor {
         let Some(announcement) = self.announce(file.ordinal, position, view, effects) else {
             return Step::Wait;
         };
-        self.position = position;
+        // An unfinished transaction may start after a gap, which a dump by position has not crossed yet.
+        if self.sent.is_some() || view.applied.open.is_none() {
+            self.position = position;
+        }
         self.send(announcement.head, None, view, effects);
         let clock = self.clock(file.ordinal, 0, view);
         self.send(clock, None, view, effects);
