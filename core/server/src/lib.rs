@@ -37,7 +37,8 @@ pub use handshake::{Greeting, Tls};
 pub use kingbus_protocol::auth::ServerKey;
 pub use login::Account;
 pub use node_request::{
-    Client, ClientDump, Clients, EventRow, FileSize, NewSource, NodeReply, NodeRequest, Secret,
+    Activity, Client, ClientDump, Clients, EventRow, FileSize, NewSource, NodeReply, NodeRequest,
+    Secret,
 };
 pub use packets::{Extent, Packets};
 pub use passthrough::{

@@ -153,10 +153,18 @@ pub struct Client {
     pub address: String,
     /// Seconds in the present state.
     pub state_s: u64,
+    /// What its pass-through statement is doing, if it has one.
+    pub activity: Option<Activity>,
     /// Its dump, if it has one.
     pub dump: Option<ClientDump>,
     /// The data from its COM_REGISTER_SLAVE.
     pub registration: Option<super::Registration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Activity {
+    WaitingForServer,
+    Executing,
 }
 
 /// A client's dump.

@@ -57,6 +57,7 @@ fn clients() -> Clients {
         user: "repl".to_owned(),
         address: "127.0.0.1:37216".to_owned(),
         state_s: 287,
+        activity: None,
         dump: Some(ClientDump {
             by_gtid: true,
             has_all: true,

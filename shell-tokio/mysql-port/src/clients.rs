@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_server::{Client, ClientDump, Clients as Known, Registration};
+use kingbus_server::{Activity, Client, ClientDump, Clients as Known, Registration};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -188,6 +188,12 @@ impl ClientEntry {
                 entry.client.user = user.to_owned();
             }
             entry.since = Instant::now();
+        }
+    }
+
+    pub(crate) fn set_activity(&self, activity: Option<Activity>) {
+        if let Some(entry) = self.all.lock().connected.get_mut(&self.number) {
+            entry.client.activity = activity;
         }
     }
 

@@ -135,6 +135,11 @@ pub fn statements_wait_for_a_replica(version: Version) {
         sql.query_drop(READ)
             .is_err_and(|error| error.is_connectivity_error())
     );
+
+    let _idle = test.session(&["FLUSH TABLES WITH READ LOCK"]);
+    cdc::set_query_server(test.stage.node(), &["--source"]);
+    test.stage.run(&[WRITE]);
+    wait_same_executed(&test.stage.source, &test.replica);
 }
 
 fn holders_keep_their_state(test: &Lagging) {
@@ -179,6 +184,14 @@ fn slow_statement_fails_if_the_replica_stays_behind() {
     let kill = format!("KILL QUERY {}", sql.connection_id());
     thread::scope(|scope| {
         let call = scope.spawn(|| sql.query_drop(READ).expect_err("killed").to_string());
+        let mut other = test.session(&[]);
+        let probe = other.query_drop("select $$").expect_err("unsupported");
+        assert!(!probe.to_string().contains("1430"));
+        wait::until("the wait is shown", || {
+            let rows: Vec<mysql::Row> = other.query("SHOW PROCESSLIST").expect("a list");
+            let mut states = rows.iter().filter_map(|row| row.get::<String, _>("State"));
+            states.find(|state| state == "Waiting for the query server")
+        });
         wait::until("it is interrupted", || {
             test.session(&[&kill]);
             call.is_finished().then_some(())

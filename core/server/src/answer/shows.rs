@@ -7,7 +7,7 @@ use kingbus_api::status::Status;
 use super::columns::{Row, Shape, long, short, text, text_or_null};
 use super::evaluate::lines;
 use super::{SessionState, StatementContext};
-use crate::node_request::{Client, Clients, EventRow, FileSize, NodeReply, NodeRequest};
+use crate::node_request::{Activity, Client, Clients, EventRow, FileSize, NodeReply, NodeRequest};
 use crate::result::{ResultSet, SqlError, column_flag};
 use crate::sql::ShowKind;
 use crate::variables::{Scope, VARIABLES};
@@ -201,7 +201,11 @@ impl SessionState {
             }
             None if client.id == self.connection_id => ("Query", "init", Some("SHOW PROCESSLIST")),
             None if client.user.is_empty() => ("Connect", "login", None),
-            None => ("Sleep", "", None),
+            None => match client.activity {
+                Some(Activity::WaitingForServer) => ("Query", "Waiting for the query server", None),
+                Some(Activity::Executing) => ("Query", "executing", None),
+                None => ("Sleep", "", None),
+            },
         }
     }
 

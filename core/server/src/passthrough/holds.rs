@@ -129,7 +129,7 @@ impl Holds {
         self.table_locks || self.global_lock
     }
 
-    pub(crate) fn has_own_state(&self) -> bool {
+    pub fn has_own_state(&self) -> bool {
         self.has_lock() || self.has_snapshot()
     }
 

@@ -62,6 +62,10 @@ pub(crate) fn route(text: &str, statement: Option<&Statement>, upstream: &Upstre
         }
     };
     let Some(statement) = statement else {
+        // The mysql client sends this at each login, which must not depend on the query server.
+        if text == "select $$" {
+            return Route::Node;
+        }
         let is_administrative =
             |words: String| ADMINISTRATIVE.iter().any(|start| words.starts_with(start));
         return server_if(!sql::keywords(text).any(is_administrative));

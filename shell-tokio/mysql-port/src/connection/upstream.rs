@@ -3,19 +3,23 @@
 use std::fmt::Display;
 use std::io;
 use std::pin::pin;
+use std::time::Duration;
 
 use kingbus_api::refusal::Refusal;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_platform::os;
-use kingbus_server::{Input, Output, PositionOf, UpstreamReply, UpstreamRequest, Wait};
+use kingbus_server::{Activity, Input, Output, PositionOf, UpstreamReply, UpstreamRequest, Wait};
 use kingbus_source::Reply;
 use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use tokio::io::AsyncReadExt;
+use tokio::time::sleep;
 use tracing::info;
 
 use super::super::client_writer::ClientWriter;
 use super::{CloseReason, Connection};
 use crate::query::{self, QuerySession, position};
+
+const SERVER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `ER_BAD_DB_ERROR`.
 const UNKNOWN_DATABASE: u16 = 1049;
@@ -41,6 +45,7 @@ impl Connection<'_> {
             .requests
             .get()
             .ok_or_else(|| CloseReason(NODE_UNRESPONSIVE.to_owned()))?;
+        self.place.set_activity(Some(Activity::WaitingForServer));
         let reply = match self.take_upstream(node, line).await {
             Err(reply) => reply,
             Ok(mut upstream) => {
@@ -50,6 +55,7 @@ impl Connection<'_> {
                 reply
             }
         };
+        self.place.set_activity(None);
         if let UpstreamReply::Closed(text) = &reply {
             let _span = self.port.span().entered();
             info!("client {} disconnected: {text}", self.address);
@@ -75,6 +81,7 @@ impl Connection<'_> {
         {
             return Ok(reply);
         }
+        self.place.set_activity(Some(Activity::Executing));
         Ok(match request {
             UpstreamRequest::Forward(command) => {
                 self.forward(line, &mut upstream.session, &command).await?
@@ -185,6 +192,20 @@ impl Connection<'_> {
 }
 
 impl Upstream {
+    /// Returns once this is no longer the query server.
+    pub(super) async fn replaced(&self, node: &NodeHandle) {
+        loop {
+            sleep(SERVER_CHECK_INTERVAL).await;
+            if let Ok(catalog) = node.applied_catalog().await
+                && !catalog
+                    .query_server()
+                    .is_some_and(|server| self.session.is_to(&server))
+            {
+                return;
+            }
+        }
+    }
+
     /// MySQL does not say which GTIDs a snapshot sees. If the sets before and after it keep differing, the
     /// earlier one is taken, so that changes may repeat but are never missed.
     async fn begin_snapshot(
