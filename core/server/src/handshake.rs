@@ -116,14 +116,24 @@ const TLS_REQUEST_LEN: usize = 32;
 /// Unused bytes in the handshake response.
 const FILLER_LEN: usize = 23;
 
+/// Returns the authentication plugin that this flavor's clients have built in.
+pub fn default_plugin(flavor: Flavor) -> Plugin {
+    match flavor {
+        Flavor::MySql => Plugin::CachingSha2,
+        Flavor::MariaDb => Plugin::Native,
+    }
+}
+
 /// Encodes `Protocol::HandshakeV10`.
 pub(super) fn greeting(greeting: &Greeting) -> Vec<u8> {
     let [cap0, cap1, cap2, cap3] = offered(greeting).to_le_bytes();
     let (scramble_first, scramble_rest) = greeting.scramble.split_at(SCRAMBLE_PART_LEN);
     let mut out = vec![PROTOCOL_VERSION];
-    let (collation, plugin) = match Flavor::of(&greeting.version) {
-        Flavor::MySql => (COLLATION, Plugin::CachingSha2),
-        Flavor::MariaDb => (MARIADB_COLLATION, Plugin::Native),
+    let flavor = Flavor::of(&greeting.version);
+    let plugin = default_plugin(flavor);
+    let collation = match flavor {
+        Flavor::MySql => COLLATION,
+        Flavor::MariaDb => MARIADB_COLLATION,
     };
     if plugin == Plugin::Native && greeting.version.starts_with("10.") {
         out.extend_from_slice(MARIADB_10_PREFIX);

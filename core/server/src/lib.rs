@@ -33,7 +33,7 @@ pub use command::Registration;
 pub use errors::USER_LIMIT_REACHED;
 pub use event_rows::EventRows;
 pub use frame::{DIRECT_BYTES_MIN, Framed, PACKETS_BUFFER_MIN};
-pub use handshake::{Greeting, Tls};
+pub use handshake::{Greeting, Tls, default_plugin};
 pub use kingbus_protocol::auth::ServerKey;
 pub use login::Account;
 pub use node_request::{

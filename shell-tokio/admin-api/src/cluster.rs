@@ -136,7 +136,7 @@ pub struct NewUser {
     pub name: String,
     /// The account's password.
     pub password: String,
-    /// Authentication plugin: `caching_sha2_password`, unless the account is for MySQL 5 replicas.
+    /// Authentication plugin. The default is `caching_sha2_password`, or `mysql_native_password` for MariaDB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plugin: Option<String>,
     /// Privileges: any of `replicate`, `monitor`, `query` and `admin`; defaults to the first two.

@@ -54,7 +54,6 @@ fn add_account(stage: &Stage, name: &str) {
     let account = serde_json::json!({
         "name": name,
         "password": name,
-        "plugin": "mysql_native_password",
         "rights": ["replicate", "monitor", "admin"],
     });
     let response = http::request(
@@ -146,6 +145,24 @@ pub fn replication_statements_are_answered(version: Version) {
         status.and_then(|row| row.get("Gtid_IO_Pos")),
         Some(position)
     );
+
+    let copied: String = stage
+        .source
+        .row("SHOW CREATE USER writer")
+        .expect("an account");
+    for statement in [
+        &copied,
+        "GRANT BINLOG MONITOR, REPLICATION REPLICA ON *.* TO writer",
+        "CREATE USER a IDENTIFIED VIA mysql_native_password USING PASSWORD('a')",
+        "CREATE USER b IDENTIFIED BY 'old'",
+        "SET PASSWORD FOR b = PASSWORD('b')",
+    ] {
+        node.query_drop(statement).expect(statement);
+    }
+    for user in ["writer", "a", "b"] {
+        Conn::new(login(stage.node().port(), user)).expect(user);
+    }
+    assert!(!stage.node().succeeds(&["users"]).contains("caching_sha2"));
 
     // canal sends this before each dump.
     node.query_drop("SET @slave_uuid = uuid()").expect("set");

@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 use super::columns::text;
 use super::{Row, SessionState, StatementContext};
 use crate::errors;
+use crate::handshake::default_plugin;
 use crate::node_request::{NodeReply, NodeRequest};
 use crate::result::{ResultSet, SqlError};
 use crate::sql::{AccountStatement, Identified};
@@ -51,7 +52,7 @@ impl SessionState {
                 unless_there,
             } => AccountOperation::Create {
                 account: Account {
-                    password: self.kept(password, Plugin::CachingSha2)?,
+                    password: self.kept(password, default_plugin(self.flavor()))?,
                     password_before: None,
                     rights: Privileges::default(),
                     requires: *requires,

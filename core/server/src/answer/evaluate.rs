@@ -337,7 +337,7 @@ impl SessionState {
             Function::BinlogGtidPos => {
                 let Some(NodeReply::GtidsAt(_, gtids)) = known.told else {
                     let text = "BINLOG_GTID_POS needs a MariaDB source, \
-                                and can be selected once per statement";
+                                and cannot be combined with another call or a wait";
                     return Err(SqlError::new(1235, "42000", text));
                 };
                 (

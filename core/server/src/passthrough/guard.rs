@@ -231,6 +231,7 @@ mod tests {
         ];
         for statement in [
             "reset master",
+            "CREATE OR REPLACE USER u",
             "FLUSH LOCAL BINARY LOGS",
             "FLUSH STATUS, MASTER",
             "FLUSH NO_WRITE_TO_BINLOG SLAVE",

@@ -9,6 +9,8 @@ use crate::variables::{Origin, Variable};
 pub(super) const ADMINISTRATIVE: &[&str] = &[
     "alter user",
     "change",
+    "create or replace role",
+    "create or replace user",
     "create role",
     "create user",
     "drop role",

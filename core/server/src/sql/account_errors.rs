@@ -8,7 +8,7 @@ use super::token::Kind;
 use crate::result::SqlError;
 
 /// The first keywords of each statement, and what kingbus supports of it.
-const LIMITS: [(&[&str], &str); 14] = [
+const LIMITS: [(&[&str], &str); 15] = [
     (
         &["create", "user"],
         "kingbus accepts only this form, for one account at a time: CREATE USER [IF NOT EXISTS] name \
@@ -51,6 +51,10 @@ const LIMITS: [(&[&str], &str); 14] = [
     (
         &["rename", "user"],
         "kingbus cannot rename an account. Copy it with SHOW CREATE USER and SHOW GRANTS, then drop it.",
+    ),
+    (
+        &["create", "or", "replace", "user"],
+        "kingbus cannot replace an account. Use ALTER USER, or DROP USER and CREATE USER.",
     ),
     (&["create", "role"], NO_ROLES),
     (&["drop", "role"], NO_ROLES),

@@ -82,7 +82,7 @@ impl Parser<'_> {
             self.assign()?;
             let password = Identified {
                 plugin: None,
-                text: Secret(self.text()?),
+                text: Secret(self.password_call().or_else(|| self.text())?),
                 copied: false,
                 current: self.current_password()?,
             };
@@ -158,15 +158,21 @@ impl Parser<'_> {
     /// Parses a required IDENTIFIED clause.
     fn identified(&mut self) -> Option<Identified> {
         self.word("identified").then_some(())?;
-        let plugin = match self.word("with") {
+        let mut plugin = match self.word("with") || self.word("via") {
             true => Some(Plugin::from_name(self.name()?.as_bytes())?),
             false => None,
         };
-        let copied = self.word("as");
+        let mut copied = self.word("as") || self.word("using");
         if !copied {
             self.word("by").then_some(())?;
+            copied = self.word("password");
+            plugin = plugin.or(copied.then_some(Plugin::Native));
         }
         let text = match self.peek()? {
+            Kind::Word(_) if copied => {
+                copied = false;
+                self.password_call()?
+            }
             Kind::Number(zero) if copied && zero == "0" => self.hexadecimal()?,
             _ => self.text()?,
         };
@@ -176,6 +182,12 @@ impl Parser<'_> {
             copied,
             current: None,
         })
+    }
+
+    /// Parses MariaDB's `PASSWORD('text')` if it is next.
+    fn password_call(&mut self) -> Option<String> {
+        let text = (self.word("password") && self.symbol('(')).then(|| self.text())??;
+        self.symbol(')').then_some(text)
     }
 
     /// Parses `0x...`, as SHOW CREATE USER prints it with `print_identified_with_as_hex`.
@@ -238,8 +250,9 @@ impl Parser<'_> {
             let named = named.join(" ");
             match named.as_str() {
                 "SELECT" => rights.query = true,
-                "REPLICATION SLAVE" => rights.replicate = true,
-                "REPLICATION CLIENT" | "PROCESS" => rights.monitor = true,
+                "REPLICATION SLAVE" | "REPLICATION REPLICA" => rights.replicate = true,
+                "REPLICATION CLIENT" | "PROCESS" | "BINLOG MONITOR" | "SLAVE MONITOR"
+                | "REPLICA MONITOR" => rights.monitor = true,
                 "SUPER"
                 | "CREATE USER"
                 | "BINLOG_ADMIN"

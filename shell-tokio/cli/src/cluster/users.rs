@@ -42,7 +42,7 @@ pub enum UsersCommand {
         #[arg(long, value_name = "LEVEL")]
         require: Option<String>,
         /// Authentication plugin; MySQL 5 replicas need mysql_native_password [default:
-        /// caching_sha2_password]
+        /// caching_sha2_password, except for MariaDB]
         #[arg(long, value_name = "NAME")]
         plugin: Option<String>,
     },

@@ -8,12 +8,14 @@ use kingbus_admin_api::Done;
 use kingbus_admin_api::cluster::{NewPassword, NewUser, User};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::text::printable;
+use kingbus_binlog::Flavor;
 use kingbus_platform::os;
 use kingbus_protocol::account_name;
 use kingbus_protocol::accounts::{
     Account, AccountChange, AccountOperation, AllAccounts, PasswordHash, Privileges, Requires,
 };
 use kingbus_protocol::auth::{Password, Plugin};
+use kingbus_server::default_plugin;
 use tracing::info;
 
 use crate::server::signature::JsonBody;
@@ -29,7 +31,16 @@ pub(crate) async fn list(port: Port) -> Json<Vec<User>> {
 }
 
 pub(crate) async fn add(port: Port, body: JsonBody<NewUser>) -> Result<Json<Done>, Response> {
-    changed(&port, body.parse_redacted().and_then(created)).await
+    let catalog = async { port.node().await?.applied_catalog().await };
+    // If the node does not respond, the change reports that.
+    let flavor = catalog
+        .await
+        .map_or(Flavor::MySql, |catalog| catalog.flavor());
+    changed(
+        &port,
+        body.parse_redacted().and_then(|new| created(new, flavor)),
+    )
+    .await
 }
 
 pub(crate) async fn password(
@@ -117,11 +128,11 @@ async fn changed(
         .await
 }
 
-fn created(new: NewUser) -> Result<AccountChange, InvalidValue> {
+fn created(new: NewUser, flavor: Flavor) -> Result<AccountChange, InvalidValue> {
     let name = account_name::without_host(&new.name)?.to_owned();
     account_name::check(&name)?;
     let plugin = match &new.plugin {
-        None => Plugin::CachingSha2,
+        None => default_plugin(flavor),
         Some(name) => Plugin::from_name(name.as_bytes()).ok_or_else(|| {
             InvalidValue::of(
                 "plugin",
@@ -249,7 +260,7 @@ mod tests {
     #[test]
     fn accounts_are_read_with_their_defaults() {
         let new = parse(br#"{"name":"dc2","password":"hunter2"}"#).expect("accepted");
-        let change = created(new).expect("accepted");
+        let change = created(new, Flavor::MySql).expect("accepted");
         let AccountOperation::Create { account, .. } = &change.what else {
             panic!("{change:?}");
         };
@@ -263,7 +274,7 @@ mod tests {
     #[test]
     fn wildcard_host_is_dropped_unless_it_is_part_of_an_existing_name() {
         let new = parse(br#"{"name":"dc2@%","password":"hunter2"}"#).expect("accepted");
-        let AccountChange { name, what } = created(new).expect("accepted");
+        let AccountChange { name, what } = created(new, Flavor::MySql).expect("accepted");
         let AccountOperation::Create { account, .. } = what else {
             panic!("{what:?}");
         };
@@ -294,7 +305,7 @@ mod tests {
             (r#"{"name":"hunter2","password":7}"#, "wrong type"),
         ] {
             let error = parse(body.as_bytes())
-                .and_then(created)
+                .and_then(|new| created(new, Flavor::MySql))
                 .expect_err("refused");
             assert!(
                 error.to_string().contains(part) && !error.to_string().contains("hunter2"),
