@@ -280,6 +280,7 @@ fn remove_channel(server: &mut Server<'_>, settings: &Settings) -> Result<(), Re
             &Action::Stop(String::new(), Threads::Both),
             &settings.account,
         )?;
+        server.reset_verification()?;
         server.act(&Action::Remove(String::new()), &settings.account)?;
         server.refresh()?;
     }

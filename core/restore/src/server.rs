@@ -183,6 +183,15 @@ impl<'a> Server<'a> {
             .map(drop)
     }
 
+    /// The channel does not verify certificates, and MariaDB would keep that setting for the next one.
+    pub(crate) fn reset_verification(&mut self) -> Result<(), RestoreError> {
+        assert!(self.is_locked, "changed a channel without the lock");
+        if self.seen.is_mariadb() && self.seen.release() >= Release([11, 4, 0]) {
+            self.execute("CHANGE MASTER TO MASTER_SSL_VERIFY_SERVER_CERT = 1")?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn set_wild_ignored(
         &mut self,
         rules: &BTreeSet<String>,

@@ -2,7 +2,7 @@
 
 use std::{fs, thread};
 
-use kingbus_harness::check::{checksums, follow};
+use kingbus_harness::check::{checksums, follow, replica_status};
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::mysqld::{Server, Version};
 use kingbus_harness::scratch::Scratch;
@@ -200,4 +200,8 @@ pub fn server_without_a_binlog_is_restored(version: Version) {
         "{output}"
     );
     assert_eq!(checksums(&server), checksums(&source));
+
+    server.run(&["CHANGE MASTER TO MASTER_HOST = '127.0.0.1'"]);
+    let verifies = replica_status(&server, "Master_SSL_Verify_Server_Cert") == "Yes";
+    assert_eq!(verifies, version == Version::Maria11_8);
 }
