@@ -397,7 +397,9 @@ fn converted_configuration_starts_a_node() {
     assert!(ended.err.contains("level = \"debug\""), "{}", ended.err);
     let written = fs::read_to_string(&place.config).expect("written");
     assert!(
-        written.contains("/data-new\"") && written.contains("\"20GiB\""),
+        written.contains("/data-new\"")
+            && written.contains("\nsemi_sync = false")
+            && written.contains("\"20GiB\""),
         "{written}"
     );
 

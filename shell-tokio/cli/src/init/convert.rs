@@ -40,6 +40,7 @@ struct Syncer {
     mysql_addr: String,
     mysql_user: String,
     mysql_password: String,
+    semi_sync: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -63,12 +64,15 @@ impl ConvertArgs {
         }
         if let Some(file) = &self.syncer {
             let old: Syncer = answer(file, "--syncer", "/binlog/syncer/status")?;
+            init.source.is_asynchronous = old.semi_sync == Some(false);
+            note("syncer_id, syncer_uuid: the cluster gets its own, in [identity]\n");
             init.source.source.get_or_insert(old.mysql_addr);
             init.source.source_user.get_or_insert(old.mysql_user);
             init.source.known_password = Some(Secret::new(old.mysql_password));
         }
         if let Some(file) = &self.server {
             let old: Server = answer(file, "--server", "/binlog/server/status")?;
+            note("addr: not taken over; the MySQL port is `listen` in [replicas]\n");
             init.ports.replicas_user.get_or_insert(old.user);
             init.ports.known_password = Some(Secret::new(old.password));
         }
@@ -111,7 +115,7 @@ fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>> {
             let size = value.parse::<u64>();
             let size = size.map_err(|_| anyhow!("{key}: `{value}` is not a number of GiB"))?;
             init.retain_bytes = Some(format!("{size}GiB"));
-            return Ok(None);
+            format!("retain_bytes is {size}GiB")
         }
         "admin-url" => {
             let at = &init.ports.admin_listen;

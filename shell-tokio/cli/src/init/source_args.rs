@@ -58,6 +58,9 @@ pub struct SourceArgs {
     /// Whether the node takes over from kingbus 0.8, which may still be acknowledging.
     #[arg(skip)]
     pub replaces_0_8: bool,
+    /// Whether that node replicated asynchronously.
+    #[arg(skip)]
+    pub is_asynchronous: bool,
 }
 
 impl SourceArgs {
@@ -119,6 +122,9 @@ impl SourceArgs {
         }
         if self.get_public_key {
             more.push(("get_public_key", "true".to_owned()));
+        }
+        if self.is_asynchronous {
+            more.push(("semi_sync", "false".to_owned()));
         }
         Ok(more)
     }
