@@ -66,7 +66,7 @@ async fn next_renewal(config: Arc<Config>) -> Config {
             Some(Ok(renewal)) => {
                 renewal.skipped.iter().for_each(|reason| warn!("{reason}"));
                 if !renewal.loaded.is_empty() {
-                    info!("loaded the changed files of {}", renewal.loaded.join(", "));
+                    info!("reloaded {}", renewal.loaded.join(", "));
                     return renewal.config;
                 }
             }

@@ -265,10 +265,10 @@ impl Port {
                     }
                 }
                 Ok(Piece::End) => break Ok(()),
-                Err(Ended::Refused(reason, _)) => {
+                Err(Ended::Refused(reason, cause)) => {
                     let text = match reason == DumpError::NoSuchFile {
-                        true => "Could not find target log",
-                        false => "Wrong offset or I/O error",
+                        true => "Could not find target log".to_owned(),
+                        false => format!("Wrong offset or I/O error: {cause}"),
                     };
                     break Err(format!(
                         "Error when executing command SHOW BINLOG EVENTS: {text}"

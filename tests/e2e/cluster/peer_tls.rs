@@ -143,7 +143,7 @@ fn renewed_certificates_are_loaded_without_a_signal() {
     // This is how Kubernetes replaces a mounted secret.
     symlink(&new, &next).expect("linked");
     fs::rename(&next, &mount).expect("renamed");
-    wait_for_log("loaded the changed files");
+    wait_for_log("reloaded admin.ssl_cert");
 
     // The restarted node trusts only the new certificate, and a transfer needs both nodes.
     restarted.stop();

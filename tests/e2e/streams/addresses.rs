@@ -33,6 +33,11 @@ fn nodes_move_to_other_addresses_with_their_data() {
     };
     stopped.wait_stream_executed("a", &source.executed());
 
+    first.refuses(
+        &["members", "update", "2", "127.0.0.1:0"],
+        "cannot connect to",
+    );
+
     // From here on, quorum needs both nodes, and the third misses every change.
     stopped.stop();
     let addresses = [

@@ -427,7 +427,7 @@ impl Server {
         if has_account && !self.can_replicate(port) {
             sleep(WRONG_PASSWORD_DELAY).await;
             return Err(conflict(
-                "user, password: there is no such replication account. Create it with `kingbus users add`, \
+                "user, password: no replication account matches. Create one with `kingbus users add`, \
                  or set `replicas.user` and `replicas.password`",
             ));
         }

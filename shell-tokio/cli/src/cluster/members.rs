@@ -160,6 +160,7 @@ impl MembersCommand {
                 id,
                 address,
             } => {
+                let address = address.trim().to_owned();
                 let update = Change::Update { node: id, address };
                 let text = describe(&update);
                 change(&cluster.client()?, vec![update])?;
@@ -211,8 +212,8 @@ fn describe(change: &Change) -> String {
     match change {
         Change::Add { node, .. } => format!("Added node {node} as a learner."),
         Change::Update { node, address } => format!(
-            "Changed the address of node {node} to {address}. If it is not there yet, change its own \
-             entry in cluster.nodes, and restart it."
+            "The address of node {node} is now {address}. Make sure that its own cluster.nodes has this \
+             address, and restart it."
         ),
         Change::Promote(node) => format!("Promoted node {node} to voter."),
         Change::Demote(node) => format!("Demoted node {node} to learner."),

@@ -38,6 +38,15 @@ impl Port {
             return Err(InvalidValue::new(text));
         }
         for change in changes {
+            if let Some(address) = change.updated_address()
+                && (address.ends_with(":0")
+                    || address.starts_with("0.0.0.0:")
+                    || address.starts_with("[::]:"))
+            {
+                return Err(InvalidValue::new(format!(
+                    "other nodes cannot connect to {address:?}. Give the node's host and peer port"
+                )));
+            }
             if let Some(address) = change.new_address().or(change.updated_address())
                 && (!config::is_address(address) || address.contains(['/', ' ']))
             {
