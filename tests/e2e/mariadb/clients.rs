@@ -125,6 +125,12 @@ pub fn replication_statements_are_answered(version: Version) {
         assert_eq!(found, wanted, "{show}");
     }
 
+    // Flink CDC asks this to decide whether the server has MySQL's GTIDs.
+    for sql in [&mut node, &mut source] {
+        let mode = sql.query_first::<Row, _>("SHOW GLOBAL VARIABLES LIKE 'GTID_MODE'");
+        assert_eq!(mode.expect("an answer"), None);
+    }
+
     node.query_drop("STOP ALL SLAVES").expect("stopped");
     stage.cluster.wait_source("paused");
     stage.source.run(&["CREATE DATABASE d"]);

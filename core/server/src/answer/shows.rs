@@ -112,8 +112,13 @@ impl SessionState {
         } else {
             "session_variables"
         };
+        // Flink CDC and Debezium parse GTIDs as MySQL's if `gtid_mode` is listed.
+        let is_mariadb = self.flavor().is_mariadb();
+        let is_hidden =
+            |name| is_mariadb && matches!(name, "gtid_mode" | "enforce_gtid_consistency");
         let shown = VARIABLES
             .iter()
+            .filter(|variable| !is_hidden(variable.name))
             .filter(|variable| !global || variable.scope != Scope::Session)
             .filter(|variable| self.has(variable));
         let rows = shown.map(|variable| row![variable.name, self.value_of(variable, known)]);
