@@ -12,6 +12,7 @@ pub mod binaries;
 pub mod binlog;
 pub mod browser;
 pub mod cdc;
+pub mod cdc_tools;
 pub mod check;
 mod compressed;
 pub mod connect;

@@ -3,6 +3,7 @@
 
 #![allow(clippy::print_stdout, reason = "it tells how far it is")]
 
+mod cdc_tools;
 mod mysql_tools;
 mod older_mysql;
 mod page;
@@ -113,12 +114,13 @@ impl Check {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    let only = arguments.only.as_deref().unwrap_or_default();
+    let cdc_tables = cdc_tools::tables(only);
     kingbus_harness::wait::TIMEOUT_S.store(300, std::sync::atomic::Ordering::Relaxed);
     // Failed checks are reported together with the results.
     panic::set_hook(Box::new(|_| ()));
     let mut clients = replicas::clients(&arguments);
     clients.extend(mysql_tools::clients(Version::LATEST));
-    let only = arguments.only.as_deref().unwrap_or_default();
     // The rows of one MySQL version need none of the readers' packages.
     if only.parse::<Version>().is_err() {
         clients.extend(readers::clients(&arguments));
@@ -134,10 +136,10 @@ fn main() -> ExitCode {
     }
 
     if arguments.only.is_some() {
-        print!("{}", page::table(results));
+        print!("{}{cdc_tables}", page::table(results));
         return ExitCode::SUCCESS;
     }
-    let page = page::write(results);
+    let page = page::write(results, &cdc_tables);
     if !arguments.check {
         fs::write(&arguments.page, page).expect("the page is written");
     } else if fs::read_to_string(&arguments.page).unwrap_or_default() != page {

@@ -13,19 +13,25 @@ with a source of their own version, and all others with 9.7.
 |---|---|---|---|---|
 ";
 
-const TAIL: &str = "
+const CDC_TOOLS: &str = "
 The libraries get column names from the binlog if the source has `binlog_row_metadata=FULL`.
 
 ## Tools that read tables
 
-These need [SQL pass-through](../guides/pass-through.md). The end-to-end tests cover them.
+These need [SQL pass-through](../guides/pass-through.md). The end-to-end tests run Debezium with its initial
+snapshot, and zongji, from scratch against a node under write load.
 
-| tool | how it is tested |
-|---|---|
-| Debezium with its initial snapshot, zongji | **Run** from scratch against a node, under write load |
-| canal, Maxwell, Flink CDC | **Not run.** Only their statements are replayed |
+The tools below run with [their default settings](../guides/cdc-tools.md) against a node, beside a control
+against the source. **Works** means that each row arrived once, in order, and with the right column names.
+**Control fails** means that the tool cannot do this on the server itself.
+";
 
-A model derived those statements, in `corpus/statements/`, from the tools' source code.
+const TAIL: &str = "
+Without GTIDs, canal goes back 60 s whenever its server's address changes.
+
+canal runs as its parser library, with the TSDB in memory, and Flink CDC as a DataStream job on Flink 1.20.
+canal's server and adapters, Flink SQL, parallel readers and the tools' TLS options are untested. `ci/soak`
+also runs canal through an automatic failover under load.
 
 ## Debezium
 
@@ -44,8 +50,8 @@ pub struct Row {
 }
 
 /// Returns the whole page.
-pub fn write(rows: Vec<Row>) -> String {
-    HEAD.to_owned() + &table(rows) + TAIL
+pub fn write(rows: Vec<Row>, cdc_tables: &str) -> String {
+    HEAD.to_owned() + &table(rows) + CDC_TOOLS + cdc_tables + TAIL
 }
 
 /// Formats the rows. Versions of a client that have the same settings and results share a row.
