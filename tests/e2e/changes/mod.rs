@@ -3,6 +3,7 @@
 mod command;
 mod differential;
 mod formats;
+mod maxwell;
 mod readers;
 mod schema;
 mod snapshots;

@@ -2,6 +2,7 @@
 //! test checks many facts on one topology.
 
 mod automatic;
+mod canal;
 mod checks;
 mod discovery;
 mod group;
