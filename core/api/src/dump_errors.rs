@@ -61,8 +61,8 @@ pub fn inside_of_event_text(file: &str, position: u64, begins: u64) -> String {
 /// Formats the error for a requested file that is only partly stored.
 pub fn hole_text(file: &str, begins: u64) -> String {
     format!(
-        "the events of '{file}' before position {begins} are not stored. Start at that position, or with a \
-         later file"
+        "the events of '{file}' before position {begins} are not stored. Starting at that position skips \
+         them. If this client needs them, read them from the source first, or reload it"
     )
 }
 

@@ -130,10 +130,9 @@ impl<'a> Parser<'a> {
             .take(3)
             .collect();
         let text = format!(
-            "This version of kingbus doesn't yet support '{}'. kingbus stores binlog and has no tables; \
-             try SHOW REPLICA STATUS, SHOW BINARY LOGS or `kingbus status`. SQL pass-through needs \
-             `kingbus query-server set` and an account with the query privilege, and excludes \
-             administrative statements",
+            "kingbus cannot answer '{}' itself. To forward queries, run `kingbus query-server set` and use \
+             an account with the query privilege. Administrative statements are never forwarded. For the \
+             binlog, try SHOW REPLICA STATUS, SHOW BINARY LOGS or `kingbus status`",
             words.join(" ")
         );
         SqlError::new(1235, "42000", text)
