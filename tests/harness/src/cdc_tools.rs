@@ -272,7 +272,8 @@ pub fn create_account(server: &Server) {
     };
     server.run(&[
         &format!("CREATE USER reader IDENTIFIED {method} BY 'reader'"),
-        "GRANT SELECT, RELOAD, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO reader",
+        "GRANT REFERENCES, RELOAD, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO reader",
+        "GRANT SELECT ON shop.* TO reader",
         "GRANT ALL ON `maxwell%`.* TO reader",
         "GRANT REFERENCES ON *.* TO repl",
     ]);
