@@ -143,6 +143,32 @@ fn two_clusters_with_the_same_sink_name_keep_their_own_producer_and_position() {
     assert_eq!(keys.len(), 2);
 }
 
+#[test]
+fn slow_sinks_find_their_topics_while_a_broker_is_down() {
+    let mut stage = stage_with_table("dead-controller");
+    // Until its session expires, the others still name the dead broker as a controller, at random.
+    let mut brokers = Broker::cluster(&stage.scratch, &["broker.session.timeout.ms=20000"]);
+    let names = Vec::from_iter((0..10).map(|number| format!("s{number}")));
+    for name in &names {
+        run(
+            &stage,
+            &format!(
+                "sink add {name} --kafka {} --topic shared",
+                brokers.address()
+            ),
+        );
+    }
+    write(&stage, "a");
+    for name in &names {
+        wait_delivered(stage.node(), name);
+    }
+    crash(&mut stage, || brokers.kill(2));
+    write(&stage, "b");
+    for name in &names {
+        wait_delivered(stage.node(), name);
+    }
+}
+
 /// Waits until both sinks have delivered more records.
 fn wait_progress(set: &ReplicaSet) {
     let records =

@@ -48,6 +48,7 @@ pub(super) struct Callbacks {
     transaction_error: Mutex<Option<Error>>,
     are_brokers_down: AtomicBool,
     has_lost_coordinator: AtomicBool,
+    has_lost_controller: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -166,6 +167,7 @@ impl Connector {
             transaction_error: Mutex::default(),
             are_brokers_down: AtomicBool::new(false),
             has_lost_coordinator: AtomicBool::new(false),
+            has_lost_controller: AtomicBool::new(false),
         };
         config
             .create_with_context(callbacks)
@@ -221,6 +223,26 @@ impl Producer {
                 return Err(self.connector().explain(silence));
             }
         }
+    }
+
+    /// Makes an admin request, which goes to the controller in the library's latest metadata.
+    pub(super) fn ask_controller<T>(
+        &self,
+        request: impl FnOnce(Native<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let result = request(self.native());
+        let is_lost = result.as_ref().is_err_and(Error::is_unreachable);
+        self.0
+            .context()
+            .has_lost_controller
+            .store(is_lost, Ordering::Relaxed);
+        result
+    }
+
+    /// Whether the latest admin request got no answer. That does not make the library refresh its
+    /// metadata, so it would keep asking a dead broker.
+    pub(super) fn has_lost_controller(&self) -> bool {
+        self.0.context().has_lost_controller.load(Ordering::Relaxed)
     }
 
     /// The broker may create the topic.

@@ -66,6 +66,15 @@ impl Session {
     }
 
     pub(super) fn send(&mut self, batch: &Batch) -> Outcome {
+        let outcome = self.prepare_and_deliver(batch);
+        if outcome.is_err() {
+            self.producer
+                .take_if(|producer| producer.has_lost_controller());
+        }
+        outcome
+    }
+
+    fn prepare_and_deliver(&mut self, batch: &Batch) -> Outcome {
         if self.producer.is_none() {
             assert!(!batch.is_transaction, "the sink has fenced");
             self.producer = Some(self.connect(None).map_err(transient)?);

@@ -40,8 +40,7 @@ impl Topic<'_> {
         self.producer.keep_alive()?;
         match self
             .producer
-            .native()
-            .describe_topic(self.name, REQUEST_TIMEOUT)
+            .ask_controller(|admin| admin.describe_topic(self.name, REQUEST_TIMEOUT))
         {
             Ok(access)
                 if access.may_write && (access.may_read || self.role != TopicRole::Position) =>
@@ -69,7 +68,10 @@ impl Topic<'_> {
             config: connector.config.producer.topic_config(self.role),
             is_dry_run,
         };
-        match self.producer.native().create_topic(&new, REQUEST_TIMEOUT) {
+        match self
+            .producer
+            .ask_controller(|admin| admin.create_topic(&new, REQUEST_TIMEOUT))
+        {
             Err(error) if error.code != Code::TopicAlreadyExists => {
                 Err(connector.explain(error).for_new_topic(self.name, self.role))
             }
