@@ -1,8 +1,8 @@
 //! Schedules a node's ticks.
 //!
-//! Most of an idle tick's cost is cache misses. An idle stream on the shared thread therefore gets its
-//! ticks in batches. Postponed ticks are delivered before any other input, so the node's clock is
-//! current whenever it handles one.
+//! Most of an idle tick's cost is cache misses. On a node with several streams, the idle ones therefore
+//! get their ticks in batches. Postponed ticks are delivered before any other input, so the node's clock
+//! is current whenever it handles one.
 
 use kingbus_base::types::TICK_MS;
 
@@ -59,6 +59,10 @@ impl Ticker {
             busy_until: 0,
             heard: None,
         }
+    }
+
+    pub fn allow_batches(&mut self, may_batch: bool) {
+        self.may_batch = may_batch;
     }
 
     /// Returns when to call [`take`](Self::take), unless an input comes first.

@@ -11,7 +11,7 @@ use kingbus_log::members::{Member, Members};
 use kingbus_node::envelope::Envelope;
 use kingbus_platform::secret::{Keys, Secret};
 use kingbus_store::disk::{Cache, Files, Reader};
-use kingbus_store::peers::{Credentials, Encryption, Peers};
+use kingbus_store::peers::{Credentials, Encryption, StreamPeers, Switchboard};
 use raft::eraftpb::{Message, MessageType};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::sleep;
@@ -42,15 +42,9 @@ pub(crate) async fn run(directory: PathBuf) -> turmoil::Result {
         Arc::new(Cache::new(0)),
         answers,
     );
-    let mut peers = Peers::new(
-        own,
-        all.collect(),
-        Arc::default(),
-        reader,
-        Arc::default(),
-        Default::default(),
-    );
-    peers.set(&Members::new(members.collect()));
+    let switchboard = Switchboard::new(own, all.collect(), Arc::default(), 1);
+    let mut peers = StreamPeers::new(Default::default(), switchboard, reader, Default::default());
+    peers.set_members(&Members::new(members.collect()));
     loop {
         for to in 1..=NODES as u64 {
             if to != CLAIMED_ID {

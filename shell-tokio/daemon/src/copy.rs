@@ -18,7 +18,6 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tracing::info;
 
 use super::Process;
-use super::driver::Network;
 use super::ports::StreamPorts;
 use super::stream::{OpenStream, RunningStream};
 
@@ -60,7 +59,7 @@ pub(crate) struct CopyTask {
 impl Resources {
     pub(crate) fn new() -> Resources {
         Resources {
-            threads: DiskThreads::shared(),
+            threads: DiskThreads::default(),
             windows: WindowPool::default(),
             openings: Semaphore::new(OPENINGS_MAX),
         }
@@ -151,13 +150,14 @@ impl CopyTask {
             .windows
             .reader(storage.files.clone(), cache.clone(), disk.clone());
         let ports = process.ports.for_stream(reloads.clone(), &identity, &inbox);
-        let tasks = ports.mysql.tasks().clone();
-        let peers = process
-            .switchboard
-            .peers(copy.id.stream, reader.clone(), tasks);
         let open = OpenStream {
-            disk: Disk::start_on(&resources.threads, storage, &reader, disk.clone()),
-            network: Network::Shared(peers),
+            disk: Disk::start_on(
+                &resources.threads,
+                copy.id.stream,
+                storage,
+                &reader,
+                disk.clone(),
+            ),
             ports: ports.clone(),
             inbox: inbox.clone(),
             config,

@@ -15,6 +15,7 @@ use kingbus_log::Corruption;
 use kingbus_node::corrupt_node_reports;
 use kingbus_platform::config::Config;
 use kingbus_store::disk::{Cache, Files, Reader, log_directory};
+use kingbus_store::peers::StreamPeers;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::sleep;
 use tracing::error;
@@ -54,8 +55,13 @@ pub(crate) async fn report(
         NodeId(config.node()),
         node_config(config, &process.identity).members,
     );
-    let mut peers = process.peers(config, &reader);
-    peers.set(&members);
+    let mut peers = StreamPeers::new(
+        config.stream_id(),
+        process.switchboard.clone(),
+        reader,
+        process.ports.mysql.tasks().clone(),
+    );
+    peers.set_members(&members);
     loop {
         let others = members
             .iter()

@@ -19,7 +19,7 @@ use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::inbox::Inputs;
 use kingbus_store::node::recording::Recording;
 use kingbus_store::node::serving::ServingState;
-use kingbus_store::peers::{Meters, Peers, StreamPeers};
+use kingbus_store::peers::StreamPeers;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
@@ -32,17 +32,9 @@ const CLOCK_TICKS: u64 = 10_000 / TICK_MS;
 /// Interval at which the node's state is published for the host.
 const PUBLISH_TICKS: u64 = 500 / TICK_MS;
 
-/// How a stream reaches the other nodes.
-pub enum Network {
-    /// The default stream has connections of its own.
-    Own(Box<Peers>),
-    Shared(StreamPeers),
-}
-
 /// The destinations of the node's effects.
 pub struct EffectSinks {
-    pub network: Network,
-    pub meters: Arc<Meters>,
+    pub peers: StreamPeers,
     pub source: Connector,
     /// Client connections.
     pub replicas: Registry,
@@ -95,10 +87,7 @@ impl Driver {
         epoch: Instant,
     ) -> Driver {
         Driver {
-            ticker: Ticker::new(
-                ms_since(epoch),
-                matches!(outlets.network, Network::Shared(_)),
-            ),
+            ticker: Ticker::new(ms_since(epoch), outlets.requests.stream.0 != 0),
             node,
             inputs,
             outlets,
@@ -164,8 +153,7 @@ impl Driver {
                 self.step(Input::Clock(os::unix_time()))?;
             }
             if self.ticks.is_multiple_of(LINK_TICKS) {
-                let is_default = matches!(self.outlets.network, Network::Own(_));
-                for state in self.outlets.meters.states(is_default) {
+                for state in self.outlets.peers.links() {
                     self.step(Input::Peer(PeerInput::Link(state)))?;
                 }
             }
@@ -212,11 +200,7 @@ impl Driver {
     fn carry_out(&mut self, effect: Effect) -> Result<(), DriverError> {
         match effect {
             Effect::Peer(envelope) => {
-                let unreachable = match &mut self.outlets.network {
-                    Network::Own(peers) => peers.send(envelope),
-                    Network::Shared(peers) => peers.send(envelope),
-                };
-                if let Some(peer) = unreachable {
+                if let Some(peer) = self.outlets.peers.send(envelope) {
                     self.own
                         .push_back(Input::Peer(PeerInput::Unreachable(peer)));
                 }
@@ -232,16 +216,8 @@ impl Driver {
             Effect::Serving(serving) => {
                 self.outlets.serving.set(serving);
             }
-            Effect::Members(members) => {
-                if let Network::Own(peers) = &mut self.outlets.network {
-                    peers.set(&members);
-                }
-            }
-            Effect::ClusterVersion(version) => {
-                if let Network::Own(peers) = &self.outlets.network {
-                    peers.set_cluster_version(version);
-                }
-            }
+            Effect::Members(members) => self.outlets.peers.set_members(&members),
+            Effect::ClusterVersion(version) => self.outlets.peers.set_cluster_version(version),
             Effect::Accounts(all) => self.outlets.accounts.set(all),
             Effect::Event(event) => {
                 event_log::write(&event);

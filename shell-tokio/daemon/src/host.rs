@@ -177,25 +177,15 @@ impl HostDriver {
         Ok(())
     }
 
-    /// Connects to the other nodes while there are streams. Configured addresses come first.
+    /// Lets the streams reach the other nodes, if there are streams.
     fn connect(&self) {
-        let (process, host) = (&self.process, self.process.host.lock());
-        let cluster = self
-            .config
-            .cluster
-            .iter()
-            .filter(|_| host.view().has_streams());
-        let nodes: Addresses = cluster
-            .flat_map(|cluster| {
-                host.view()
-                    .members()
-                    .iter()
-                    .map(|(id, address)| (*id, cluster.nodes.get(&id.0).unwrap_or(address).clone()))
-            })
-            .collect();
-        process
-            .switchboard
-            .connect(&process.credentials, &nodes, &process.node_thread);
+        let host = self.process.host.lock();
+        let nodes = if host.view().has_streams() {
+            host.view().members()
+        } else {
+            &Addresses::new()
+        };
+        self.process.switchboard.set_registered(nodes);
     }
 
     async fn free_bytes(&self) -> Option<u64> {

@@ -19,14 +19,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use kingbus_base::types::NodeId;
+use kingbus_base::types::{NodeId, StreamId};
 use kingbus_base::version::Version;
 use kingbus_host::{Host, Saved};
 use kingbus_log::members::{Member, Members};
-use kingbus_platform::config::Config;
+use kingbus_log::state::streams::Addresses;
 use kingbus_platform::config::rejoined::RejoinedId;
+use kingbus_platform::config::{Config, STREAM_THREADS_MAX};
 use kingbus_platform::os::listen::bind;
-use kingbus_platform::os::{self, Pool, open_files};
+use kingbus_platform::os::{self, open_files};
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tasks::{child, restart_on_panic};
 use kingbus_platform::tls::Authority;
@@ -37,16 +38,13 @@ use kingbus_store::node::host::HostHandle;
 use kingbus_store::node::identity::Identity;
 use kingbus_store::node::inbox::{self, Inbox, Inputs};
 use kingbus_store::node::rejoin;
-use kingbus_store::peers::{
-    self, AdvertisedAddresses, Credentials, Encryption, Peers, Switchboard,
-};
+use kingbus_store::peers::{self, Credentials, Encryption, Switchboard};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-use self::driver::Network;
 use self::host::HostDriver;
 use self::ports::{Ports, STOP_TIMEOUT, StreamPorts};
 use self::stream::{OpenStream, RunningStream};
@@ -92,11 +90,8 @@ struct Process {
     identity: Identity,
     ports: StreamPorts,
     credentials: Credentials,
-    heard: Arc<AdvertisedAddresses>,
     switchboard: Switchboard,
     host: Arc<HostHandle>,
-    /// Drives all Raft nodes and their connections.
-    node_thread: Pool,
     uploads: Arc<Uploads>,
     started: Instant,
 }
@@ -141,32 +136,32 @@ pub async fn serve(
     if let Some(listen) = &config.admin.listen_08 {
         ports.listen_08(bind("admin.listen_08", &listen.to_string()).await?);
     }
+    let credentials = Credentials {
+        cluster: uuid,
+        node,
+        encryption: Arc::new(peer_tls(config, &keys)),
+        keys,
+    };
     let process = Arc::new(Process {
         config: changes,
         identity,
         ports: ports.default.clone(),
-        credentials: Credentials {
-            cluster: uuid,
-            node,
-            encryption: Arc::new(peer_tls(config, &keys)),
-            keys,
-        },
-        heard: Arc::default(),
-        switchboard: Switchboard::new(host.clone()),
+        switchboard: Switchboard::new(
+            credentials.clone(),
+            configured_nodes(config),
+            host.clone(),
+            stream_threads(config),
+        ),
+        credentials,
         host,
-        node_thread: Pool::new("node", 1, os::set_short_time_slice),
         uploads: Arc::default(),
         started: Instant::now(),
     });
     if let Some(listener) = peers {
-        let listen = peers::listen(
-            listener,
-            process.credentials.clone(),
-            process.heard.clone(),
-            process.switchboard.clone(),
-        );
+        let listen = peers::listen(listener, process.switchboard.clone());
         process
-            .node_thread
+            .switchboard
+            .thread(StreamId::DEFAULT)
             .spawn(tasks.track_critical("peer port", listen));
         let state = (process.config.clone(), process.credentials.clone());
         tasks.spawn_restarting(
@@ -247,7 +242,6 @@ impl Process {
         );
         let open = OpenStream {
             disk: Disk::start(storage, &reader, answers),
-            network: Network::Own(Box::new(self.peers(&config, &reader))),
             reloads: self.config.clone(),
             identity: self.identity.clone(),
             ports: self.ports.clone(),
@@ -265,24 +259,26 @@ impl Process {
             text = stream.failure() => Err(anyhow!(text)),
         }
     }
+}
 
-    fn peers(&self, config: &Config, reader: &Reader) -> Peers {
-        let Some(cluster) = &config.cluster else {
-            return Peers::default();
-        };
-        let nodes = cluster
-            .nodes
-            .iter()
-            .map(|(id, address)| (NodeId(*id), address.clone()));
-        Peers::new(
-            self.credentials.clone(),
-            nodes.collect(),
-            self.heard.clone(),
-            reader.clone(),
-            self.switchboard.meters.clone(),
-            self.ports.mysql.tasks().clone(),
-        )
+fn configured_nodes(config: &Config) -> Addresses {
+    let nodes = config.cluster.iter().flat_map(|cluster| &cluster.nodes);
+    nodes
+        .map(|(id, address)| (NodeId(*id), address.clone()))
+        .collect()
+}
+
+fn stream_threads(config: &Config) -> usize {
+    let cores = os::processors().min(STREAM_THREADS_MAX);
+    let wanted = config.stream_threads.unwrap_or(cores);
+    let allowed = open_files::shards_max(config.replicas.connections_max, os::raise_open_files());
+    if allowed < wanted {
+        info!(
+            "the open file limit allows only {allowed} of {wanted} stream threads. With several \
+             streams, raise it (LimitNOFILE= in the systemd unit, or ulimit -n)"
+        );
     }
+    wanted.min(allowed)
 }
 
 /// Writes `ca.pem`, and returns the CA that issues the certificates of the ports.

@@ -136,9 +136,12 @@ async fn reload_config(began: &Config, config: &watch::Sender<Arc<Config>>, numb
 type Differ = fn(&Config, &Config) -> bool;
 
 /// Keys and sections that require a restart. The ports apply all others on reload.
-pub const RESTART_REQUIRED: [(&str, Differ); 10] = [
+pub const RESTART_REQUIRED: [(&str, Differ); 11] = [
     ("data", |a, b| a.data != b.data),
     ("segment_mib", |a, b| a.segment_bytes != b.segment_bytes),
+    ("stream_threads", |a, b| {
+        a.stream_threads != b.stream_threads
+    }),
     ("replicas.listen", |a, b| {
         a.replicas.listen != b.replicas.listen
     }),

@@ -24,7 +24,7 @@ use kingbus_store::disk::{Cache, Disk, Files, Reader, index_directory, log_direc
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::inbox;
 use kingbus_store::node::serving::ServingState;
-use kingbus_store::peers::Peers;
+use kingbus_store::peers::{Credentials, Encryption, StreamPeers, Switchboard};
 use tokio::sync::oneshot;
 
 use crate::driver::{Driver, EffectSinks};
@@ -49,9 +49,20 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
         config: Default::default(),
     };
     let requests = Arc::new(NodeHandle::new(inbox.clone()));
+    let credentials = Credentials {
+        cluster: CLUSTER,
+        node: NodeId(1),
+        encryption: Arc::new(Encryption::from_secret(&keys, NodeId(1))),
+        keys: keys.clone(),
+    };
+    let switchboard = Switchboard::new(credentials, Default::default(), Arc::default(), 1);
     let outlets = EffectSinks {
-        meters: Default::default(),
-        network: crate::driver::Network::Own(Box::<Peers>::default()),
+        peers: StreamPeers::new(
+            requests.stream,
+            switchboard,
+            reader.clone(),
+            Default::default(),
+        ),
         source: Connector::new(identity, inbox, requests.clone()),
         replicas: Registry::default(),
         serving: ServingState::not(""),

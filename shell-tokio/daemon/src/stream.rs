@@ -21,12 +21,13 @@ use kingbus_store::node::identity::Identity;
 use kingbus_store::node::inbox::{Inbox, Inputs};
 use kingbus_store::node::recording::{Recording, WriterThread};
 use kingbus_store::node::sampler;
+use kingbus_store::peers::StreamPeers;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::DropGuard;
 use tracing::{info, warn};
 
-use super::driver::{Driver, DriverError, EffectSinks, Network};
+use super::driver::{Driver, DriverError, EffectSinks};
 use super::ports::{STOP_TIMEOUT, StreamPorts};
 use super::{Process, node_config};
 use crate::archiver;
@@ -43,7 +44,6 @@ pub(crate) struct OpenStream {
     pub(crate) recovered: Recovered,
     pub(crate) reader: Reader,
     pub(crate) disk: Disk,
-    pub(crate) network: Network,
 }
 
 pub(crate) struct RunningStream {
@@ -96,8 +96,12 @@ impl OpenStream {
             config: Some(self.reloads),
         };
         let outlets = EffectSinks {
-            network: self.network,
-            meters: process.switchboard.meters.clone(),
+            peers: StreamPeers::new(
+                node.stream,
+                process.switchboard.clone(),
+                self.reader,
+                node.tasks.clone(),
+            ),
             source: kingbus_ingest::Connector::new(replica, self.inbox.clone(), node.clone()),
             replicas: self.ports.mysql.registry.clone(),
             serving: self.ports.mysql.serving.clone(),
@@ -113,7 +117,7 @@ impl OpenStream {
             process.started,
         );
         let ((driving, stop), (ended_to, ended)) = (oneshot::channel(), oneshot::channel());
-        let thread = process.node_thread.spawn(async move {
+        let thread = process.switchboard.thread(node.stream).spawn(async move {
             // The receiver is gone once the stream is shutting down.
             let _ = ended_to.send(driver.run(stop).await);
         });

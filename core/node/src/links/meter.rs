@@ -15,14 +15,11 @@ const RECENT_MS: u64 = 200;
 /// A frame that takes this long is slow. For a full append, that is below 17 Mbit/s.
 const SLOW_FRAME_MS: u64 = 500;
 
-/// A kind of connection that carries appends.
+/// A kind of frame that carries appends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
-    /// The default stream's.
-    Default,
-    /// The other streams' connection for short appends.
     Short,
-    /// Their connection for everything else.
+    /// Long frames, and those that follow them on a bulk connection.
     Bulk,
 }
 
@@ -83,18 +80,16 @@ impl Meter {
         IDLE_MS_MAX + 2 * graces.max().unwrap_or(0)
     }
 
-    /// Returns the state for the default stream or for the others, unless there is nothing to
-    /// report.
-    pub fn state(&self, peer: NodeId, now_ms: u64, is_default: bool) -> Option<LinkState> {
+    /// Returns the state, unless there is nothing to report.
+    pub fn state(&self, peer: NodeId, now_ms: u64) -> Option<LinkState> {
         let is_any_silent = self
             .connections
             .values()
             .any(|connection| connection.is_silent);
         let counts = |channel| match channel {
-            Channel::Default => is_default,
             // Short appends must not hide that the bulk connection is stuck.
-            Channel::Short => !is_default && !is_any_silent,
-            Channel::Bulk => !is_default,
+            Channel::Short => !is_any_silent,
+            Channel::Bulk => true,
         };
         let mut state = LinkState {
             peer,
@@ -122,14 +117,13 @@ mod tests {
     const PEER: NodeId = NodeId(1);
 
     #[test]
-    fn slow_frame_is_reported_to_its_streams_while_it_moves() {
+    fn slow_frame_is_reported_while_it_moves() {
         let mut meter = Meter::default();
         meter.received(1, 0, Channel::Bulk, 900_000);
         meter.received(1, 2_000, Channel::Bulk, 650_000);
-        let state = meter.state(PEER, 2_000, false).expect("it is moving");
+        let state = meter.state(PEER, 2_000).expect("it is moving");
         assert_eq!(state.slow_bytes_s, Some(125_000));
-        assert_eq!(meter.state(PEER, 2_000, true), None);
-        assert_eq!(meter.state(PEER, 2_001 + RECENT_MS, false), None);
+        assert_eq!(meter.state(PEER, 2_001 + RECENT_MS), None);
     }
 
     #[test]
@@ -137,8 +131,8 @@ mod tests {
         let mut meter = Meter::default();
         meter.received(1, 0, Channel::Short, 0);
         meter.set_silent(2, true);
-        assert_eq!(meter.state(PEER, 0, false), None);
+        assert_eq!(meter.state(PEER, 0), None);
         meter.close(2);
-        assert!(meter.state(PEER, 0, false).is_some());
+        assert!(meter.state(PEER, 0).is_some());
     }
 }

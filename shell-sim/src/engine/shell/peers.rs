@@ -177,9 +177,9 @@ pub(super) fn report_links(env: &mut Env<'_>, process: ProcessId) -> Verdict {
             continue;
         };
         let mut meter = Meter::default();
-        meter.received(0, start_us / 1_000, LinkChannel::Default, len as usize);
-        meter.received(0, now_ms, LinkChannel::Default, left as usize);
-        if let Some(state) = meter.state(node_id(env.node_on(from)), now_ms, true) {
+        meter.received(0, start_us / 1_000, LinkChannel::Bulk, len as usize);
+        meter.received(0, now_ms, LinkChannel::Bulk, left as usize);
+        if let Some(state) = meter.state(node_id(env.node_on(from)), now_ms) {
             step(env, process, Input::Peer(PeerInput::Link(state)))?;
         }
     }

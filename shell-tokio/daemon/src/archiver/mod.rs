@@ -20,7 +20,7 @@ use kingbus_cdc_runtime::schema::tracker::SchemaTracker;
 use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_mysql_port::local_dump::LocalDumps;
 use kingbus_node::io::Event;
-use kingbus_platform::os::{self, Pool};
+use kingbus_platform::os::{self, Executor};
 use kingbus_platform::tasks::Restarts;
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::subscriptions::Subscription;
@@ -39,7 +39,7 @@ const TURNS_MAX: usize = 4;
 
 /// What the archivers of all streams share.
 pub struct Uploads {
-    thread: OnceLock<Pool>,
+    thread: OnceLock<Executor>,
     uploading: Semaphore,
     verifying: Semaphore,
 }
@@ -106,7 +106,7 @@ async fn run_tasks(shared: &Arc<Shared>, cluster: Uuid) {
     let thread = shared
         .uploads
         .thread
-        .get_or_init(|| Pool::new("archive", 1, os::set_background_priority));
+        .get_or_init(|| Executor::new("archive", os::set_background_priority));
     let owner = &shared.node.tasks;
     let uploads = owner.track(async move {
         tokio::select! {

@@ -45,6 +45,9 @@ pub const ADMIN_DEFAULT: &str = "127.0.0.1:9306";
 /// Default limit on concurrent client connections.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 1_000;
 
+/// The upper limit of `stream_threads`.
+pub const STREAM_THREADS_MAX: usize = 64;
+
 /// The complete configuration of `kingbus serve`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -58,6 +61,8 @@ pub struct Config {
     pub segment_bytes: u64,
     /// The memory budget that all clients share.
     pub client_memory_bytes: usize,
+    /// The number of threads that streams are sharded over, unless it is that of the cores.
+    pub stream_threads: Option<usize>,
     /// Binlog retention, unless cluster-wide limits are set.
     pub limits: Limits,
     /// The values that are ignored because they are ambiguous.

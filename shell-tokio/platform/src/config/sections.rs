@@ -45,6 +45,10 @@ pub struct File {
     /// Default: `"384MiB"`
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>", extend("format" = "size")))]
     pub(super) client_memory: Option<toml::Value>,
+    /// Threads that ingest and replicate: 1 to 64. Each stream runs on one of them. Nodes work best
+    /// together if they have the same number.
+    /// Default: one for each core
+    pub(super) stream_threads: Option<usize>,
     /// Time within which this node detects any corruption on its disk. It scrubs its log three
     /// times in this period.
     /// Default: `"2 weeks"`

@@ -13,6 +13,7 @@ pub mod timestamp;
 
 #[cfg(not(feature = "simulated"))]
 mod real;
+mod shards;
 #[cfg(feature = "simulated")]
 mod simulated;
 #[cfg(feature = "simulated")]
@@ -22,10 +23,11 @@ use tokio::sync::oneshot;
 
 #[cfg(not(feature = "simulated"))]
 pub use self::real::*;
+pub use self::shards::Shards;
 #[cfg(feature = "simulated")]
 pub use self::simulated::*;
 
-/// A handle to a thread started by [`spawn`], or to a task of a [`Pool`].
+/// A handle to a thread started by [`spawn`], or to a task of an [`Executor`].
 #[derive(Debug)]
 pub struct Thread(oneshot::Receiver<()>);
 

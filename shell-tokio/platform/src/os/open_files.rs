@@ -9,6 +9,15 @@ const OPEN_FILES_OWN: u64 = 600;
 /// Those of each further stream: segments, the index, and connections to its source.
 const OPEN_FILES_STREAM: u64 = 12;
 
+/// Those of each further shard: its two threads, and six connections with each of up to 15 nodes.
+const OPEN_FILES_SHARD: u64 = 100;
+
+/// Returns how many shards the limit allows. They may take a quarter of what the streams can use.
+pub fn shards_max(connections_max: usize, open_files_max: u64) -> usize {
+    let spare = open_files_max.saturating_sub(connections_max as u64 + OPEN_FILES_OWN);
+    1 + (spare / 4 / OPEN_FILES_SHARD) as usize
+}
+
 /// Checks that one more stream leaves enough descriptors for those that are running.
 pub fn check_streams(
     streams: usize,
@@ -42,6 +51,12 @@ pub fn check(connections_max: usize, open_files_max: u64) -> Result<(), InvalidV
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tight_limit_allows_fewer_shards() {
+        let shards = [1_600, 4_096, 65_536].map(|limit| shards_max(1_000, limit));
+        assert_eq!(shards, [1, 7, 160]);
+    }
 
     #[test]
     fn clients_leave_files_for_the_node_itself() {

@@ -212,6 +212,13 @@ pub fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
     TcpStream::from_std(stream.into_std()?)
 }
 
+/// Like [`adopt`], for a connection that its owner cannot give up.
+pub fn adopt_in_place(stream: &mut TcpStream) -> io::Result<()> {
+    let socket = std::os::fd::AsFd::as_fd(stream).try_clone_to_owned()?;
+    *stream = TcpStream::from_std(socket.into())?;
+    Ok(())
+}
+
 /// Returns the available parallelism.
 pub fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
@@ -351,32 +358,28 @@ pub fn blocking<T: Send + 'static>(
 /// The same for CPU-intensive work.
 pub use self::blocking as cpu_bound;
 
-/// Threads that run tasks which may block. They end once the pool is dropped and its tasks have ended.
+/// A thread that runs tasks, which may block. It ends once this is dropped and its tasks have ended.
 #[derive(Clone, Debug)]
-pub struct Pool {
+pub struct Executor {
     runtime: Handle,
     alive: Arc<oneshot::Sender<()>>,
 }
 
-impl Pool {
-    /// Starts the threads, each of which calls `prepare` first.
-    pub fn new(name: &str, threads: usize, prepare: fn()) -> Pool {
-        let runtime = match threads {
-            1 => Builder::new_current_thread().enable_all().build(),
-            // A task that has just been woken goes before one that has yielded.
-            _ => Builder::new_multi_thread()
-                .worker_threads(threads)
-                .global_queue_interval(1)
-                .thread_name(name)
-                .on_thread_start(prepare)
-                .enable_all()
-                .build(),
-        };
-        let (runtime, (alive, unused)) = (
-            runtime.expect("a runtime can be created"),
-            oneshot::channel(),
-        );
-        let pool = Pool {
+impl Executor {
+    /// Starts the thread, which calls `prepare` first.
+    pub fn new(name: &str, prepare: fn()) -> Executor {
+        Executor::start(name, prepare, Builder::new_current_thread().enable_all())
+    }
+
+    /// Starts a thread that cannot use sockets, and therefore takes no file descriptors.
+    pub fn without_sockets(name: &str, prepare: fn()) -> Executor {
+        Executor::start(name, prepare, Builder::new_current_thread().enable_time())
+    }
+
+    fn start(name: &str, prepare: fn(), builder: &mut Builder) -> Executor {
+        let runtime = builder.build().expect("a runtime can be created");
+        let (alive, unused) = oneshot::channel();
+        let executor = Executor {
             runtime: runtime.handle().clone(),
             alive: Arc::new(alive),
         };
@@ -387,7 +390,7 @@ impl Pool {
                 runtime.block_on(unused)
             })
             .expect("a thread can be spawned");
-        pool
+        executor
     }
 
     /// Runs a task in the caller's span.

@@ -234,6 +234,11 @@ pub fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
+/// Does nothing, because a simulated host has one thread.
+pub fn adopt_in_place(_stream: &mut TcpStream) -> io::Result<()> {
+    Ok(())
+}
+
 /// Returns the CPU count of a typical small machine.
 pub fn processors() -> usize {
     2
@@ -327,11 +332,15 @@ pub fn set_bulk_scheduling() {}
 
 /// Stands in for threads. Its tasks run on the host's only one.
 #[derive(Clone, Debug)]
-pub struct Pool;
+pub struct Executor;
 
-impl Pool {
-    pub fn new(_name: &str, _threads: usize, _prepare: fn()) -> Pool {
-        Pool
+impl Executor {
+    pub fn new(_name: &str, _prepare: fn()) -> Executor {
+        Executor
+    }
+
+    pub fn without_sockets(_name: &str, _prepare: fn()) -> Executor {
+        Executor
     }
 
     pub fn spawn(&self, run: impl Future<Output = ()> + Send + 'static) -> Thread {

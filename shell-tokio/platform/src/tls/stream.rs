@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
-use crate::os::TcpStream;
+use crate::os::{self, TcpStream};
 
 /// A connection to a source or a peer.
 #[derive(Debug)]
@@ -17,6 +17,17 @@ pub enum Stream {
     Encrypted(Box<TlsStream<TcpStream>>),
     /// Closed, or being upgraded to TLS.
     Gone,
+}
+
+impl Stream {
+    /// Makes the socket wake this thread directly, instead of the one that opened it.
+    pub fn move_to_this_thread(&mut self) -> io::Result<()> {
+        match self {
+            Stream::Plain(stream) => os::adopt_in_place(stream),
+            Stream::Encrypted(stream) => os::adopt_in_place(stream.get_mut().0),
+            Stream::Gone => Ok(()),
+        }
+    }
 }
 
 /// Reads everything available. TLS records hold at most 16 KiB, and would otherwise reach the log

@@ -30,11 +30,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use kingbus_base::checksum::crc32c;
-use kingbus_base::types::Slice;
+use kingbus_base::types::{Slice, StreamId};
 use kingbus_log::Bookmarks;
 use kingbus_log::state::index::IndexOp;
 use kingbus_node::io::{DiskEffect, DiskInput};
-use kingbus_platform::os::{self, Pool};
+use kingbus_platform::os::{self, Executor, Shards};
 use kingbus_platform::tasks::restart_on_panic;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::JoinSet;
@@ -92,37 +92,28 @@ const PUTS_TICKS: u32 = 10;
 pub type DiskResponses = UnboundedSender<DiskInput>;
 
 /// This many logs can be written at once, and this many indexes.
-const SHARED_LOG_THREADS: usize = 16;
-const SHARED_INDEX_THREADS: usize = 4;
+const LOG_THREADS: usize = 64;
+const INDEX_THREADS: usize = 16;
 
-/// The threads of one log, or of many that take turns.
+/// The disk threads of all logs.
 pub struct DiskThreads {
-    log: Pool,
-    index: Pool,
-    purge: Pool,
-    next: Pool,
-    is_shared: bool,
+    log: Shards,
+    index: Shards,
+    purge: Executor,
+    next: Executor,
 }
 
-impl DiskThreads {
-    pub fn shared() -> DiskThreads {
-        DiskThreads::new(true)
-    }
-
-    fn new(is_shared: bool) -> DiskThreads {
-        let (logs, indexes) = if is_shared {
-            (SHARED_LOG_THREADS, SHARED_INDEX_THREADS)
-        } else {
-            (1, 1)
-        };
+impl Default for DiskThreads {
+    fn default() -> DiskThreads {
         DiskThreads {
             // Do not preempt the node's thread: after waking this one, a leader still has to
             // send to its followers.
-            log: Pool::new("log", logs, os::set_batch_time_slice),
-            index: Pool::new("index", indexes, || {}),
-            purge: Pool::new("purge", 1, || {}),
-            next: Pool::new("next", 1, || {}),
-            is_shared,
+            log: Shards::new(LOG_THREADS, || {
+                Executor::without_sockets("log", os::set_batch_time_slice)
+            }),
+            index: Shards::new(INDEX_THREADS, || Executor::without_sockets("index", || {})),
+            purge: Executor::without_sockets("purge", || {}),
+            next: Executor::without_sockets("next", || {}),
         }
     }
 }
@@ -156,17 +147,25 @@ pub struct Disk {
 impl Disk {
     /// Starts the threads on an open log and index. `reader` serves what this disk writes.
     pub fn start(storage: Storage, reader: &Reader, answers: DiskResponses) -> Disk {
-        Disk::start_on(&DiskThreads::new(false), storage, reader, answers)
+        Disk::start_on(
+            &DiskThreads::default(),
+            StreamId::DEFAULT,
+            storage,
+            reader,
+            answers,
+        )
     }
 
     /// Like [`start`](Self::start), on existing threads.
     pub fn start_on(
         threads: &DiskThreads,
+        stream: StreamId,
         mut storage: Storage,
         reader: &Reader,
         answers: DiskResponses,
     ) -> Disk {
-        if threads.is_shared {
+        let is_shared = stream != StreamId::DEFAULT;
+        if is_shared {
             storage.files.limit_open_files();
             storage.index.shorten_volumes();
         }
@@ -202,10 +201,9 @@ impl Disk {
             stop: stop.clone(),
             unindexed: unindexed.clone(),
         };
-        let is_shared = threads.is_shared;
         let threads = [
-            threads.log.spawn(thread.run(log_jobs)),
-            threads.index.spawn(async move {
+            threads.log.thread(stream).spawn(thread.run(log_jobs)),
+            threads.index.thread(stream).spawn(async move {
                 let mut watcher = JoinSet::new();
                 // The host tells each of many streams its share of the space.
                 if !is_shared {

@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::meters::Gauge;
-use super::streams::{BULK, CONTROL};
+use super::tag;
 use crate::disk::Stored;
 
 /// Maximum frame size. A message holds up to 1 MiB of entries, or a single larger entry.
@@ -126,7 +126,6 @@ pub async fn read<R: AsyncRead + Unpin>(
     gauge: &Gauge,
 ) -> io::Result<Incoming> {
     let (len, list) = within(gauge, read_list(from)).await?;
-    let has_data = list.len() > PART_LEN || len > SHORT_FRAME_BYTES_MAX;
     // Align the first payload, because it is written to the log straight from this buffer.
     let mut bytes = buffers.take(len, head_len(&list));
     let mut parts = Parts::new(&list);
@@ -138,12 +137,10 @@ pub async fn read<R: AsyncRead + Unpin>(
         }
         parts.check(&bytes[checked..])?;
         let left = len - bytes.len();
-        match bytes[0] {
-            BULK => gauge.received(Channel::Bulk, left),
-            CONTROL if has_data => gauge.received(Channel::Short, left),
-            // The default stream sees a frame that arrives in one piece for itself.
-            _ if has_data && checked + left > 0 => gauge.received(Channel::Default, left),
-            _ => {}
+        if bytes[0] == tag::BULK || len > SHORT_FRAME_BYTES_MAX && bytes[0] != tag::REPORT {
+            gauge.received(Channel::Bulk, left);
+        } else if list.len() > PART_LEN {
+            gauge.received(Channel::Short, left);
         }
     }
     Ok(Incoming {

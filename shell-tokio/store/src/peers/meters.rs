@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_base::types::NodeId;
+use kingbus_base::types::{NodeId, TICK_MS};
 use kingbus_log::members::configured;
 use kingbus_node::links::{Channel, LinkState, Meter, TcpSample};
 use tokio::time::Instant;
@@ -16,6 +16,8 @@ pub struct Meters {
     next: AtomicU64,
     /// By `cluster.id`.
     peers: Mutex<BTreeMap<NodeId, Meter>>,
+    /// The latest states, and the tick in which they were computed.
+    states: Mutex<(u64, Vec<LinkState>)>,
 }
 
 impl Default for Meters {
@@ -24,16 +26,22 @@ impl Default for Meters {
             epoch: Instant::now(),
             next: AtomicU64::new(0),
             peers: Mutex::default(),
+            states: Mutex::default(),
         }
     }
 }
 
 impl Meters {
-    /// Returns what the default stream, or any other one, must know about the links.
-    pub fn states(&self, is_default: bool) -> Vec<LinkState> {
+    /// Returns what a stream must know about the links. All that ask in one tick share the result.
+    pub fn states(&self) -> Vec<LinkState> {
         let now_ms = self.now_ms();
-        let state = |(peer, meter): (&NodeId, &Meter)| meter.state(*peer, now_ms, is_default);
-        self.lock().iter().filter_map(state).collect()
+        let (tick, states) = &mut *self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        if *tick < now_ms / TICK_MS {
+            *tick = now_ms / TICK_MS;
+            let state = |(peer, meter): (&NodeId, &Meter)| meter.state(*peer, now_ms);
+            *states = self.lock().iter().filter_map(state).collect();
+        }
+        states.clone()
     }
 
     /// Starts observing a connection.

@@ -7,21 +7,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kingbus_base::backoff::Backoff;
-use kingbus_base::types::NodeId;
+use kingbus_base::types::StreamId;
 use kingbus_node::envelope::{Body, Frame};
 use kingbus_node::links::{Advertisement, IDLE_MS_MAX};
 use kingbus_platform::os::{self, TcpStream};
 use kingbus_platform::secret::DerivedKeys;
 use kingbus_platform::tls::Stream;
 use tokio::io::AsyncWriteExt;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
+use super::connections::{LinkStatus, RemoteNode};
 use super::frame::{FRAME_BYTES_MAX, Outgoing};
 use super::handshake::{self, Credentials};
-use super::meters::{Gauge, Meters};
-use super::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, State, WRITE_TIMEOUT};
+use super::meters::Gauge;
+use super::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, WRITE_TIMEOUT, tag};
 use crate::disk::{Reader, Stored};
 use crate::peers::error::PeerError;
 
@@ -38,15 +39,10 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An outgoing connection to a peer.
 pub(super) struct Link {
-    pub(super) peer: NodeId,
-    pub(super) address: String,
-    pub(super) own_address: String,
-    pub(super) own: Credentials,
-    pub(super) meters: Arc<Meters>,
-    /// Ends the backoff of the other connections to the peer. One that stayed down would look
-    /// stuck.
-    pub(super) reachable: Arc<Notify>,
-    pub(super) state: Arc<State>,
+    pub(super) remote: Arc<RemoteNode>,
+    /// A stream of its shard, unless that is the first shard.
+    pub(super) shard_of: Option<StreamId>,
+    pub(super) state: Arc<LinkStatus>,
 }
 
 /// Describes why a connection ended. A killed node closes none of its connections cleanly.
@@ -60,14 +56,14 @@ pub(super) fn why(error: &io::Error) -> String {
 impl Link {
     /// Connects and sends, reconnecting until the frame queue is closed.
     pub(super) async fn run(self, mut frames: mpsc::Receiver<Queued>) {
+        let peer = self.remote.id;
+        // The other shards would only repeat what the first one logs.
+        let is_logged = self.shard_of.is_none();
         let mut delay_ms = 0;
-        let mut told = None;
+        let mut logged = None;
         loop {
-            let addresses = self
-                .own
-                .encryption
-                .routes()
-                .to_dial(self.peer, &self.address);
+            let encryption = &self.own().encryption;
+            let addresses = encryption.routes().to_dial(peer, &self.remote.address);
             match self
                 .connect(&addresses)
                 .await
@@ -78,44 +74,49 @@ impl Link {
                         Stream::Encrypted(_) => "over TLS",
                         Stream::Plain(_) | Stream::Gone => "without TLS (kingbus 0.1)",
                     };
-                    info!("connected to node {} at {address} {how}", self.peer);
+                    if is_logged {
+                        info!("connected to node {peer} at {address} {how}");
+                    }
                     delay_ms = 0;
-                    told = None;
-                    self.state.connected.store(true, Ordering::Relaxed);
-                    self.reachable.notify_waiters();
+                    logged = None;
+                    self.state.is_connected.store(true, Ordering::Relaxed);
+                    self.remote.reachable.notify_waiters();
                     let ended = self.send(stream, &mut frames).await;
-                    self.state.connected.store(false, Ordering::Relaxed);
+                    self.state.is_connected.store(false, Ordering::Relaxed);
                     match ended {
                         Ok(()) => return,
-                        Err(error) => {
-                            let why = why(&error);
-                            info!("lost the connection to node {}: {why}", self.peer);
-                        }
+                        Err(error) => info!("lost the connection to node {peer}: {}", why(&error)),
                     }
                 }
-                Err(text) if told.as_ref() != Some(&text) => {
-                    warn!(
-                        "cannot reach node {} at {}: {text}",
-                        self.peer, addresses[0]
-                    );
-                    told = Some(text);
+                Err(text) if is_logged && logged.as_ref() != Some(&text) => {
+                    warn!("cannot reach node {peer} at {}: {text}", addresses[0]);
+                    logged = Some(text);
                 }
-                Err(text) => debug!("node {} at {}: {text}", self.peer, addresses[0]),
+                Err(text) => debug!("node {peer} at {}: {text}", addresses[0]),
             }
             if !self.empty(&mut frames) {
                 return;
             }
             delay_ms = RECONNECT.next_ms(delay_ms);
-            let _ = timeout(Duration::from_millis(delay_ms), self.reachable.notified()).await;
+            let reachable = self.remote.reachable.notified();
+            let _ = timeout(Duration::from_millis(delay_ms), reachable).await;
         }
+    }
+
+    fn own(&self) -> &Credentials {
+        &self.remote.local.credentials
     }
 
     /// Tries each address and each secret in turn, since the peer may not have the current ones yet.
     /// The error is that of the first attempt.
     async fn connect<'a>(&self, addresses: &'a [String]) -> Result<(Stream, &'a str), PeerError> {
+        let _turn = match self.shard_of {
+            Some(_) => Some(self.remote.handshake.lock().await),
+            None => None,
+        };
         let mut refused = None;
         for address in addresses {
-            for (secret, keys) in self.own.keys.each().enumerate() {
+            for (secret, keys) in self.own().keys.each().enumerate() {
                 let called = timeout(HANDSHAKE_TIMEOUT, self.call(address, secret, keys)).await;
                 match called.unwrap_or_else(|_| Err(PeerError::Timeout)) {
                     Ok(stream) => return Ok((stream, address)),
@@ -132,7 +133,8 @@ impl Link {
         secret: usize,
         keys: &DerivedKeys,
     ) -> Result<Stream, PeerError> {
-        let (own, peer) = (&self.own, self.peer);
+        let own = self.own();
+        let peer = self.remote.id;
         let encrypted = own
             .encryption
             .call(Link::reach(address).await?, secret, peer, address);
@@ -154,7 +156,7 @@ impl Link {
 
     /// Drops the frames queued for a lost connection. Returns false if the queue is closed.
     fn empty(&self, frames: &mut mpsc::Receiver<Queued>) -> bool {
-        self.state.dropped.store(true, Ordering::Relaxed);
+        self.state.losses.fetch_add(1, Ordering::Relaxed);
         loop {
             match frames.try_recv() {
                 Ok(_) => {}
@@ -168,16 +170,19 @@ impl Link {
     async fn send(&self, stream: Stream, frames: &mut mpsc::Receiver<Queued>) -> io::Result<()> {
         let mut socket = Socket {
             stream,
-            gauge: self.meters.open(self.peer),
+            gauge: self.remote.local.meters.open(self.remote.id),
             sampled: Instant::now(),
             write_timeout: WRITE_TIMEOUT,
         };
         let mut out = Outgoing::default();
         let advertisement = Advertisement {
-            address: self.own_address.clone(),
-            has_moved: self.own.encryption.routes().has_moved(self.own.node),
+            address: self.remote.local.configured[&self.own().node].clone(),
+            has_moved: self.own().encryption.routes().has_moved(self.own().node),
         };
         out.frame(Bytes::from(advertisement.encode()), Vec::new());
+        if let Some(stream) = self.shard_of {
+            out.frame(tag::bare(tag::SHARD, stream, Bytes::new()).head, Vec::new());
+        }
         loop {
             match timeout(KEEPALIVE_INTERVAL, frames.recv()).await {
                 Ok(None) => return Ok(()),
@@ -254,32 +259,32 @@ impl Socket {
     }
 }
 
-/// A frame in a queue. It counts against the limit of its connection until it is dropped.
+/// A frame in a queue. It counts against the limit of its node until it is dropped.
 pub(super) struct Queued {
     frame: Frame,
     bytes: usize,
-    state: Arc<State>,
+    remote: Arc<RemoteNode>,
     /// Where payloads are read from, and the flag to set if one is unreadable.
     log: Option<(Reader, Arc<AtomicBool>)>,
 }
 
 impl Queued {
-    /// Returns `None` if the connection is down, or would have more than `bytes_max` queued.
-    pub(super) fn new(
-        bytes: usize,
-        frame: Frame,
-        state: &Arc<State>,
-        bytes_max: usize,
-    ) -> Option<Queued> {
-        let fits = state.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= bytes_max
+    /// Returns `None` if the node would have more than `bytes_max` queued.
+    pub(super) fn new(frame: Frame, remote: &Arc<RemoteNode>, bytes_max: usize) -> Option<Queued> {
+        let in_memory = frame.bodies.iter().map(|body| match body {
+            Body::Bytes(bytes, _) => bytes.len(),
+            Body::Span(_) => 0,
+        });
+        let bytes = frame.head.len() + in_memory.sum::<usize>();
+        let fits = remote.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= bytes_max
             && frame.len() <= FRAME_BYTES_MAX;
         let queued = Queued {
             frame,
             bytes,
-            state: state.clone(),
+            remote: remote.clone(),
             log: None,
         };
-        (fits && state.connected.load(Ordering::Relaxed)).then_some(queued)
+        fits.then_some(queued)
     }
 
     pub(super) fn frame_bytes(&self) -> usize {
@@ -312,6 +317,8 @@ impl Queued {
 
 impl Drop for Queued {
     fn drop(&mut self) {
-        self.state.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.remote
+            .queued_bytes
+            .fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

@@ -1,68 +1,32 @@
-//! Carries the messages of all streams but the default one, over three more connections to each
-//! node.
-//!
-//! The control connection has votes, heartbeats and responses. Short appends have their own, which
-//! uses the same tag and never waits for the disk. The bulk connection has everything else; streams
-//! take turns on it, and it has a thread of its own. A frame starts with `tag u8 | stream u64`. No
-//! envelope starts with one of these tags.
+//! Chooses the connection for each of a stream's messages.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use kingbus_base::types::{NodeId, StreamId};
-use kingbus_log::members::configured;
-use kingbus_log::state::streams::Addresses;
+use kingbus_base::version::Version;
+use kingbus_log::members::Members;
 use kingbus_node::envelope::{Body, Envelope, Frame};
-use kingbus_node::links::{BulkOrder, SHORT_FRAME_BYTES_MAX};
-use kingbus_platform::os::Pool;
+use kingbus_node::links::{BulkOrder, LinkState, SHORT_FRAME_BYTES_MAX};
 use kingbus_platform::tasks::Tasks;
-use tokio::sync::{Mutex, Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::outgoing::{Link, Queued};
-use super::{
-    Credentials, Meters, QUEUE_BYTES_MAX, QUEUE_FRAMES_MAX, Queue, State, UNREACHABLE_PAUSE,
-};
+use super::connections::Connections;
+use super::outgoing::Queued;
+use super::{QUEUE_FRAMES_MAX, Switchboard, tag};
 use crate::disk::Reader;
-use crate::node::host::{HostHandle, SharedMap};
-use crate::node::inbox::Inbox;
 
-pub(super) const CONTROL: u8 = 0x80;
-pub(super) const BULK: u8 = 0x81;
-pub(super) const REPORT: u8 = 0x82;
+/// Minimum interval between reports that a peer is unreachable.
+const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 
 /// A stream's turn on the bulk connection ends once it has sent this much.
 const TURN_BYTES: usize = 64 << 10;
 
-/// Bounds what all streams keep in memory for one bulk connection. It exceeds their uncommitted binlog.
-const BULK_BYTES_MAX: usize = 96 << 20;
-
 /// Short appends follow a long one on the bulk connection for at least this long.
 const BULK_LINGER: Duration = Duration::from_millis(200);
-
-/// Where the messages of each stream go, in both directions. Cheap to clone.
-#[derive(Clone, Default)]
-pub struct Switchboard {
-    /// The running streams, including the default one.
-    pub inboxes: SharedMap<StreamId, Inbox>,
-    pub meters: Arc<Meters>,
-    pub(super) host: Arc<HostHandle>,
-    /// By `cluster.id`.
-    nodes: SharedMap<NodeId, Arc<Connections>>,
-    bulk_thread: Arc<OnceLock<Pool>>,
-}
-
-struct Connections {
-    peer: (NodeId, String),
-    control: Queue,
-    short: Queue,
-    bulk: Queue,
-    /// Held by the stream whose turn it is on the bulk connection. Waiters are served in order.
-    turn: Mutex<()>,
-}
 
 /// Sends the messages of one stream.
 pub struct StreamPeers {
@@ -73,181 +37,131 @@ pub struct StreamPeers {
     lanes: BTreeMap<NodeId, Lane>,
 }
 
-/// A stream's use of the connections to one node.
+/// A stream's use of the connections to one member.
 #[derive(Default)]
 struct Lane {
+    connections: Weak<Connections>,
+    /// Their losses that Raft knows of.
+    losses: u64,
     /// The frames that wait for their turn on the bulk connection.
     queue: Option<mpsc::Sender<Queued>>,
-    /// Whether one of them was unreadable. Each holds a reference.
+    /// Whether a frame was dropped since the last message. Each frame that reads the log holds a reference.
     dropped: Arc<AtomicBool>,
     last_long: Option<Instant>,
     order: BulkOrder,
     reported: Option<Instant>,
 }
 
-impl Switchboard {
-    pub fn new(host: Arc<HostHandle>) -> Switchboard {
-        Switchboard {
-            host,
-            ..Switchboard::default()
-        }
-    }
-
-    /// Keeps connections to exactly these nodes, other than this one. Control connections run on `thread`.
-    pub fn connect(&self, own: &Credentials, nodes: &Addresses, thread: &Pool) {
-        let mut all = self.nodes.lock();
-        all.retain(|_, one| {
-            let (peer, dialed) = &one.peer;
-            nodes.get(peer).is_some_and(|address| {
-                address == dialed || own.encryption.routes().has_moved(*peer)
-            })
-        });
-        let Some(own_address) = nodes.get(&own.node) else {
-            return;
-        };
-        for (peer, address) in nodes.iter().filter(|(peer, _)| **peer != own.node) {
-            let reachable = Arc::new(Notify::new());
-            let dial = |thread: &Pool, frames_max, purpose| {
-                let ((queue, frames), state) = (mpsc::channel(frames_max), Arc::<State>::default());
-                let link = Link {
-                    peer: *peer,
-                    address: address.clone(),
-                    own_address: own_address.clone(),
-                    own: own.clone(),
-                    meters: self.meters.clone(),
-                    reachable: reachable.clone(),
-                    state: state.clone(),
-                };
-                let link = self
-                    .host
-                    .tasks
-                    .track_critical("peer connection", link.run(frames));
-                tracing::info_span!("streams", connection = purpose)
-                    .in_scope(|| thread.spawn(link));
-                Queue {
-                    frames: queue,
-                    state,
-                }
-            };
-            all.entry(configured(*peer)).or_insert_with(|| {
-                Arc::new(Connections {
-                    peer: (*peer, address.clone()),
-                    control: dial(thread, QUEUE_FRAMES_MAX, "control"),
-                    short: dial(thread, QUEUE_FRAMES_MAX, "short"),
-                    bulk: dial(self.bulk_thread(), 1, "bulk"),
-                    turn: Mutex::default(),
-                })
-            });
-        }
-    }
-
-    pub fn broadcast(&self, report: Bytes) {
-        let frame = tagged(
-            REPORT,
-            StreamId::DEFAULT,
-            Frame {
-                head: report,
-                bodies: Vec::new(),
-            },
-        );
-        for node in self.nodes.lock().values() {
-            node.control().push_loaded(frame.clone());
-        }
-    }
-
-    pub fn peers(&self, id: StreamId, reader: Reader, tasks: Tasks) -> StreamPeers {
+impl StreamPeers {
+    pub fn new(
+        id: StreamId,
+        switchboard: Switchboard,
+        reader: Reader,
+        tasks: Tasks,
+    ) -> StreamPeers {
         StreamPeers {
             id,
-            switchboard: self.clone(),
+            switchboard,
             reader,
             tasks,
             lanes: BTreeMap::new(),
         }
     }
 
-    pub(super) fn bulk_thread(&self) -> &Pool {
-        self.bulk_thread
-            .get_or_init(|| Pool::new("bulk", 1, kingbus_platform::os::set_bulk_scheduling))
-    }
-}
-
-impl Connections {
-    fn control(&self) -> &Queue {
-        if self.control.is_connected() {
-            &self.control
-        } else {
-            &self.short
+    /// The members of the default stream are the nodes of the cluster.
+    pub fn set_members(&mut self, members: &Members) {
+        self.lanes.retain(|id, _| members.get(*id).is_some());
+        if self.id == StreamId::DEFAULT {
+            self.switchboard.set_members(members);
         }
     }
-}
 
-impl Queue {
-    /// Queues a frame whose payloads are in memory.
-    fn push_loaded(&self, frame: Frame) -> bool {
-        let queued = Queued::new(frame.len(), frame, &self.state, QUEUE_BYTES_MAX);
-        queued.is_some_and(|queued| self.frames.try_send(queued).is_ok())
+    /// Every node supports the version of the default stream.
+    pub fn set_cluster_version(&self, version: Version) {
+        if self.id == StreamId::DEFAULT {
+            self.switchboard.set_cluster_version(version);
+        }
     }
-}
 
-impl StreamPeers {
-    /// Like [`Peers::send`](super::Peers::send).
+    /// Returns the states of the links that are busy or congested.
+    pub fn links(&self) -> Vec<LinkState> {
+        self.switchboard.local.meters.states()
+    }
+
+    /// Queues a message. Returns its receiver if Raft should be told that messages to it are being
+    /// dropped.
     pub fn send(&mut self, envelope: Envelope) -> Option<NodeId> {
-        let (to, node) = (envelope.to, configured(envelope.to));
+        let to = envelope.to;
         let is_sent = self
-            .switchboard
-            .nodes
-            .get(&node)
+            .connections(to)
             .is_some_and(|connections| self.queue(&connections, envelope));
-        let lane = self.lanes.entry(node).or_default();
-        let is_unreachable = (lane.dropped.swap(false, Ordering::Relaxed) || !is_sent)
-            && lane
-                .reported
-                .is_none_or(|at| at.elapsed() >= UNREACHABLE_PAUSE);
-        is_unreachable.then(|| {
-            lane.reported = Some(Instant::now());
-            to
-        })
+        let lane = self.lanes.entry(to).or_default();
+        let has_dropped = lane.dropped.swap(false, Ordering::Relaxed) || !is_sent;
+        let is_recent = |at: Instant| at.elapsed() < UNREACHABLE_PAUSE;
+        if !has_dropped || lane.reported.is_some_and(is_recent) {
+            return None;
+        }
+        lane.reported = Some(Instant::now());
+        Some(to)
+    }
+
+    fn connections(&mut self, to: NodeId) -> Option<Arc<Connections>> {
+        let lane = self.lanes.entry(to).or_default();
+        if let Some(connections) = lane.connections.upgrade() {
+            let losses = connections.losses();
+            if std::mem::replace(&mut lane.losses, losses) != losses {
+                lane.dropped.store(true, Ordering::Relaxed);
+            }
+            let shard = self.switchboard.local.node_threads.number(self.id);
+            if connections.shard == shard && connections.is_connected() {
+                return Some(connections);
+            }
+        }
+        let connections = self.switchboard.connections(self.id, to)?;
+        if lane.connections.as_ptr() != Arc::as_ptr(&connections) {
+            lane.connections = Arc::downgrade(&connections);
+            lane.losses = connections.losses();
+            lane.queue = None;
+        }
+        Some(connections)
     }
 
     fn queue(&mut self, connections: &Connections, envelope: Envelope) -> bool {
-        let (node, is_append) = (configured(envelope.to), envelope.is_append());
-        let lane = self.lanes.entry(node).or_default();
+        let lane = self.lanes.entry(envelope.to).or_default();
         lane.order.observe(&envelope);
         if !envelope.is_data() {
-            let frame = tagged(CONTROL, self.id, envelope.into_frame());
-            return connections.control().push_loaded(frame);
+            let frame = tag::add(tag::MESSAGE, self.id, envelope.into_frame());
+            return connections.control().push(frame);
         }
+        let is_append = envelope.is_append();
         let last = envelope.last_appended();
         let mut frame = envelope.into_frame();
         let is_long = frame.len() > SHORT_FRAME_BYTES_MAX || !load_cached(&mut frame, &self.reader);
+        let bulk = connections.bulk.get();
+        let Some(bulk) = bulk.filter(|_| is_long || is_append && !lane.is_idle()) else {
+            let data = &connections.data;
+            let queued = data.admit(tag::add(tag::MESSAGE, self.id, frame));
+            return queued.is_some_and(|mut queued| {
+                if is_long {
+                    queued = queued.with_log(&self.reader, &lane.dropped);
+                }
+                data.frames.try_send(queued).is_ok()
+            });
+        };
         if is_long {
             lane.last_long = Some(Instant::now());
-        } else if !is_append || lane.is_idle() {
-            return connections
-                .short
-                .push_loaded(tagged(CONTROL, self.id, frame));
         }
         if let Some(last) = last {
             lane.order.sent(last, is_long);
         }
-        let in_memory = frame.bodies.iter().map(|body| match body {
-            Body::Bytes(bytes, _) => bytes.len(),
-            Body::Span(_) => 0,
-        });
-        let bytes = frame.head.len() + in_memory.sum::<usize>();
-        let queued = Queued::new(
-            bytes,
-            tagged(BULK, self.id, frame),
-            &connections.bulk.state,
-            BULK_BYTES_MAX,
-        );
         let queue = lane.queue.get_or_insert_with(|| {
             let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
-            let turns = take_turns(frames, self.switchboard.nodes.clone(), node);
-            let turns = self.tasks.track_critical("peer queue", turns);
-            self.switchboard.bulk_thread().spawn(turns);
+            let turns = take_turns(frames, lane.connections.clone());
+            let thread = self.switchboard.local.bulk_threads.thread(self.id);
+            thread.spawn(self.tasks.track_critical("peer queue", turns));
             queue
         });
+        let queued = bulk.admit(tag::add(tag::BULK, self.id, frame));
         queued.is_some_and(|queued| {
             queue
                 .try_send(queued.with_log(&self.reader, &lane.dropped))
@@ -264,22 +178,18 @@ impl Lane {
     }
 }
 
-async fn take_turns(
-    mut frames: mpsc::Receiver<Queued>,
-    nodes: SharedMap<NodeId, Arc<Connections>>,
-    node: NodeId,
-) {
-    while let Some(frame) = frames.recv().await {
-        let Some(connections) = nodes.get(&node) else {
-            continue;
-        };
+async fn take_turns(mut frames: mpsc::Receiver<Queued>, connections: Weak<Connections>) {
+    while let Some(frame) = frames.recv().await
+        && let Some(connections) = connections.upgrade()
+    {
+        let bulk = connections.bulk.get().expect("it has admitted the frame");
         let _turn = connections.turn.lock().await;
         let mut bytes = 0;
         let mut next = Some(frame);
         while let Some(frame) = next.take() {
             bytes += frame.frame_bytes();
             // Raft repeats what is lost.
-            let _ = connections.bulk.frames.send(frame).await;
+            let _ = bulk.frames.send(frame).await;
             if bytes < TURN_BYTES {
                 next = frames.try_recv().ok();
             }
@@ -296,11 +206,4 @@ fn load_cached(frame: &mut Frame, reader: &Reader) -> bool {
             .map(|stored| *body = Body::Bytes(stored.bytes, stored.crc))
             .is_some(),
     })
-}
-
-fn tagged(tag: u8, id: StreamId, frame: Frame) -> Frame {
-    let head = [&[tag][..], &id.0.to_le_bytes(), &frame.head]
-        .concat()
-        .into();
-    Frame { head, ..frame }
 }

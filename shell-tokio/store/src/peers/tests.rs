@@ -1,8 +1,12 @@
 //! Tests the connections between nodes.
 
-use kingbus_base::types::Index;
+use std::sync::Arc;
+
+use kingbus_base::types::{Index, NodeId, StreamId};
+use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
-use kingbus_log::members::Member;
+use kingbus_log::members::{Member, Members};
+use kingbus_node::envelope::Envelope;
 use kingbus_node::io::{Input, PeerInput};
 use kingbus_platform::secret::{Keys, Secret};
 use kingbus_platform::tls::PeerCertificates;
@@ -11,7 +15,7 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use super::*;
-use crate::disk::{Cache, Files};
+use crate::disk::{Cache, Files, Reader};
 use crate::node::inbox::{self, Inputs};
 
 const OLD: &str = "the secret before";
@@ -59,30 +63,24 @@ async fn listening(own: Credentials) -> (String, Inputs) {
     let (inbox, _answers, inputs) = inbox::queues();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
-    let switchboard = Switchboard::default();
+    let switchboard = Switchboard::new(own, Default::default(), Arc::default(), 1);
     switchboard.inboxes.lock().insert(Default::default(), inbox);
-    tokio::spawn(listen(listener, own, Arc::default(), switchboard));
+    tokio::spawn(listen(listener, switchboard));
     (address, inputs)
 }
 
 /// Returns connections to node 2, at its configured address or else the one in the log.
-fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> Peers {
+fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> StreamPeers {
     let directory = tempfile::tempdir().expect("a directory");
     let files = Arc::new(Files::open(directory.path()).expect("opened"));
     let (_inbox, answers, _inputs) = inbox::queues();
     let reader = Reader::new(files, Arc::new(Cache::new(0)), answers);
     let file = in_file.map(|address| (NodeId(2), address)).into_iter();
     let file = file.chain([(own.node, "127.0.0.1:1".to_owned())]);
-    let mut peers = Peers::new(
-        own,
-        file.collect(),
-        Arc::default(),
-        reader,
-        Arc::default(),
-        Default::default(),
-    );
+    let switchboard = Switchboard::new(own, file.collect(), Arc::default(), 1);
+    let mut peers = StreamPeers::new(StreamId::DEFAULT, switchboard, reader, Default::default());
     let member = Member::voter(NodeId(2), in_log.to_owned());
-    peers.set(&Members::new(vec![member]));
+    peers.set_members(&Members::new(vec![member]));
     peers
 }
 
@@ -93,11 +91,16 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// Sends from node `from` to node 2 repeatedly and returns the first input that arrives.
-async fn first(peers: &mut Peers, from: u64, inputs: &mut Inputs) -> Option<PeerInput> {
+async fn first(peers: &mut StreamPeers, from: u64, inputs: &mut Inputs) -> Option<PeerInput> {
     first_to(2, peers, from, inputs).await
 }
 
-async fn first_to(to: u64, peers: &mut Peers, from: u64, inputs: &mut Inputs) -> Option<PeerInput> {
+async fn first_to(
+    to: u64,
+    peers: &mut StreamPeers,
+    from: u64,
+    inputs: &mut Inputs,
+) -> Option<PeerInput> {
     let sending = async {
         for commit in 1.. {
             peers.send(Envelope {
@@ -156,7 +159,7 @@ async fn rejoining_member_is_dialed_under_its_former_ids() {
     for (runs_as, member) in [(2, 1_002), (2, 2_002), (1_002, 2_002)] {
         let (address, mut inputs) = listening(credentials(runs_as, keys(NEW, None))).await;
         let mut peers = calling(credentials(1, keys(NEW, None)), None, "127.0.0.1:1");
-        peers.set(&Members::new(vec![Member::voter(NodeId(member), address)]));
+        peers.set_members(&Members::new(vec![Member::voter(NodeId(member), address)]));
         let arrived = first_to(runs_as, &mut peers, 1, &mut inputs).await;
         assert!(is_message(arrived), "{member} as {runs_as}");
     }

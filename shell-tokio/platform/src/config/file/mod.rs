@@ -116,6 +116,12 @@ pub(super) fn parse(
     if !SEGMENT_MIB_RANGE.contains(&segment_mib) {
         return Err(at.error("segment_mib", "must be 8 to 4096; the default is 256"));
     }
+    if !(1..=super::STREAM_THREADS_MAX).contains(&file.stream_threads.unwrap_or(1)) {
+        return Err(at.error(
+            "stream_threads",
+            "must be 1 to 64; omit it for one thread per core",
+        ));
+    }
     if let Some(archive) = &file.archive {
         at.watch("archive.ca_file", archive.ca_file.as_deref());
         at.watch("archive.key_file", archive.key_file.as_deref());
@@ -125,6 +131,7 @@ pub(super) fn parse(
         data: at.path("data", &file.data)?,
         segment_bytes: segment_mib << 20,
         client_memory_bytes: at.client_memory(file.client_memory)?,
+        stream_threads: file.stream_threads,
         limits: quantities.limits,
         ambiguous: quantities.ambiguous,
         options,

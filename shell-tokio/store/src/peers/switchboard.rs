@@ -1,0 +1,115 @@
+//! Connects a node's streams with the other nodes.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use kingbus_base::types::{NodeId, StreamId};
+use kingbus_base::version::Version;
+use kingbus_log::members::Members;
+use kingbus_log::state::streams::Addresses;
+use kingbus_platform::os::{self, Executor, Shards};
+
+use super::address_book::AddressBook;
+use super::advertised_addresses::AdvertisedAddresses;
+use super::connections::Connections;
+use super::{Credentials, Meters, tag};
+use crate::node::host::{HostHandle, SharedMap};
+use crate::node::inbox::Inbox;
+
+/// Where the messages of each stream go, in both directions. Cheap to clone.
+#[derive(Clone)]
+pub struct Switchboard {
+    /// The running streams.
+    pub inboxes: SharedMap<StreamId, Inbox>,
+    pub(super) local: Arc<LocalNode>,
+    address_book: Arc<Mutex<AddressBook>>,
+}
+
+/// This node's end of all connections.
+pub(super) struct LocalNode {
+    pub(super) credentials: Credentials,
+    /// `cluster.nodes`, including this node unless it is standalone. They override the Raft log, because
+    /// one node may reach a member by a different route than the others.
+    pub(super) configured: Addresses,
+    pub(super) advertised: AdvertisedAddresses,
+    pub(super) meters: Arc<Meters>,
+    pub(super) host: Arc<HostHandle>,
+    pub(super) node_threads: Shards,
+    pub(super) bulk_threads: Shards,
+    /// Older nodes know fewer tags, and accept too few connections for every shard to have its own.
+    has_version_5: AtomicBool,
+}
+
+impl LocalNode {
+    pub(super) fn has_version_5(&self) -> bool {
+        self.has_version_5.load(Ordering::Relaxed)
+    }
+}
+
+impl Switchboard {
+    /// Creates a switchboard without connections, for streams that run on this many threads.
+    pub fn new(
+        credentials: Credentials,
+        configured: Addresses,
+        host: Arc<HostHandle>,
+        threads: usize,
+    ) -> Switchboard {
+        let local = Arc::new(LocalNode {
+            credentials,
+            configured,
+            advertised: AdvertisedAddresses::default(),
+            meters: Arc::default(),
+            host,
+            node_threads: Shards::new(threads, || Executor::new("node", os::set_short_time_slice)),
+            bulk_threads: Shards::new(threads, || Executor::new("bulk", os::set_bulk_scheduling)),
+            has_version_5: AtomicBool::new(false),
+        });
+        Switchboard {
+            inboxes: SharedMap::default(),
+            address_book: Arc::new(Mutex::new(AddressBook::new(local.clone()))),
+            local,
+        }
+    }
+
+    /// Returns the thread of a stream's connections. Its Raft node runs there too, so that a message
+    /// wakes no other thread.
+    pub fn thread(&self, stream: StreamId) -> &Executor {
+        self.local.node_threads.thread(stream)
+    }
+
+    /// Sets the nodes of the saved registry, which streams reach even while the default one is down.
+    pub fn set_registered(&self, nodes: &Addresses) {
+        self.address_book().set_registered(nodes);
+    }
+
+    /// Sends the host's report to the registered nodes.
+    pub fn broadcast(&self, report: Bytes) {
+        let frame = tag::bare(tag::REPORT, StreamId::DEFAULT, report);
+        for peer in self.address_book().registered() {
+            peer.first().control().push(frame.clone());
+        }
+    }
+
+    pub(super) fn set_members(&self, members: &Members) {
+        self.address_book().set_members(members);
+    }
+
+    pub(super) fn set_cluster_version(&self, version: Version) {
+        self.local.credentials.encryption.cluster_version(version);
+        self.local
+            .has_version_5
+            .store(version >= Version::FIFTH, Ordering::Relaxed);
+    }
+
+    pub(super) fn connections(&self, stream: StreamId, member: NodeId) -> Option<Arc<Connections>> {
+        let peer = self.address_book().find(stream, member)?;
+        Some(peer.connections(stream))
+    }
+
+    fn address_book(&self) -> MutexGuard<'_, AddressBook> {
+        self.address_book
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
