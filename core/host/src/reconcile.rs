@@ -38,7 +38,6 @@ pub struct Observation {
     pub port_errors: BTreeMap<StreamId, String>,
     pub endpoints: Endpoints,
     pub zone: Option<String>,
-    pub free_bytes: u64,
     pub segment_bytes_max: u64,
 }
 
@@ -177,16 +176,14 @@ impl Host {
         if let Some(is_lost) = self.is_lost {
             round.maintain_registry(is_lost);
         }
-        if round.is_due(Paced::Share, REPORT_MS) {
-            let running = now
-                .copies
-                .iter()
-                .filter_map(|(copy, state)| Some((copy.stream, state.status()?)));
-            let shares = self.shares.divide(
-                &running.collect::<Vec<_>>(),
-                now.free_bytes,
-                now.segment_bytes_max,
-            );
+        let default = now.default.iter().map(|status| (StreamId::DEFAULT, status));
+        let others = now
+            .copies
+            .iter()
+            .filter_map(|(copy, state)| Some((copy.stream, state.status()?)));
+        let running: Vec<_> = default.chain(others).collect();
+        if round.is_due(Paced::Share, REPORT_MS) || self.shares.is_outdated(&running) {
+            let shares = self.shares.divide(&running, now.segment_bytes_max);
             round.actions.extend(
                 shares
                     .into_iter()

@@ -1,12 +1,15 @@
-//! Divides a node's memory and disk among its streams. The default stream has its own budgets.
+//! Divides a node's memory and disk among its streams.
 
 use std::collections::BTreeMap;
 
 use kingbus_api::streams::CopyStatus;
 use kingbus_base::types::StreamId;
 
-/// The busy streams share this much cache, and as much again for binlog that is not committed yet.
-const POOL_BYTES: usize = 64 << 20;
+/// All streams divide this much cache, and as much again for binlog that is not committed yet.
+const BASE_POOL_BYTES: usize = 32 << 20;
+
+/// The busy streams divide this much instead.
+const BUSY_POOL_BYTES: usize = 64 << 20;
 
 /// While commits are queueing, the busy streams share this much uncommitted binlog.
 const CONGESTED_POOL_BYTES: usize = 256 << 10;
@@ -14,7 +17,7 @@ const CONGESTED_POOL_BYTES: usize = 256 << 10;
 /// The smallest share of that pool.
 const CONGESTED_BYTES_MIN: usize = 32 << 10;
 
-/// More does not make one stream faster.
+/// More uncommitted binlog does not make one stream faster.
 const STREAM_BYTES_MAX: usize = 16 << 20;
 
 /// A stream is busy if its log has grown by this much in a round, and for this many rounds after it.
@@ -30,26 +33,41 @@ const PURGE_SEGMENTS: u64 = 2;
 /// The full-size segments that are left for the default stream, without which no stream can be deleted.
 const DEFAULT_SEGMENTS: u64 = 4;
 
+/// All streams divide this many open segments, whether they are busy or not.
+const OPEN_SEGMENTS: usize = 32;
+
+/// Together, the quiet streams check the free space at most this often.
+const SPACE_CHECK_GAP_MS: u64 = 20;
+
 /// What one stream may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
+    /// Whether the node runs no other stream.
+    pub is_alone: bool,
     pub cache_bytes: usize,
     pub uncommitted_bytes: usize,
     /// What remains of that while commits are queueing.
     pub uncommitted_bytes_min: usize,
     pub segment_bytes: u64,
-    /// The free disk space, less what is reserved for the other streams.
-    pub free_bytes: u64,
+    pub open_segments: usize,
+    /// The disk space that it must leave to the other streams.
+    pub reserved_bytes: u64,
+    /// The interval between its checks of the free space.
+    pub space_check_ms: u64,
 }
 
 impl Share {
-    /// The share of a small and quiet stream.
+    /// The share of a stream that has just started.
     pub const MIN: Share = Share {
+        is_alone: false,
         cache_bytes: 128 << 10,
         uncommitted_bytes: 128 << 10,
         uncommitted_bytes_min: 128 << 10,
         segment_bytes: 8 << 20,
-        free_bytes: u64::MAX,
+        open_segments: 4,
+        reserved_bytes: 0,
+        // At most a segment or two is written in this time.
+        space_check_ms: 500,
     };
 }
 
@@ -58,49 +76,73 @@ impl Share {
 pub(crate) struct Shares(BTreeMap<StreamId, (u64, u8)>);
 
 impl Shares {
+    /// Whether a stream has started or stopped since the last round.
+    pub(crate) fn is_outdated(&self, running: &[(StreamId, &CopyStatus)]) -> bool {
+        self.0.keys().ne(running.iter().map(|(id, _)| id))
+    }
+
     pub(crate) fn divide(
         &mut self,
         running: &[(StreamId, &CopyStatus)],
-        free_bytes: u64,
         segment_bytes_max: u64,
     ) -> Vec<(StreamId, Share)> {
-        let activity = running.iter().map(|(id, status)| {
-            let rounds = self.0.get(id).map_or(0, |(before, rounds)| {
-                match status.log_bytes >= before + BUSY_BYTES {
-                    true => BUSY_ROUNDS,
-                    false => rounds.saturating_sub(1),
-                }
-            });
-            (*id, (status.log_bytes, rounds))
-        });
-        self.0 = activity.collect();
+        self.observe(running);
         let is_busy = |id: &StreamId| self.0[id].1 > 0;
         let busy = running.iter().filter(|(id, _)| is_busy(id)).count();
-        let memory = (POOL_BYTES / busy.max(1)).min(STREAM_BYTES_MAX);
         let segment = |status: &CopyStatus| {
             let wanted =
                 (status.summary.retained_bytes / SEGMENT_DIVISOR).max(Share::MIN.segment_bytes);
             segment_bytes_max.min(1 << wanted.ilog2())
         };
-        let segments: u64 = running.iter().map(|(_, status)| segment(status)).sum();
+        let named = running.iter().filter(|(id, _)| *id != StreamId::DEFAULT);
+        let segments: u64 = named.map(|(_, status)| segment(status)).sum();
         let reserve = PURGE_SEGMENTS * segments + DEFAULT_SEGMENTS * segment_bytes_max;
         let shares = running.iter().map(|(id, status)| {
-            let memory = if is_busy(id) { memory } else { 0 };
-            let own_reserve = PURGE_SEGMENTS * segment(status);
-            (
-                *id,
-                Share {
-                    cache_bytes: memory.max(Share::MIN.cache_bytes),
-                    uncommitted_bytes: memory.max(Share::MIN.uncommitted_bytes),
-                    uncommitted_bytes_min: match is_busy(id) {
-                        true => (CONGESTED_POOL_BYTES / busy).max(CONGESTED_BYTES_MIN),
-                        false => Share::MIN.uncommitted_bytes_min,
-                    },
-                    segment_bytes: segment(status),
-                    free_bytes: free_bytes.saturating_sub(reserve - own_reserve),
-                },
-            )
+            let mut share = even_share(running.len(), is_busy(id).then_some(busy));
+            if *id == StreamId::DEFAULT {
+                share.segment_bytes = segment_bytes_max;
+            } else {
+                share.segment_bytes = segment(status);
+                share.reserved_bytes = reserve - PURGE_SEGMENTS * share.segment_bytes;
+            }
+            (*id, share)
         });
         shares.collect()
     }
+
+    fn observe(&mut self, running: &[(StreamId, &CopyStatus)]) {
+        let activity = running.iter().map(|(id, status)| {
+            let rounds = match self.0.get(id) {
+                Some((before, _)) if status.log_bytes >= before + BUSY_BYTES => BUSY_ROUNDS,
+                Some((_, rounds)) => rounds.saturating_sub(1),
+                None => 0,
+            };
+            (*id, (status.log_bytes, rounds))
+        });
+        self.0 = activity.collect();
+    }
+}
+
+/// Returns the share of one of `streams`. `busy` counts the busy ones, if it is among them.
+fn even_share(streams: usize, busy: Option<usize>) -> Share {
+    let memory = (BASE_POOL_BYTES / streams).max(Share::MIN.cache_bytes);
+    let mut share = Share {
+        is_alone: streams == 1,
+        cache_bytes: memory,
+        open_segments: (OPEN_SEGMENTS / streams).max(Share::MIN.open_segments),
+        ..Share::MIN
+    };
+    if let Some(busy) = busy {
+        share.cache_bytes = memory.max((BUSY_POOL_BYTES / busy).min(BASE_POOL_BYTES));
+        share.uncommitted_bytes_min = (CONGESTED_POOL_BYTES / busy).max(CONGESTED_BYTES_MIN);
+    } else {
+        share.space_check_ms = share
+            .space_check_ms
+            .max(streams as u64 * SPACE_CHECK_GAP_MS);
+    }
+    share.uncommitted_bytes = share.cache_bytes.min(STREAM_BYTES_MAX);
+    if share.is_alone {
+        share.uncommitted_bytes_min = share.uncommitted_bytes;
+    }
+    share
 }

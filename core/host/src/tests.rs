@@ -159,6 +159,7 @@ fn lost_registry_is_restored_and_deletes_nothing() {
     let [
         Action::Open(copy, _),
         Action::Change(change),
+        Action::Share(StreamId::DEFAULT, _),
         Action::Report(_),
     ] = &host.round(&now, [])[..]
     else {
@@ -192,12 +193,12 @@ fn busy_streams_share_bounded_memory_and_all_keep_room_for_a_purge() {
         (grown.log_bytes, grown.summary.retained_bytes) = (1 << 30, 1 << 30);
         let all = |busy| {
             (0..200)
-                .map(|id| (StreamId(id), if id < busy { &grown } else { &quiet }))
+                .map(|id| (StreamId(id + 1), if id < busy { &grown } else { &quiet }))
                 .collect::<Vec<_>>()
         };
-        shares.divide(&all(0), 0, 256 << 20);
+        shares.divide(&all(0), 256 << 20);
         let divided: Vec<Share> = shares
-            .divide(&all(busy), 100 << 30, 256 << 20)
+            .divide(&all(busy), 256 << 20)
             .into_iter()
             .map(|(_, share)| share)
             .collect();
@@ -206,7 +207,7 @@ fn busy_streams_share_bounded_memory_and_all_keep_room_for_a_purge() {
                 .iter()
                 .map(|share| share.uncommitted_bytes + share.cache_bytes)
                 .sum::<usize>()
-                <= 180 << 20
+                <= 192 << 20
         );
         assert!(
             divided[0].uncommitted_bytes > Share::MIN.uncommitted_bytes
@@ -216,8 +217,28 @@ fn busy_streams_share_bounded_memory_and_all_keep_room_for_a_purge() {
             .iter()
             .map(|share| 2 * share.segment_bytes)
             .sum();
-        assert_eq!(divided[0].free_bytes + others, 99 << 30);
+        assert_eq!(divided[0].reserved_bytes, others + (1 << 30));
     }
+}
+
+#[test]
+fn default_stream_has_the_whole_node_only_while_it_is_alone() {
+    let status = CopyStatus::default();
+    let divide = |streams| {
+        let running: Vec<_> = (0..streams).map(|id| (StreamId(id), &status)).collect();
+        Shares::default().divide(&running, 256 << 20)
+    };
+    let (_, alone) = divide(1)[0];
+    assert_eq!(alone.cache_bytes, 32 << 20);
+    assert_eq!(alone.uncommitted_bytes_min, 16 << 20);
+
+    let all = divide(8);
+    let expected = Share {
+        segment_bytes: 256 << 20,
+        reserved_bytes: 0,
+        ..all[1].1
+    };
+    assert_eq!(all[0].1, expected);
 }
 
 #[test]

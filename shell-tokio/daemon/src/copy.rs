@@ -1,35 +1,21 @@
-//! Runs this node's copy of a stream other than the default one, on the threads that all of them share.
+//! Runs this node's copy of a stream of the registry, for as long as the host wants it.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anyhow::anyhow;
-use kingbus_host::Share;
-use kingbus_node::io::DiskInput;
+use anyhow::{anyhow, bail};
 use kingbus_platform::config::Config;
 use kingbus_platform::config::stream::StreamCopy;
 use kingbus_platform::os;
-use kingbus_store::disk::open::{self, OpenError, Opened};
-use kingbus_store::disk::{Cache, Disk, DiskResponses, DiskThreads, WindowPool, copies};
-use kingbus_store::node::handle::NodeHandle;
-use kingbus_store::node::inbox::{self, Inbox};
-use tokio::sync::{Semaphore, oneshot, watch};
+use kingbus_store::disk::copies;
+use kingbus_store::disk::open::OpenError;
+use kingbus_store::node::inbox;
+use tokio::sync::{oneshot, watch};
 use tracing::info;
 
 use super::Process;
-use super::ports::StreamPorts;
-use super::stream::{OpenStream, RunningStream};
-
-/// Maximum number of logs that are recovered at once.
-const OPENINGS_MAX: usize = 8;
-
-/// What all copies share. It is created for the first one.
-pub(crate) struct Resources {
-    threads: DiskThreads,
-    windows: WindowPool,
-    openings: Semaphore,
-}
+use super::stream::{NewStream, RunningStream, StreamHandle};
 
 /// Why a copy is stopped.
 #[derive(PartialEq)]
@@ -38,46 +24,12 @@ pub(crate) enum Stop {
     Shutdown,
 }
 
-/// The host's handle to a running copy.
-pub(crate) struct CopyHandle {
-    pub(crate) node: Arc<NodeHandle>,
-    pub(crate) inbox: Inbox,
-    pub(crate) ports: StreamPorts,
-    cache: Arc<Cache>,
-    disk: DiskResponses,
-}
-
 pub(crate) struct CopyTask {
     pub(crate) process: Arc<Process>,
-    pub(crate) resources: Arc<Resources>,
     pub(crate) copy: StreamCopy,
     pub(crate) directory: PathBuf,
     /// Set once the copy runs.
-    pub(crate) handle: Arc<OnceLock<CopyHandle>>,
-}
-
-impl Resources {
-    pub(crate) fn new() -> Resources {
-        Resources {
-            threads: DiskThreads::default(),
-            windows: WindowPool::default(),
-            openings: Semaphore::new(OPENINGS_MAX),
-        }
-    }
-}
-
-impl CopyHandle {
-    pub(crate) fn set_share(&self, share: Share) {
-        self.cache.set_limit(share.cache_bytes);
-        self.node.set_uncommitted_bounds(share);
-        for input in [
-            DiskInput::SegmentBytes(share.segment_bytes),
-            DiskInput::Free(share.free_bytes),
-        ] {
-            // The send fails only if the node has stopped.
-            let _ = self.disk.send(input);
-        }
-    }
+    pub(crate) handle: Arc<OnceLock<StreamHandle>>,
 }
 
 impl CopyTask {
@@ -107,11 +59,6 @@ impl CopyTask {
             stream.step_down().await;
         }
         self.process.ports.remove(&self.copy.id.name, ports);
-        self.process
-            .switchboard
-            .inboxes
-            .lock()
-            .remove(&self.copy.id.stream);
         stream.stop(Duration::MAX).await;
         info!("closed the stream");
         result.map(drop)
@@ -120,64 +67,30 @@ impl CopyTask {
     async fn start(
         &self,
         reloads: watch::Receiver<Arc<Config>>,
-    ) -> anyhow::Result<(RunningStream, CopyHandle)> {
-        let CopyTask {
-            process,
-            resources,
-            copy,
-            ..
-        } = self;
-        let config = reloads.borrow().clone();
-        let (identity, data) = (
-            process.identity.of_stream(copy.id.stream),
-            config.data.clone(),
-        );
-        let (uuid, turn) = (identity.server_uuid, resources.openings.acquire().await);
-        let opened = os::blocking(move || {
-            copies::create(&data)?;
-            open::open_deferring_index(&data, uuid).map_err(|error| match error {
-                OpenError::Corrupt(corruption) => anyhow!("{}: {corruption}", data.display()),
-                OpenError::Failed(text) => anyhow!(text),
-            })
-        });
-        let Opened { storage, recovered } = opened
+    ) -> anyhow::Result<(RunningStream, StreamHandle)> {
+        let process = &self.process;
+        let directory = self.directory.clone();
+        os::blocking(move || copies::create(&directory))
             .await
-            .ok_or_else(|| anyhow!("cannot open the Raft log; see the server log"))??;
-        drop(turn);
-        let (inbox, disk, inputs) = inbox::queues();
-        let cache = Arc::new(Cache::new(Share::MIN.cache_bytes));
-        let reader = resources
-            .windows
-            .reader(storage.files.clone(), cache.clone(), disk.clone());
-        let ports = process.ports.for_stream(reloads.clone(), &identity, &inbox);
-        let open = OpenStream {
-            disk: Disk::start_on(
-                &resources.threads,
-                copy.id.stream,
-                storage,
-                &reader,
-                disk.clone(),
-            ),
-            ports: ports.clone(),
-            inbox: inbox.clone(),
+            .ok_or_else(|| anyhow!("cannot create its directory; see the server log above"))??;
+        let (inbox, answers, inputs) = inbox::queues();
+        let identity = process.identity.of_stream(self.copy.id.stream);
+        let config = reloads.borrow().clone();
+        let stream = NewStream {
+            ports: process.ports.for_stream(reloads.clone(), &identity, &inbox),
             config,
             reloads,
             identity,
+            inbox,
+            answers,
             inputs,
-            recovered,
-            reader,
         };
-        let stream = open.start(process).await?;
-        let node = stream.node.clone();
-        Ok((
-            stream,
-            CopyHandle {
-                node,
-                inbox,
-                ports,
-                cache,
-                disk,
-            },
-        ))
+        match stream.open(&process.resources).await {
+            Ok(opened) => stream.start(process, opened).await,
+            Err(OpenError::Corrupt(corruption)) => {
+                bail!("{}: {corruption}", self.directory.display())
+            }
+            Err(OpenError::Failed(text)) => bail!(text),
+        }
     }
 }

@@ -87,7 +87,7 @@ impl Driver {
         epoch: Instant,
     ) -> Driver {
         Driver {
-            ticker: Ticker::new(ms_since(epoch), outlets.requests.stream.0 != 0),
+            ticker: Ticker::new(ms_since(epoch), false),
             node,
             inputs,
             outlets,
@@ -158,6 +158,8 @@ impl Driver {
                 }
             }
             if self.ticks % PUBLISH_TICKS == 1 {
+                let is_alone = self.outlets.requests.share.borrow().is_alone;
+                self.ticker.allow_batches(!is_alone);
                 self.outlets.requests.publish(self.node.copy_status());
             }
             if !self.outlets.disk.tick() {

@@ -13,7 +13,7 @@ use kingbus_host::{Action, CopyId, CopyState, Endpoints, Observation, ROUND_MS, 
 use kingbus_log::state::streams::Addresses;
 use kingbus_node::io::AdminInput;
 use kingbus_platform::config::Config;
-use kingbus_platform::config::stream::{DIRECTORY, StreamCopy, copy_directory};
+use kingbus_platform::config::stream::{StreamCopy, copy_directory};
 use kingbus_platform::os::listen::bind;
 use kingbus_platform::os::{self, open_files};
 use kingbus_platform::tasks::child;
@@ -26,8 +26,9 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument as _, error, info, warn};
 
-use super::copy::{CopyHandle, CopyTask, Resources, Stop};
+use super::copy::{CopyTask, Stop};
 use super::ports::STOP_TIMEOUT;
+use super::stream::StreamHandle;
 use super::{Process, corrupt};
 
 /// Minimum interval between rounds, however many streams have news.
@@ -39,7 +40,7 @@ enum Slot {
     Open {
         task: AbortOnDropHandle<anyhow::Result<()>>,
         stop: Option<oneshot::Sender<Stop>>,
-        handle: Arc<OnceLock<CopyHandle>>,
+        handle: Arc<OnceLock<StreamHandle>>,
     },
     Deleting(AbortOnDropHandle<anyhow::Result<()>>),
     Failed(String),
@@ -52,7 +53,6 @@ pub(crate) struct HostDriver {
     slots: BTreeMap<CopyId, Slot>,
     /// The streams' own ports. Each closes when it is dropped.
     listeners: BTreeMap<(StreamId, u16), JoinSet<()>>,
-    resources: Option<Arc<Resources>>,
     /// The errors that have been logged, by stream.
     logged: BTreeMap<StreamId, String>,
 }
@@ -69,7 +69,6 @@ impl HostDriver {
             config,
             slots,
             listeners: BTreeMap::new(),
-            resources: None,
             logged: BTreeMap::new(),
         })
     }
@@ -143,7 +142,6 @@ impl HostDriver {
                 .cluster
                 .as_ref()
                 .and_then(|cluster| cluster.zone.clone()),
-            free_bytes: self.free_bytes().await.unwrap_or(u64::MAX),
             segment_bytes_max: self.config.segment_bytes,
         };
         let reports = std::mem::take(&mut *self.process.host.reports.lock());
@@ -186,12 +184,6 @@ impl HostDriver {
             &Addresses::new()
         };
         self.process.switchboard.set_registered(nodes);
-    }
-
-    async fn free_bytes(&self) -> Option<u64> {
-        self.slots.first_key_value()?;
-        let directory = self.config.data.join(DIRECTORY);
-        os::blocking(move || os::free_bytes(&directory)).await?.ok()
     }
 
     async fn collect_finished(&mut self) {
@@ -315,10 +307,6 @@ impl HostDriver {
         );
         let task = CopyTask {
             process: self.process.clone(),
-            resources: self
-                .resources
-                .get_or_insert_with(|| Arc::new(Resources::new()))
-                .clone(),
             handle: Arc::clone(&handle),
             directory: copy_directory(&self.config.data, &copy.id),
             copy,
@@ -340,7 +328,10 @@ impl HostDriver {
         self.process.ports.mysql.requests.get()
     }
 
-    fn running(&self, stream: StreamId) -> Option<&CopyHandle> {
+    fn running(&self, stream: StreamId) -> Option<&StreamHandle> {
+        if stream == StreamId::DEFAULT {
+            return self.process.default.get();
+        }
         let first = CopyId {
             stream,
             member: NodeId(0),
@@ -360,7 +351,7 @@ impl HostDriver {
 }
 
 impl Slot {
-    fn running(&self) -> Option<&CopyHandle> {
+    fn running(&self) -> Option<&StreamHandle> {
         let Slot::Open {
             stop: Some(_),
             handle,

@@ -15,7 +15,7 @@ mod stream;
 pub mod systemd;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -32,8 +32,8 @@ use kingbus_platform::secret::Keys;
 use kingbus_platform::tasks::{child, restart_on_panic};
 use kingbus_platform::tls::Authority;
 use kingbus_store::disk::data_dir::Directory;
-use kingbus_store::disk::open::{self, OpenError, Opened};
-use kingbus_store::disk::{self, Cache, Disk, DiskResponses, Reader, copies};
+use kingbus_store::disk::open::OpenError;
+use kingbus_store::disk::{DiskResponses, copies};
 use kingbus_store::node::host::HostHandle;
 use kingbus_store::node::identity::Identity;
 use kingbus_store::node::inbox::{self, Inbox, Inputs};
@@ -47,7 +47,7 @@ use tracing::{info, warn};
 
 use self::host::HostDriver;
 use self::ports::{Ports, STOP_TIMEOUT, StreamPorts};
-use self::stream::{OpenStream, RunningStream};
+use self::stream::{NewStream, Resources, RunningStream, StreamHandle};
 use self::systemd::ServiceManager;
 use crate::archiver::Uploads;
 
@@ -92,6 +92,9 @@ struct Process {
     credentials: Credentials,
     switchboard: Switchboard,
     host: Arc<HostHandle>,
+    resources: Resources,
+    /// Set once the default stream runs.
+    default: OnceLock<StreamHandle>,
     uploads: Arc<Uploads>,
     started: Instant,
 }
@@ -154,6 +157,8 @@ pub async fn serve(
         ),
         credentials,
         host,
+        resources: Resources::default(),
+        default: OnceLock::new(),
         uploads: Arc::default(),
         started: Instant::now(),
     });
@@ -211,47 +216,38 @@ async fn run_streams(
     if let Some(default) = default {
         default.stop(STOP_TIMEOUT).await;
     } else {
-        // A corrupt stream has peer connections too.
+        // A corrupt stream has tasks too.
         process.ports.mysql.tasks().stop().await;
     }
     result
 }
 
 impl Process {
+    /// The default stream holds the registry, so it starts without the host, and the process ends with it.
     async fn run_default(
         &self,
         (inbox, answers, inputs): (Inbox, DiskResponses, Inputs),
         running: &mut Option<RunningStream>,
     ) -> anyhow::Result<Option<RejoinedId>> {
         let config = self.config.borrow().clone();
-        let (data, uuid) = (config.data.clone(), self.identity.server_uuid);
-        let opened = os::blocking(move || open::open_deferring_index(&data, uuid)).await;
-        let Opened { storage, recovered } = match opened
-            .ok_or_else(|| anyhow!("cannot open the Raft log; see the server log above"))?
-        {
-            Ok(opened) => opened,
+        let stream = NewStream {
+            config: config.clone(),
+            reloads: self.config.clone(),
+            identity: self.identity.clone(),
+            ports: self.ports.clone(),
+            inbox,
+            answers,
+            inputs,
+        };
+        let (stream, handle) = match stream.open(&self.resources).await {
+            Ok(opened) => stream.start(self, opened).await?,
             Err(OpenError::Corrupt(corruption)) => {
                 match corrupt::report(self, &config, &corruption).await {}
             }
             Err(OpenError::Failed(text)) => return Err(anyhow!(text)),
         };
-        let reader = Reader::new(
-            storage.files.clone(),
-            Arc::new(Cache::new(disk::CACHE_BYTES_MAX)),
-            answers.clone(),
-        );
-        let open = OpenStream {
-            disk: Disk::start(storage, &reader, answers),
-            reloads: self.config.clone(),
-            identity: self.identity.clone(),
-            ports: self.ports.clone(),
-            config,
-            inbox,
-            inputs,
-            recovered,
-            reader,
-        };
-        let stream = running.insert(open.start(self).await?);
+        self.default.get_or_init(|| handle);
+        let stream = running.insert(stream);
         let mut renumbered = stream.node.renumbered.subscribe();
         tokio::select! {
             biased;

@@ -8,21 +8,25 @@ use kingbus_api::timeline::{EventKind, NewEvent};
 use kingbus_archive_storage::serve_repair_copies;
 use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::{row_index, sinks};
+use kingbus_host::Share;
 use kingbus_ingest::configured::ConfiguredSource;
-use kingbus_log::Recovered;
 use kingbus_mysql_port::query;
 use kingbus_node::Node;
+use kingbus_node::io::DiskInput;
 use kingbus_platform::config::Config;
 use kingbus_platform::os;
 use kingbus_store::disk::data_dir::StateFile;
-use kingbus_store::disk::{Disk, Reader};
+use kingbus_store::disk::open::{self, OpenError, Opened};
+use kingbus_store::disk::{
+    Cache, Disk, DiskBudget, DiskResponses, DiskThreads, Reader, Storage, WindowPool,
+};
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::identity::Identity;
 use kingbus_store::node::inbox::{Inbox, Inputs};
 use kingbus_store::node::recording::{Recording, WriterThread};
 use kingbus_store::node::sampler;
-use kingbus_store::peers::StreamPeers;
-use tokio::sync::{oneshot, watch};
+use kingbus_store::peers::{StreamPeers, Switchboard};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::DropGuard;
 use tracing::{info, warn};
@@ -32,22 +36,40 @@ use super::ports::{STOP_TIMEOUT, StreamPorts};
 use super::{Process, node_config};
 use crate::archiver;
 
-/// A stream whose log is open.
-pub(crate) struct OpenStream {
-    /// The configuration with which it was opened.
+/// Maximum number of logs that are recovered at once.
+const OPENINGS_MAX: usize = 8;
+
+/// What the logs of all streams share.
+pub(crate) struct Resources {
+    threads: DiskThreads,
+    windows: WindowPool,
+    openings: Semaphore,
+}
+
+/// A stream that has its side of the ports, and is about to start.
+pub(crate) struct NewStream {
+    /// The configuration with which it starts.
     pub(crate) config: Arc<Config>,
     pub(crate) reloads: watch::Receiver<Arc<Config>>,
     pub(crate) identity: Identity,
     pub(crate) ports: StreamPorts,
     pub(crate) inbox: Inbox,
+    pub(crate) answers: DiskResponses,
     pub(crate) inputs: Inputs,
-    pub(crate) recovered: Recovered,
-    pub(crate) reader: Reader,
-    pub(crate) disk: Disk,
+}
+
+/// The host's handle to a running stream.
+pub(crate) struct StreamHandle {
+    pub(crate) node: Arc<NodeHandle>,
+    pub(crate) inbox: Inbox,
+    pub(crate) ports: StreamPorts,
+    answers: DiskResponses,
+    disk: DiskBudget,
 }
 
 pub(crate) struct RunningStream {
     pub(crate) node: Arc<NodeHandle>,
+    switchboard: Switchboard,
     member: u64,
     cancel_tasks: DropGuard,
     /// It stops when the sender is dropped.
@@ -56,8 +78,46 @@ pub(crate) struct RunningStream {
     recording: Option<WriterThread>,
 }
 
-impl OpenStream {
-    pub(crate) async fn start(self, process: &Process) -> anyhow::Result<RunningStream> {
+impl Default for Resources {
+    fn default() -> Resources {
+        Resources {
+            threads: DiskThreads::default(),
+            windows: WindowPool::default(),
+            openings: Semaphore::new(OPENINGS_MAX),
+        }
+    }
+}
+
+impl StreamHandle {
+    pub(crate) fn set_share(&self, share: Share) {
+        if self.node.share.send_replace(share) != share {
+            self.disk.set(share);
+            // The send fails only if the node has stopped.
+            let _ = self
+                .answers
+                .send(DiskInput::SegmentBytes(share.segment_bytes));
+        }
+    }
+}
+
+impl NewStream {
+    /// Opens the log, and recovers it after a crash.
+    pub(crate) async fn open(&self, resources: &Resources) -> Result<Opened, OpenError> {
+        let _turn = resources.openings.acquire().await;
+        let data = self.config.data.clone();
+        let uuid = self.identity.server_uuid;
+        let opened = os::blocking(move || open::open_deferring_index(&data, uuid)).await;
+        let panicked = "cannot open the Raft log; see the server log above";
+        opened.unwrap_or_else(|| Err(OpenError::Failed(panicked.to_owned())))
+    }
+
+    pub(crate) async fn start(
+        self,
+        process: &Process,
+        opened: Opened,
+    ) -> anyhow::Result<(RunningStream, StreamHandle)> {
+        let Opened { storage, recovered } = opened;
+        let (disk, reader) = self.start_disk(&process.resources, storage);
         let config = self.config.clone();
         let (member, node_config) = (config.node(), node_config(&config, &self.identity));
         let tasks = self.ports.mysql.tasks().clone();
@@ -75,9 +135,9 @@ impl OpenStream {
             env!("CARGO_PKG_VERSION")
         )));
         let record = config.record.as_ref();
-        let begun = record.map(|record| Recording::begin(record, &node_config, &self.recovered));
+        let begun = record.map(|record| Recording::begin(record, &node_config, &recovered));
         let (recorder, recording) = begun.transpose()?.unzip();
-        self.ports.attach_node(self.reader.clone(), node.clone());
+        self.ports.attach_node(reader.clone(), node.clone());
 
         let changes = self
             .ports
@@ -95,22 +155,29 @@ impl OpenStream {
             logins: node.host.logins.clone(),
             config: Some(self.reloads),
         };
+        let handle = StreamHandle {
+            node: node.clone(),
+            inbox: self.inbox.clone(),
+            ports: self.ports.clone(),
+            answers: self.answers,
+            disk: disk.budget(),
+        };
         let outlets = EffectSinks {
             peers: StreamPeers::new(
                 node.stream,
                 process.switchboard.clone(),
-                self.reader,
+                reader,
                 node.tasks.clone(),
             ),
             source: kingbus_ingest::Connector::new(replica, self.inbox.clone(), node.clone()),
             replicas: self.ports.mysql.registry.clone(),
             serving: self.ports.mysql.serving.clone(),
             accounts: self.ports.admin.accounts.clone(),
-            disk: self.disk,
+            disk,
             requests: node.clone(),
         };
         let driver = Driver::new(
-            Node::new(node_config, self.recovered),
+            Node::new(node_config, recovered),
             self.inputs,
             outlets,
             recorder,
@@ -126,14 +193,33 @@ impl OpenStream {
             .inboxes
             .lock()
             .insert(node.stream, self.inbox);
-        Ok(RunningStream {
+        let running = RunningStream {
             node,
+            switchboard: process.switchboard.clone(),
             member,
             cancel_tasks,
             driver: (driving, thread),
             ended,
             recording,
-        })
+        };
+        Ok((running, handle))
+    }
+
+    fn start_disk(&self, resources: &Resources, storage: Storage) -> (Disk, Reader) {
+        let cache = Arc::new(Cache::new(0));
+        let reader = resources
+            .windows
+            .reader(storage.files.clone(), cache, self.answers.clone());
+        let stream = self.config.stream_id();
+        let disk = Disk::start_on(
+            &resources.threads,
+            stream,
+            storage,
+            &reader,
+            self.answers.clone(),
+        );
+        disk.budget().set(Share::MIN);
+        (disk, reader)
     }
 
     /// Starts the background tasks. No commit depends on them, so each restarts after a panic.
@@ -219,6 +305,7 @@ impl RunningStream {
 
     /// Stops the tasks and the Raft node, and waits up to `patience` for each part that writes to the disk.
     pub(crate) async fn stop(self, patience: Duration) {
+        self.switchboard.inboxes.lock().remove(&self.node.stream);
         let _ = timeout(patience, self.node.journal.save()).await;
         drop((self.cancel_tasks, self.driver.0));
         let (tasks, driver) = tokio::join!(

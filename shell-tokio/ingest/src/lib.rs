@@ -348,11 +348,11 @@ impl Connection {
             if let Input::Committed { seq } = &input {
                 self.committed(*seq);
             }
-            let share = self.node.uncommitted_bounds();
-            if let Some(bounds) = share {
-                read_bytes_max = self.window.limit(bounds);
-                session.share_memory(&self.node.host.buffers, read_bytes_max);
-            }
+            let share = *self.node.share.borrow();
+            read_bytes_max = self
+                .window
+                .limit([share.uncommitted_bytes_min, share.uncommitted_bytes]);
+            session.share_memory(&self.node.host.buffers, read_bytes_max);
             session.step(input);
             if let Some(file) = session.missing_header() {
                 let asked = Instant::now();
@@ -374,7 +374,7 @@ impl Connection {
             while let Some(output) = session.poll() {
                 self.carry_out(output, wire).await?;
             }
-            if share.is_some() && read_bytes >= TURN_BYTES {
+            if !share.is_alone && read_bytes >= TURN_BYTES {
                 tokio::task::yield_now().await;
             }
         }

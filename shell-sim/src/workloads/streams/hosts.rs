@@ -193,7 +193,6 @@ impl Hosts {
                 .machine_of(node)
                 .checked_rem(ZONES.get(env.settings) as usize)
                 .map(|zone| zone.to_string()),
-            free_bytes: 1 << 40,
             segment_bytes_max: env.settings.segment_bytes >> self.rng.below(2),
             ..Observation::default()
         };

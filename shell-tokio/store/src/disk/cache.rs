@@ -11,9 +11,6 @@ use kingbus_platform::metrics::counters::CACHE_BYTES;
 
 use super::Stored;
 
-/// Cache capacity for bodies that are already in the files.
-pub const CACHE_BYTES_MAX: usize = 32 << 20;
-
 /// Per-entry overhead, in addition to the body.
 const ENTRY_BYTES: usize = 200;
 

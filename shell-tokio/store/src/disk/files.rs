@@ -18,7 +18,6 @@ const NEXT: &str = "next";
 
 /// Maximum number of files kept open.
 const OPEN_MAX: usize = 32;
-const OPEN_MAX_SHARED: usize = 4;
 
 /// Size of one read. The thread yields between reads, because a commit may be waiting for the CPU.
 const PIECE_BYTES: usize = 128 << 10;
@@ -184,10 +183,10 @@ impl Files {
         })
     }
 
-    /// Keeps fewer files open, as one of many logs.
-    pub(super) fn limit_open_files(&self) {
-        self.open_max.store(OPEN_MAX_SHARED, Ordering::Relaxed);
-        self.held().clear();
+    pub(super) fn set_open_max(&self, open_max: usize) {
+        if self.open_max.swap(open_max, Ordering::Relaxed) > open_max {
+            self.held().clear();
+        }
     }
 
     /// Drops the cached handle of a segment.

@@ -5,6 +5,7 @@
 //! [`Span`](kingbus_base::types::Span) as soon as it is passed to [`Disk::carry_out`], because it
 //! stays in the hot cache until it is in the file.
 
+mod budget;
 mod cache;
 pub mod copies;
 pub mod data_dir;
@@ -31,15 +32,18 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use bytes::Bytes;
 use kingbus_base::checksum::crc32c;
 use kingbus_base::types::{Slice, StreamId};
+use kingbus_host::Share;
 use kingbus_log::Bookmarks;
 use kingbus_log::state::index::IndexOp;
 use kingbus_node::io::{DiskEffect, DiskInput};
 use kingbus_platform::os::{self, Executor, Shards};
 use kingbus_platform::tasks::restart_on_panic;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub use self::cache::{CACHE_BYTES_MAX, Cache};
+pub use self::budget::DiskBudget;
+pub use self::cache::Cache;
 pub use self::files::Files;
 use self::index_thread::IndexThread;
 use self::log_thread::{LogJob, LogThread};
@@ -129,6 +133,7 @@ async fn take_turns<T>(jobs: &UnboundedReceiver<T>) {
 pub struct Disk {
     files: Arc<Files>,
     cache: Arc<Cache>,
+    share: watch::Sender<Share>,
     log: UnboundedSender<LogJob>,
     index: UnboundedSender<DiskEffect>,
     /// Bytes in the index queue, and the value last reported to the node.
@@ -164,9 +169,7 @@ impl Disk {
         reader: &Reader,
         answers: DiskResponses,
     ) -> Disk {
-        let is_shared = stream != StreamId::DEFAULT;
-        if is_shared {
-            storage.files.limit_open_files();
+        if stream != StreamId::DEFAULT {
             storage.index.shorten_volumes();
         }
 
@@ -187,10 +190,11 @@ impl Disk {
             (purge, next),
             (space.clone(), stop.clone()),
         );
+        let (share, shares) = watch::channel(Share::MIN);
         let looks = restart_on_panic("disk space monitor", {
             let directory = files.directory().to_owned();
             let answers = answers.clone();
-            move || space::watch(directory.clone(), answers.clone())
+            move || space::watch(directory.clone(), shares.clone(), answers.clone())
         });
         let of_index = IndexThread {
             storage,
@@ -205,10 +209,7 @@ impl Disk {
             threads.log.thread(stream).spawn(thread.run(log_jobs)),
             threads.index.thread(stream).spawn(async move {
                 let mut watcher = JoinSet::new();
-                // The host tells each of many streams its share of the space.
-                if !is_shared {
-                    watcher.spawn(looks);
-                }
+                watcher.spawn(looks);
                 of_index.run(index_jobs).await;
             }),
             threads
@@ -221,6 +222,7 @@ impl Disk {
         Disk {
             files,
             cache,
+            share,
             log,
             index: index_to,
             unindexed,
@@ -230,6 +232,14 @@ impl Disk {
             ticks: 0,
             stop,
             threads,
+        }
+    }
+
+    pub fn budget(&self) -> DiskBudget {
+        DiskBudget {
+            files: self.files.clone(),
+            cache: self.cache.clone(),
+            share: self.share.clone(),
         }
     }
 

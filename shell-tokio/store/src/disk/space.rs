@@ -4,20 +4,24 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use kingbus_host::Share;
 use kingbus_node::io::DiskInput;
 use kingbus_platform::os;
-use tokio::time::sleep;
+use tokio::sync::watch;
+use tokio::time::timeout;
 use tracing::debug;
 
 use super::DiskResponses;
 
-/// Interval between free space checks. At most a segment or two is written in that time.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Periodically reports the free space of `directory`'s file system to the node.
-pub(super) async fn watch(directory: PathBuf, answers: DiskResponses) {
+/// Periodically tells the node how much of the free space of `directory`'s file system it may use.
+pub(super) async fn watch(
+    directory: PathBuf,
+    mut shares: watch::Receiver<Share>,
+    answers: DiskResponses,
+) {
     loop {
-        match os::free_bytes(&directory) {
+        let share = *shares.borrow_and_update();
+        match os::free_bytes(&directory).map(|bytes| bytes.saturating_sub(share.reserved_bytes)) {
             Ok(bytes) if answers.send(DiskInput::Free(bytes)).is_err() => return,
             Ok(_) => {}
             Err(error) => debug!(
@@ -25,7 +29,10 @@ pub(super) async fn watch(directory: PathBuf, answers: DiskResponses) {
                 directory.display()
             ),
         }
-        sleep(CHECK_INTERVAL).await;
+        let interval = Duration::from_millis(share.space_check_ms);
+        if let Ok(Err(_closed)) = timeout(interval, shares.changed()).await {
+            return;
+        }
     }
 }
 

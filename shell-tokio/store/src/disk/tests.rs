@@ -17,6 +17,7 @@ fn index_updates_are_flushed_periodically_and_before_reads() {
     let ended = || os::spawn("nothing", async {});
     let (answers, mut answered) = mpsc::unbounded_channel();
     let mut disk = Disk {
+        share: watch::Sender::new(Share::MIN),
         files: Arc::new(Files::open(directory.path()).expect("opened")),
         cache: Arc::new(Cache::new(0)),
         log,

@@ -1,7 +1,7 @@
 //! Sends admin requests to the node and waits for its responses.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -99,7 +99,8 @@ pub struct NodeHandle {
     pub source_connections: TaskTracker,
     /// Limits the stream's connections to each query server.
     pub query_sessions: SharedMap<Server, Arc<Semaphore>>,
-    uncommitted_bounds: [AtomicUsize; 2],
+    /// The stream's share of the node.
+    pub share: watch::Sender<Share>,
     copy_status: Mutex<Option<CopyStatus>>,
 }
 
@@ -121,7 +122,7 @@ impl NodeHandle {
             tasks: Tasks::default(),
             source_connections: TaskTracker::new(),
             query_sessions: SharedMap::default(),
-            uncommitted_bounds: [Share::MIN.uncommitted_bytes; 2].map(AtomicUsize::new),
+            share: watch::Sender::new(Share::MIN),
             copy_status: Mutex::default(),
         }
     }
@@ -145,20 +146,6 @@ impl NodeHandle {
             .copy_status
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = Some(status);
-    }
-
-    /// Returns the lowest and highest limit of uncommitted binlog. The default stream has a budget of
-    /// its own.
-    pub fn uncommitted_bounds(&self) -> Option<[usize; 2]> {
-        let bounds = self.uncommitted_bounds.each_ref();
-        (self.stream != StreamId::DEFAULT)
-            .then(|| bounds.map(|bound| bound.load(Ordering::Relaxed)))
-    }
-
-    pub fn set_uncommitted_bounds(&self, share: Share) {
-        let [min, max] = &self.uncommitted_bounds;
-        min.store(share.uncommitted_bytes_min, Ordering::Relaxed);
-        max.store(share.uncommitted_bytes, Ordering::Relaxed);
     }
 
     pub async fn change_registry(&self, change: Box<RegistryChange>) -> Result<(), Refusal> {

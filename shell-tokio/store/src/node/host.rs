@@ -18,7 +18,7 @@ pub struct HostHandle {
     pub reports: SharedMap<NodeId, Bytes>,
     /// Starts the next round early.
     pub wake: Notify,
-    /// The chunk buffers of all source connections but the default stream's.
+    /// The chunk buffers of all connections to sources and nodes.
     pub buffers: Buffers,
     pub logins: Logins,
     /// The tasks of the process that belong to no stream.
