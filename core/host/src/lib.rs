@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod balance;
+mod compression;
 mod copy;
 mod invariants;
 mod overview;
@@ -15,6 +16,7 @@ mod reconcile;
 mod shares;
 mod view;
 
+pub use self::compression::Compression;
 pub use self::copy::{CopyId, CopyState};
 pub use self::overview::Absence;
 pub use self::placement::NodeChoice;

@@ -175,7 +175,7 @@ impl HostDriver {
         Ok(())
     }
 
-    /// Lets the streams reach the other nodes, if there are streams.
+    /// Tells the switchboard which nodes the streams need, and how to send to them.
     fn connect(&self) {
         let host = self.process.host.lock();
         let nodes = if host.view().has_streams() {
@@ -184,6 +184,10 @@ impl HostDriver {
             &Addresses::new()
         };
         self.process.switchboard.set_registered(nodes);
+        if let Some(cluster) = &self.process.config.borrow().cluster {
+            let compresses = |peer| host.view().compresses(cluster.compression, peer);
+            self.process.switchboard.set_compression(compresses);
+        }
     }
 
     async fn collect_finished(&mut self) {

@@ -161,11 +161,11 @@ pub const RESTART_REQUIRED: [(&str, Differ); 11] = [
 /// Provided certificates can be replaced, but not added or removed.
 fn cluster_differs(a: &Config, b: &Config) -> bool {
     let mut renewed = a.cluster.clone();
-    if let (Some(old), Some(new)) = (&mut renewed, &b.cluster)
-        && old.certificates.is_some()
-        && new.certificates.is_some()
-    {
-        old.certificates.clone_from(&new.certificates);
+    if let (Some(old), Some(new)) = (&mut renewed, &b.cluster) {
+        old.compression = new.compression;
+        if old.certificates.is_some() && new.certificates.is_some() {
+            old.certificates.clone_from(&new.certificates);
+        }
     }
     renewed != b.cluster
 }

@@ -217,6 +217,7 @@ pub struct Cluster {
     pub join: bool,
     /// This node's failure domain.
     pub zone: Option<String>,
+    pub compression: kingbus_host::Compression,
     /// Shared by all nodes.
     pub secret: Secret,
     /// The secret as version 0.1 read it, including any byte order mark or newline. Data

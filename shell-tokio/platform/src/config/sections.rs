@@ -409,6 +409,10 @@ pub(super) struct ClusterSection {
     /// spread over zones. Also `KINGBUS_CLUSTER_ZONE`.
     /// Default: none
     pub(super) zone: Option<String>,
+    /// When this node [compresses](../operations/sizing.md#links-between-regions) the binlog that it
+    /// sends to other nodes: `"never"`, `"cross-zone"` or `"always"`. A reload applies it.
+    /// Default: `"never"`
+    pub(super) compression: Option<String>,
     /// Join an existing cluster. `nodes` then needs only this node's own entry.
     /// Default: `false`
     #[serde(default)]

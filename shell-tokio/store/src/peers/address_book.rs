@@ -55,6 +55,10 @@ impl AddressBook {
         self.drop_former_ids();
     }
 
+    pub(super) fn members(&self) -> impl Iterator<Item = &Arc<Peer>> {
+        self.members.values()
+    }
+
     pub(super) fn registered(&self) -> impl Iterator<Item = &Arc<Peer>> {
         self.registered.values()
     }

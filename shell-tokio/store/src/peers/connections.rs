@@ -32,6 +32,7 @@ pub(super) struct RemoteNode {
     pub(super) handshake: Mutex<()>,
     /// The memory that the queued frames occupy.
     pub(super) queued_bytes: AtomicUsize,
+    pub(super) compresses: AtomicBool,
 }
 
 /// One shard's connections to a node.
@@ -82,6 +83,7 @@ impl Peer {
                 reachable: Notify::new(),
                 handshake: Mutex::default(),
                 queued_bytes: AtomicUsize::new(0),
+                compresses: AtomicBool::new(false),
             }),
         };
         peer.first();
@@ -94,6 +96,13 @@ impl Peer {
 
     pub(super) fn address(&self) -> &str {
         &self.remote.address
+    }
+
+    pub(super) fn set_compression(&self, is_on: bool) {
+        if self.remote.compresses.swap(is_on, Ordering::Relaxed) != is_on {
+            let state = if is_on { "on" } else { "off" };
+            tracing::info!("compression to node {} is {state}", self.id());
+        }
     }
 
     /// Returns the connections of the first shard, which every stream can use.

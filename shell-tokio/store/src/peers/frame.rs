@@ -78,6 +78,10 @@ impl Outgoing {
         self.parts.extend(bytes.filter(|bytes| !bytes.is_empty()));
     }
 
+    pub fn parts(&self) -> impl Iterator<Item = &Bytes> {
+        self.parts.iter()
+    }
+
     /// Whether everything has been written.
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
@@ -139,7 +143,7 @@ pub async fn read<R: AsyncRead + Unpin>(
         let left = len - bytes.len();
         if bytes[0] == tag::BULK || len > SHORT_FRAME_BYTES_MAX && bytes[0] != tag::REPORT {
             gauge.received(Channel::Bulk, left);
-        } else if list.len() > PART_LEN {
+        } else if list.len() > PART_LEN || bytes[0] == tag::COMPRESSED {
             gauge.received(Channel::Short, left);
         }
     }

@@ -20,6 +20,7 @@ use tokio::task::{unconstrained, yield_now};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use super::compression::Decompressor;
 use super::meters::Gauge;
 use super::outgoing::why;
 use super::{HANDSHAKE_TIMEOUT, Switchboard, frame, handshake, tag};
@@ -140,6 +141,7 @@ impl ListenerState {
             switchboard: self.switchboard.clone(),
             shard_of: StreamId::DEFAULT,
             is_bulk: false,
+            decompressor: Decompressor::default(),
         };
         inbound.deliver_until_moved().await?;
         loop {
@@ -168,6 +170,7 @@ struct Inbound {
     switchboard: Switchboard,
     shard_of: StreamId,
     is_bulk: bool,
+    decompressor: Decompressor,
 }
 
 impl Inbound {
@@ -197,6 +200,10 @@ impl Inbound {
     async fn deliver_next(&mut self) -> io::Result<usize> {
         let host = &self.switchboard.local.host;
         let mut frame = frame::read(&mut self.stream, &host.buffers, &self.gauge).await?;
+        if frame.bytes.first() == Some(&tag::COMPRESSED) {
+            let inner = self.decompressor.decompress(&frame.bytes)?;
+            frame = frame::read(&mut &inner[..], &host.buffers, &self.gauge).await?;
+        }
         let len = frame.bytes.len();
         if len == 0 {
             return Ok(0);

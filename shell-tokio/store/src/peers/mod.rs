@@ -6,6 +6,7 @@
 
 mod address_book;
 mod advertised_addresses;
+mod compression;
 mod connections;
 mod encryption;
 pub mod error;

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
+use super::compression::{self, Compressor};
 use super::connections::{LinkStatus, RemoteNode};
 use super::frame::{FRAME_BYTES_MAX, Outgoing};
 use super::handshake::{self, Credentials};
@@ -175,6 +176,7 @@ impl Link {
             write_timeout: WRITE_TIMEOUT,
         };
         let mut out = Outgoing::default();
+        let mut compressor = Compressor::default();
         let advertisement = Advertisement {
             address: self.remote.local.configured[&self.own().node].clone(),
             has_moved: self.own().encryption.routes().has_moved(self.own().node),
@@ -189,18 +191,22 @@ impl Link {
                 Err(_) => out.keepalive(),
                 Ok(Some(first)) => {
                     let mut bytes = first.frame.len();
-                    first.add_to(&mut out).await;
+                    first.add_to(&mut out, &mut compressor).await?;
                     for _ in 1..FRAMES_MAX {
                         if bytes >= WRITE_BYTES {
                             break;
                         }
                         let Ok(next) = frames.try_recv() else { break };
                         bytes += next.frame.len();
-                        next.add_to(&mut out).await;
+                        next.add_to(&mut out, &mut compressor).await?;
                     }
                 }
             }
             socket.write(&mut out).await?;
+            // Compressing a backlog must not hold up the thread's heartbeats.
+            if !frames.is_empty() && self.remote.compresses.load(Ordering::Relaxed) {
+                tokio::task::yield_now().await;
+            }
         }
     }
 }
@@ -297,7 +303,10 @@ impl Queued {
     }
 
     /// Loads the payloads and adds the frame to a batch, unless one of them is unreadable.
-    async fn add_to(mut self, out: &mut Outgoing) {
+    async fn add_to(mut self, out: &mut Outgoing, compressor: &mut Compressor) -> io::Result<()> {
+        let is_compressed = self.remote.compresses.load(Ordering::Relaxed)
+            && !self.frame.bodies.is_empty()
+            && self.frame.len() <= compression::BYTES_MAX;
         let mut payloads = Vec::with_capacity(1 + self.frame.bodies.len());
         for body in std::mem::take(&mut self.frame.bodies) {
             payloads.push(match body {
@@ -305,13 +314,22 @@ impl Queued {
                 Body::Span(span) => {
                     let (reader, dropped) = self.log.as_ref().expect("a span comes with its log");
                     let Ok(stored) = reader.read(span).await else {
-                        return dropped.store(true, Ordering::Relaxed);
+                        dropped.store(true, Ordering::Relaxed);
+                        return Ok(());
                     };
                     stored
                 }
             });
         }
-        out.frame(std::mem::take(&mut self.frame.head), payloads);
+        let head = std::mem::take(&mut self.frame.head);
+        if is_compressed {
+            let mut inner = Outgoing::default();
+            inner.frame(head, payloads);
+            out.frame(compressor.compress(&inner)?, Vec::new());
+        } else {
+            out.frame(head, payloads);
+        }
+        Ok(())
     }
 }
 

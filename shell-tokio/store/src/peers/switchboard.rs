@@ -83,6 +83,13 @@ impl Switchboard {
         self.address_book().set_registered(nodes);
     }
 
+    /// Chooses the members for which binlog is compressed.
+    pub fn set_compression(&self, is_wanted: impl Fn(NodeId) -> bool) {
+        for peer in self.address_book().members() {
+            peer.set_compression(self.local.has_version_5() && is_wanted(peer.id()));
+        }
+    }
+
     /// Sends the host's report to the registered nodes.
     pub fn broadcast(&self, report: Bytes) {
         let frame = tag::bare(tag::REPORT, StreamId::DEFAULT, report);

@@ -15,6 +15,8 @@ pub(super) const BULK: u8 = 0x81;
 pub(super) const REPORT: u8 = 0x82;
 /// The connection belongs to this stream's shard. Since cluster version 5.
 pub(super) const SHARD: u8 = 0x83;
+/// Not followed by a stream: see `compression.rs`. Since cluster version 5.
+pub(super) const COMPRESSED: u8 = 0x84;
 
 pub(super) fn add(tag: u8, stream: StreamId, frame: Frame) -> Frame {
     if tag == MESSAGE && stream == StreamId::DEFAULT {

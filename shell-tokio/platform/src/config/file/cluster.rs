@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use kingbus_host::Compression;
 use kingbus_node::members::rejoin::REJOIN_STEP;
 
 use super::ConfigReader;
@@ -75,6 +76,7 @@ impl ConfigReader<'_> {
             variable,
         )?;
         let files = [section.ssl_ca, section.ssl_cert, section.ssl_key];
+        let zone = self.zone(section.zone)?;
         Ok(Cluster {
             certificates: self.peer_tls(files)?,
             secret_before: before.map(|before| before.meant),
@@ -82,7 +84,8 @@ impl ConfigReader<'_> {
             listen,
             nodes,
             join: section.join,
-            zone: self.zone(section.zone)?,
+            compression: self.peer_compression(section.compression, zone.is_some())?,
+            zone,
             secret: secret.meant,
             secret_literal: secret.literal,
         })
@@ -100,6 +103,22 @@ impl ConfigReader<'_> {
             ));
         }
         Ok((!zone.is_empty()).then_some(zone))
+    }
+
+    fn peer_compression(
+        &self,
+        given: Option<String>,
+        has_zone: bool,
+    ) -> Result<Compression, ConfigError> {
+        let key = "cluster.compression";
+        let given = given.as_deref().unwrap_or("never");
+        match &*given.trim().to_ascii_lowercase().replace('_', "-") {
+            "never" => Ok(Compression::Never),
+            "always" => Ok(Compression::Always),
+            "cross-zone" if has_zone => Ok(Compression::CrossZone),
+            "cross-zone" => Err(self.error(key, "\"cross-zone\" requires cluster.zone")),
+            _ => Err(self.error(key, "must be \"never\", \"cross-zone\" or \"always\"")),
+        }
     }
 
     /// Returns this node's ID. Setting it in the environment lets all nodes share one file.
