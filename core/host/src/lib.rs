@@ -9,6 +9,7 @@
 mod balance;
 mod compression;
 mod copy;
+pub mod disk_scheduler;
 mod invariants;
 mod overview;
 mod placement;

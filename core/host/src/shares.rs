@@ -11,10 +11,16 @@ const BASE_POOL_BYTES: usize = 32 << 20;
 /// The busy streams divide this much instead.
 const BUSY_POOL_BYTES: usize = 64 << 20;
 
-/// While commits are queueing, the busy streams share this much uncommitted binlog.
-const CONGESTED_POOL_BYTES: usize = 256 << 10;
+/// While commits are queueing, the busy streams still share this much uncommitted binlog. That keeps
+/// their writes large, and the disk's scheduler keeps them out of the way.
+const CONGESTED_POOL_BYTES: usize = 24 << 20;
 
-/// The smallest share of that pool.
+/// If all logs grow by less than this in a round, the queue is probably in a slow link, where it delays
+/// every stream. The pool is then much smaller.
+const SLOW_GROWTH_BYTES: u64 = 24 << 20;
+const SLOW_POOL_BYTES: usize = 256 << 10;
+
+/// The smallest share of either pool.
 const CONGESTED_BYTES_MIN: usize = 32 << 10;
 
 /// More uncommitted binlog does not make one stream faster.
@@ -86,7 +92,11 @@ impl Shares {
         running: &[(StreamId, &CopyStatus)],
         segment_bytes_max: u64,
     ) -> Vec<(StreamId, Share)> {
-        self.observe(running);
+        let congested_pool = if self.observe(running) < SLOW_GROWTH_BYTES {
+            SLOW_POOL_BYTES
+        } else {
+            CONGESTED_POOL_BYTES
+        };
         let is_busy = |id: &StreamId| self.0[id].1 > 0;
         let busy = running.iter().filter(|(id, _)| is_busy(id)).count();
         let segment = |status: &CopyStatus| {
@@ -99,6 +109,10 @@ impl Shares {
         let reserve = PURGE_SEGMENTS * segments + DEFAULT_SEGMENTS * segment_bytes_max;
         let shares = running.iter().map(|(id, status)| {
             let mut share = even_share(running.len(), is_busy(id).then_some(busy));
+            if is_busy(id) && !share.is_alone {
+                share.uncommitted_bytes_min =
+                    (congested_pool / busy).clamp(CONGESTED_BYTES_MIN, share.uncommitted_bytes);
+            }
             if *id == StreamId::DEFAULT {
                 share.segment_bytes = segment_bytes_max;
             } else {
@@ -110,16 +124,22 @@ impl Shares {
         shares.collect()
     }
 
-    fn observe(&mut self, running: &[(StreamId, &CopyStatus)]) {
+    /// Returns by how much the logs have grown.
+    fn observe(&mut self, running: &[(StreamId, &CopyStatus)]) -> u64 {
+        let mut growth = 0;
         let activity = running.iter().map(|(id, status)| {
-            let rounds = match self.0.get(id) {
-                Some((before, _)) if status.log_bytes >= before + BUSY_BYTES => BUSY_ROUNDS,
-                Some((_, rounds)) => rounds.saturating_sub(1),
-                None => 0,
+            let (before, rounds) = *self.0.get(id).unwrap_or(&(status.log_bytes, 0));
+            let grown = status.log_bytes.saturating_sub(before);
+            growth += grown;
+            let rounds = if grown >= BUSY_BYTES {
+                BUSY_ROUNDS
+            } else {
+                rounds.saturating_sub(1)
             };
             (*id, (status.log_bytes, rounds))
         });
         self.0 = activity.collect();
+        growth
     }
 }
 
@@ -134,15 +154,12 @@ fn even_share(streams: usize, busy: Option<usize>) -> Share {
     };
     if let Some(busy) = busy {
         share.cache_bytes = memory.max((BUSY_POOL_BYTES / busy).min(BASE_POOL_BYTES));
-        share.uncommitted_bytes_min = (CONGESTED_POOL_BYTES / busy).max(CONGESTED_BYTES_MIN);
     } else {
         share.space_check_ms = share
             .space_check_ms
             .max(streams as u64 * SPACE_CHECK_GAP_MS);
     }
     share.uncommitted_bytes = share.cache_bytes.min(STREAM_BYTES_MAX);
-    if share.is_alone {
-        share.uncommitted_bytes_min = share.uncommitted_bytes;
-    }
+    share.uncommitted_bytes_min = share.uncommitted_bytes;
     share
 }

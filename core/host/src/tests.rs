@@ -222,6 +222,22 @@ fn busy_streams_share_bounded_memory_and_all_keep_room_for_a_purge() {
 }
 
 #[test]
+fn backlog_keeps_large_writes_unless_the_link_is_slow() {
+    for (growth, floor) in [(100 << 20, 12 << 20), (1 << 20, 128 << 10)] {
+        let mut shares = Shares::default();
+        let mut divide = |log_bytes| {
+            let status = CopyStatus {
+                log_bytes,
+                ..CopyStatus::default()
+            };
+            shares.divide(&[(StreamId(0), &status), (StreamId(1), &status)], 256 << 20)
+        };
+        divide(0);
+        assert_eq!(divide(growth)[0].1.uncommitted_bytes_min, floor);
+    }
+}
+
+#[test]
 fn default_stream_has_the_whole_node_only_while_it_is_alone() {
     let status = CopyStatus::default();
     let divide = |streams| {

@@ -49,6 +49,9 @@ const TRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// After a read of this size, other streams get their turn on the node thread.
 const TURN_BYTES: usize = 8 << 10;
 
+/// Parsing a longer read would keep them waiting.
+const TURN_BYTES_MAX: usize = 128 << 10;
+
 /// The session's tick interval.
 const TICK: Duration = Duration::from_millis(200);
 
@@ -353,6 +356,9 @@ impl Connection {
                 .window
                 .limit([share.uncommitted_bytes_min, share.uncommitted_bytes]);
             session.share_memory(&self.node.host.buffers, read_bytes_max);
+            if !share.is_alone {
+                read_bytes_max = read_bytes_max.min(TURN_BYTES_MAX);
+            }
             session.step(input);
             if let Some(file) = session.missing_header() {
                 let asked = Instant::now();

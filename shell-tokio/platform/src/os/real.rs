@@ -7,7 +7,7 @@ pub use std::fs::{
 };
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -140,6 +140,11 @@ pub fn allocate(file: &File, len: u64) -> io::Result<()> {
 pub fn free_bytes(directory: &Path) -> io::Result<u64> {
     let system = rustix::fs::statvfs(directory)?;
     Ok(system.f_bavail.saturating_mul(system.f_frsize))
+}
+
+/// Identifies the device that stores a directory.
+pub fn device(directory: &Path) -> Option<u64> {
+    Some(directory.metadata().ok()?.dev())
 }
 
 /// Sets the umask so that only this user and its group can read new files.

@@ -239,6 +239,11 @@ pub fn adopt_in_place(_stream: &mut TcpStream) -> io::Result<()> {
     Ok(())
 }
 
+/// A simulated host has one disk.
+pub fn device(_directory: &Path) -> Option<u64> {
+    Some(0)
+}
+
 /// Returns the CPU count of a typical small machine.
 pub fn processors() -> usize {
     2

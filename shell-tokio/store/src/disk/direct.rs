@@ -16,9 +16,9 @@
 //! Direct and buffered writes never share a block. A direct write invalidates the cached pages of
 //! its blocks (open(2), NOTES), so later reads see it.
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use kingbus_base::types::SegmentId;
@@ -37,10 +37,9 @@ const BLOCK_BYTES: usize = kingbus_base::buffers::BLOCK_BYTES as usize;
 /// Maximum bytes copied for one write.
 const BUFFER_BYTES: usize = 1 << 20;
 
-thread_local! {
-    /// Space for [`BUFFER_BYTES`] starting at a block boundary, for all logs that this thread writes.
-    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
-}
+/// Idle buffers, each with space for [`BUFFER_BYTES`] from a block boundary. Few logs need one at a time.
+static SPARE: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
+const SPARE_MAX: usize = 16;
 
 /// Writes to the log's last segment, using direct I/O for long writes.
 #[derive(Debug, Default)]
@@ -111,7 +110,8 @@ impl Direct {
             Some((open, file)) if open == segment => file,
             Some(_) | None => retry_on_emfile(|| os::open_direct(&files.path(segment)))?,
         };
-        let mut buffer = BUFFER.take();
+        let spare = || SPARE.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffer = spare().pop().unwrap_or_default();
         buffer.resize(BUFFER_BYTES + BLOCK_BYTES, 0);
         let boundary = buffer.as_ptr().align_offset(BLOCK_BYTES);
         let mut parts: VecDeque<&[u8]> = blocks.iter().map(|part| &part[..]).collect();
@@ -121,7 +121,8 @@ impl Direct {
             files::write_slices(&file, offset, &mut slices)?;
             offset += len as u64;
         }
-        BUFFER.set(buffer);
+        spare().push(buffer);
+        spare().truncate(SPARE_MAX);
         self.open = Some((segment, file));
         Ok(())
     }

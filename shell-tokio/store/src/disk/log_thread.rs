@@ -2,13 +2,14 @@
 //! `fdatasync` once and acknowledges once.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use std::{io, iter};
 
 use bytes::Bytes;
 use kingbus_base::types::SegmentId;
+use kingbus_host::disk_scheduler::TURN_BYTES;
 use kingbus_node::io::DiskInput;
 use kingbus_platform::metrics::histogram;
 use kingbus_platform::os::{self, File};
@@ -21,6 +22,7 @@ use super::cache::Cache;
 use super::direct::Direct;
 use super::files::{self, Files};
 use super::space::{Full, Space};
+use super::turns::Turns;
 use super::zero_fill::ZeroFill;
 
 /// Retry delay when the disk is full.
@@ -48,6 +50,25 @@ pub(super) enum LogJob {
         parts: Vec<Bytes>,
         sync: bool,
     },
+}
+
+impl LogJob {
+    fn bytes(&self) -> usize {
+        match self {
+            LogJob::Write { parts, .. } => parts.iter().map(Bytes::len).sum(),
+            LogJob::Create { .. } | LogJob::Forget { .. } => 0,
+        }
+    }
+}
+
+/// Returns how many of the jobs a backlog does in one turn.
+fn jobs_in_turn(jobs: &[LogJob]) -> usize {
+    let mut bytes = 0;
+    let last = jobs.iter().position(|job| {
+        bytes += job.bytes();
+        bytes >= TURN_BYTES
+    });
+    last.map_or(jobs.len(), |last| last + 1)
 }
 
 /// Why a job failed.
@@ -104,11 +125,21 @@ impl LogThread {
 
     /// Runs until the job channel is closed or the disk fails. A failed write is never retried,
     /// because the kernel may have dropped the dirty pages.
-    pub(super) async fn run(mut self, mut jobs: UnboundedReceiver<LogJob>) {
+    pub(super) async fn run(mut self, mut jobs: UnboundedReceiver<LogJob>, mut turns: Turns) {
         let mut group = Vec::new();
-        while jobs.recv_many(&mut group, GROUP_JOBS_MAX).await > 0 {
+        while !group.is_empty() || jobs.recv_many(&mut group, GROUP_JOBS_MAX).await > 0 {
+            let turn = turns.wait(group.iter().map(LogJob::bytes).sum()).await;
+            let room = GROUP_JOBS_MAX - group.len();
+            group.extend(iter::from_fn(|| jobs.try_recv().ok()).take(room));
+            let count = if turn.is_some() {
+                jobs_in_turn(&group)
+            } else {
+                group.len()
+            };
             let begun = Instant::now();
-            match self.group(group.drain(..)).await {
+            let written = self.group(group.drain(..count), &mut turns).await;
+            drop(turn);
+            match written {
                 Ok(()) if begun.elapsed() < SLOW => {}
                 Ok(()) => warn!("disk: a write took {} s", begun.elapsed().as_secs()),
                 Err(LogError::Stopped) => return,
@@ -123,9 +154,16 @@ impl LogThread {
         while jobs.recv().await.is_some() {}
     }
 
-    async fn group(&mut self, jobs: impl Iterator<Item = LogJob>) -> Result<(), LogError> {
+    async fn group(
+        &mut self,
+        jobs: impl Iterator<Item = LogJob>,
+        turns: &mut Turns,
+    ) -> Result<(), LogError> {
+        let start = Instant::now();
+        let mut bytes = 0;
         let mut last = None;
         for job in jobs {
+            bytes += job.bytes();
             match job {
                 LogJob::Create { segment, len } => self.create(segment, len).await?,
                 LogJob::Forget { before } => self.forget(before),
@@ -152,6 +190,7 @@ impl LogThread {
             histogram::SYNC.observe(begun.elapsed().as_secs_f64());
         }
         self.answer(DiskInput::Written { seq });
+        turns.written(bytes, start);
         self.write_ahead().await
     }
 
@@ -293,7 +332,7 @@ mod tests {
             to.send(job).expect("queued");
         }
         drop(to);
-        thread.run(queue).await;
+        thread.run(queue, Turns::default()).await;
         answered
     }
 
@@ -349,7 +388,7 @@ mod tests {
         let cache = Arc::new(Cache::new(0));
         let thread = LogThread::new(files.clone(), cache, answers, nobody(), shared);
         let (to, queue) = unbounded_channel();
-        let running = tokio::spawn(thread.run(queue));
+        let running = tokio::spawn(thread.run(queue, Turns::default()));
         let file = files.get(segment).expect("there");
         let mut expected = Vec::new();
         for seq in 1..=99 {
@@ -390,7 +429,7 @@ mod tests {
         let thread = LogThread::new(files, Arc::new(Cache::new(0)), answers, nobody(), shared);
         let (to, queue) = unbounded_channel();
         to.send(write(1, 0, true)).expect("queued");
-        let running = tokio::spawn(thread.run(queue));
+        let running = tokio::spawn(thread.run(queue, Turns::default()));
         sleep(FULL_PAUSE / 5).await;
         assert!(matches!(answered.recv().await, Some(DiskInput::Full(true))));
         assert!(answered.try_recv().is_err(), "nothing is written");

@@ -23,6 +23,7 @@ mod reader;
 mod retry;
 mod space;
 pub(crate) mod storage;
+mod turns;
 mod zero_fill;
 
 use std::path::{Path, PathBuf};
@@ -50,6 +51,8 @@ use self::log_thread::{LogJob, LogThread};
 pub use self::reader::{Reader, Unreadable, WindowPool};
 use self::space::Space;
 pub use self::storage::Storage;
+use self::turns::{Device, Turns};
+use crate::node::host::SharedMap;
 
 /// Returns the segment directory inside the data directory.
 pub fn log_directory(data: &Path) -> PathBuf {
@@ -105,6 +108,7 @@ pub struct DiskThreads {
     index: Shards,
     purge: Executor,
     next: Executor,
+    devices: SharedMap<Option<u64>, Arc<Device>>,
 }
 
 impl Default for DiskThreads {
@@ -118,6 +122,7 @@ impl Default for DiskThreads {
             index: Shards::new(INDEX_THREADS, || Executor::without_sockets("index", || {})),
             purge: Executor::without_sockets("purge", || {}),
             next: Executor::without_sockets("next", || {}),
+            devices: SharedMap::default(),
         }
     }
 }
@@ -205,8 +210,13 @@ impl Disk {
             stop: stop.clone(),
             unindexed: unindexed.clone(),
         };
+        let device = os::device(files.directory());
+        let device = threads.devices.lock().entry(device).or_default().clone();
         let threads = [
-            threads.log.thread(stream).spawn(thread.run(log_jobs)),
+            threads
+                .log
+                .thread(stream)
+                .spawn(thread.run(log_jobs, Turns::new(device, stream))),
             threads.index.thread(stream).spawn(async move {
                 let mut watcher = JoinSet::new();
                 watcher.spawn(looks);
