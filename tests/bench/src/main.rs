@@ -64,7 +64,8 @@ struct Arguments {
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
     /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession,
     /// cdc (or cdc-snapshot, cdc-tables, cdc-sink, cdc-undo, cdc-apply, cdc-history, cdc-schema),
-    /// switchover, streams, simulator or hour, which runs only when it is named;
+    /// switchover, streams (or streams-many, streams-backlogs, streams-threads),
+    /// simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
     #[arg(long, value_name = "PART")]
@@ -94,7 +95,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 44] = [
+const PARTS: [&str; 46] = [
     "limits",
     "small",
     "large",
@@ -129,7 +130,9 @@ const PARTS: [&str; 44] = [
     "failover",
     "succession",
     "switchover",
-    "streams",
+    "streams-many",
+    "streams-backlogs",
+    "streams-threads",
     "simulator",
     "hour",
     "turn-latency",
@@ -286,7 +289,9 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "failover" => failover::failover(arguments, figures),
         "succession" => source_changes::failover(arguments, figures),
         "switchover" => source_changes::switchover(arguments, figures),
-        "streams" => streams::streams(arguments, figures),
+        "streams-many" => streams::many(arguments, figures),
+        "streams-backlogs" => streams::backlogs(arguments, figures),
+        "streams-threads" => streams::threads(arguments, figures),
         "simulator" => simulator::simulator(arguments, figures),
         "hour" => soak::hour(arguments, figures),
         "turn-latency" => compare::latencies(arguments, figures),

@@ -1,4 +1,4 @@
-//! Benchmarks three nodes with 200 streams, each with a scripted source.
+//! Benchmarks three nodes with several streams, each with a scripted source.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -14,27 +14,24 @@ use kingbus_harness::wait::{self, seconds};
 use serde_json::json;
 
 use super::Arguments;
+use super::compare::{self, VersionCluster};
 use super::results::{Results, rate};
 
 const STREAMS: usize = 200;
 const BACKLOGS: usize = 8;
 const IDLE: Duration = Duration::from_secs(10);
 
-pub fn streams(arguments: &Arguments, figures: &mut Results) {
+pub fn many(arguments: &Arguments, figures: &mut Results) {
     println!("{STREAMS} streams on three nodes");
     let scratch = Scratch::new("bench-streams");
     let mut cluster = Cluster::start(&scratch, 3);
-    let sources: Vec<_> = (0..STREAMS)
-        .map(|n| cluster.nodes[0].add_scripted(&format!("s{n}"), json!({})))
-        .collect();
+    let sources = add_streams(&cluster, STREAMS);
     // Fills each stream's cache and its recent entries.
     (0..300).for_each(|_| commit_all(&sources));
     for run in 0..arguments.runs() {
-        cluster.nodes[0].wait_overview("leaders are balanced", |all| {
-            all.nodes
-                .iter()
-                .all(|node| (66..=67).contains(&node.leaders))
-        });
+        wait_balanced(&cluster, STREAMS);
+        // A stream is not idle right after its leader has moved.
+        sleep(IDLE);
         let before: Vec<_> = cluster
             .nodes
             .iter_mut()
@@ -48,7 +45,8 @@ pub fn streams(arguments: &Arguments, figures: &mut Results) {
                 1e2 * (node.process().cpu() - before).div_duration_f64(IDLE),
             );
         }
-        beside_backlogs(&scratch, &sources, arguments.backlog_bytes(), figures);
+        write_backlogs(&sources[..BACKLOGS], arguments.backlog_bytes());
+        commit_all(&sources);
         for node in &mut cluster.nodes {
             figures.add(
                 "streams_rss_mib",
@@ -86,18 +84,77 @@ fn commit_all(sources: &[Arc<ScriptedSource>]) {
     );
 }
 
+/// Measures eight backlogs alone, and then beside the commits of a quiet stream.
+pub fn backlogs(arguments: &Arguments, figures: &mut Results) {
+    println!("a quiet stream beside {BACKLOGS} backlogs");
+    for _ in 0..arguments.runs() {
+        for VersionCluster {
+            program, cluster, ..
+        } in &compare::clusters(arguments, 3)
+        {
+            let sources = add_streams(cluster, BACKLOGS + 1);
+            let mut add = |name: &str, unit, value| {
+                figures.add(&format!("{program}streams_{name}"), unit, value)
+            };
+            beside_backlogs(&sources, arguments.backlog_bytes(), &mut add);
+        }
+    }
+}
+
+/// Measures how evenly the threads of a node share the ingest of eight backlogs.
+pub fn threads(arguments: &Arguments, figures: &mut Results) {
+    println!("{BACKLOGS} backlogs on four threads");
+    let scratch = Scratch::new("bench-threads");
+    let mut cluster = Cluster::prepare(&scratch, 3, false);
+    cluster
+        .nodes
+        .iter()
+        .for_each(|node| node.configure("stream_threads = 4"));
+    cluster.start_all();
+    let sources = add_streams(&cluster, BACKLOGS);
+    write_backlogs(&sources, arguments.backlog_bytes());
+    commit_all(&sources);
+    for node in &mut cluster.nodes {
+        let threads = node.process().thread_cpu().into_iter();
+        let busiest = threads.map(|(_, cpu)| cpu).max().expect("a thread");
+        let percent = 1e2 * busiest.div_duration_f64(node.process().cpu());
+        figures.add("streams_busiest_thread_percent", "%", percent);
+    }
+}
+
+fn add_streams(cluster: &Cluster, count: usize) -> Vec<Arc<ScriptedSource>> {
+    let add = |n| cluster.nodes[0].add_scripted(&format!("s{n}"), json!({}));
+    let sources: Vec<_> = (0..count).map(add).collect();
+    wait_balanced(cluster, count);
+    commit_all(&sources);
+    sources
+}
+
+fn wait_balanced(cluster: &Cluster, streams: usize) {
+    let even = streams as u64 / 3..=(streams as u64).div_ceil(3);
+    cluster.nodes[0].wait_overview("leaders are balanced", |all| {
+        all.nodes.iter().all(|node| even.contains(&node.leaders))
+    });
+}
+
+fn write_backlogs(sources: &[Arc<ScriptedSource>], bytes: u64) {
+    for source in sources {
+        source.write(bytes / 4096 / sources.len() as u64);
+    }
+}
+
 fn beside_backlogs(
-    scratch: &Scratch,
     sources: &[Arc<ScriptedSource>],
     bytes: u64,
-    figures: &mut Results,
+    add: &mut impl FnMut(&str, &'static str, f64),
 ) {
-    let (busy, quiet) = (&sources[..BACKLOGS], &sources[BACKLOGS]);
+    let (quiet, busy) = sources.split_last().expect("there are streams");
     let commit = |_| {
         sleep(Duration::from_millis(10));
         quiet.commit().as_secs_f64() * 1e3
     };
     // A plain synced write shows whether the disk is the limit.
+    let scratch = Scratch::new("bench-probe");
     let file = File::create(scratch.path().join("probe")).expect("a file");
     let sync = |_| {
         sleep(Duration::from_millis(10));
@@ -107,11 +164,16 @@ fn beside_backlogs(
             .expect("written");
         start.elapsed().as_secs_f64() * 1e3
     };
-    figures.add("streams_sync_alone_ms", "ms", median((0..100).map(sync)));
-    let alone = median((0..200).map(commit));
+    // This takes long enough for no stream to count as live afterwards.
+    add("sync_alone_ms", "ms", median((0..250).map(sync)));
     let start = Instant::now();
-    busy.iter()
-        .for_each(|source| source.write(bytes / 4096 / BACKLOGS as u64));
+    write_backlogs(busy, bytes);
+    commit_all(busy);
+    let rate_alone = rate(bytes, start.elapsed());
+    let alone = median((0..300).map(commit));
+
+    let start = Instant::now();
+    write_backlogs(busy, bytes);
     let is_done = |source: &Arc<ScriptedSource>| source.is_acknowledged(Duration::ZERO);
     let while_busy = || (0..).take_while(|_| !busy.iter().any(is_done));
     let (beside, sync_beside) = thread::scope(|scope| {
@@ -121,14 +183,14 @@ fn beside_backlogs(
             syncs.join().expect("the disk works"),
         )
     });
-    figures.add("streams_sync_beside_backlogs_ms", "ms", sync_beside);
-    commit_all(busy);
-    figures.add(
-        "streams_backlogs_mb_s",
-        "MB/s",
-        rate(bytes, start.elapsed()),
-    );
-    figures.add("streams_commit_alone_ms", "ms", alone);
-    figures.add("streams_commit_beside_backlogs_ms", "ms", beside);
-    figures.add("streams_commit_ratio", "x", beside / alone);
+    while !busy.iter().all(is_done) {
+        commit(0);
+    }
+    let rate_beside = rate(bytes, start.elapsed());
+    add("sync_beside_backlogs_ms", "ms", sync_beside);
+    add("backlogs_alone_mb_s", "MB/s", rate_alone);
+    add("backlogs_mb_s", "MB/s", rate_beside);
+    add("commit_alone_ms", "ms", alone);
+    add("commit_beside_backlogs_ms", "ms", beside);
+    add("commit_ratio", "x", beside / alone);
 }

@@ -256,13 +256,20 @@ impl Measured<'_> {
             ("open_clean_1tib_ms", 1_000.0),
             ("open_killed_1tib_ms", 5_000.0),
             ("streams_rss_mib", 500.0),
-            ("streams_idle_cpu_percent", 10.0),
+            ("streams_idle_cpu_percent", 5.0),
             ("streams_start_s", 5.0),
             ("streams_kill_to_commit_s", 3.0),
-            ("streams_commit_ratio", 2.0),
+            ("streams_commit_ratio", 3.0),
+            ("streams_busiest_thread_percent", 35.0),
         ] {
             self.at_most(name, self.median(name), Some(most));
         }
+        let kept = self.ratio("streams_backlogs_mb_s", "streams_backlogs_alone_mb_s");
+        self.at_least(
+            "eight backlogs beside a quiet stream / alone",
+            kept,
+            Some(0.5),
+        );
         let elections = self.figures.find("hour_elections").map(Measurement::max);
         self.at_most("elections in an hour of full load", elections, Some(0.0));
         let name = "sim_1000_step_schedules_per_cpu_s";

@@ -114,12 +114,20 @@ impl Process {
     pub fn cpu(&self) -> Duration {
         let path = format!("/proc/{}/stat", self.child.id());
         let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("cannot read {path}: {e}"));
-        // Fields 14 and 15, in hundredths of a second. Count from the end of the parenthesized
-        // name.
-        let rest = text.rsplit(')').next().unwrap_or_default();
-        let fields = rest.split_whitespace().skip(11).take(2);
-        let ticks: u64 = fields.filter_map(|field| field.parse::<u64>().ok()).sum();
-        Duration::from_millis(ticks * 10)
+        cpu_in_stat(&text)
+    }
+
+    /// Returns the name and the CPU time of each thread.
+    pub fn thread_cpu(&self) -> Vec<(String, Duration)> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.id())).expect("it is running");
+        let read = |thread: fs::DirEntry| {
+            let stat = fs::read_to_string(thread.path().join("stat")).ok()?;
+            Some((
+                stat.split(['(', ')']).nth(1)?.to_owned(),
+                cpu_in_stat(&stat),
+            ))
+        };
+        threads.flatten().filter_map(read).collect()
     }
 
     fn proc_value(&self, file: &str, key: &str) -> u64 {
@@ -131,6 +139,14 @@ impl Process {
             .and_then(|number| number.parse().ok())
             .unwrap_or_else(|| panic!("no {key} in {path}"))
     }
+}
+
+fn cpu_in_stat(stat: &str) -> Duration {
+    // Fields 14 and 15, in hundredths of a second. Count from the end of the parenthesized name.
+    let rest = stat.rsplit(')').next().unwrap_or_default();
+    let fields = rest.split_whitespace().skip(11).take(2);
+    let ticks: u64 = fields.filter_map(|field| field.parse::<u64>().ok()).sum();
+    Duration::from_millis(ticks * 10)
 }
 
 impl Drop for Process {
