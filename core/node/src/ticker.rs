@@ -39,6 +39,8 @@ pub struct Ticker {
     busy_until: u64,
     /// When a peer's message last arrived. A stream with one copy gets none.
     heard: Option<u64>,
+    /// When the leader's next heartbeat is overdue. It brings the ticks with it, which saves a wakeup.
+    heartbeat_by: u64,
 }
 
 /// The ticks that are due.
@@ -58,6 +60,7 @@ impl Ticker {
             wake: due,
             busy_until: 0,
             heard: None,
+            heartbeat_by: 0,
         }
     }
 
@@ -74,7 +77,10 @@ impl Ticker {
             self.busy_until = self.due + RESUME_TICKS;
         }
         self.wake = match self.may_batch && self.busy_until <= self.due {
-            true => self.due.next_multiple_of(BATCH_TICKS),
+            true => self
+                .due
+                .max(self.heartbeat_by)
+                .next_multiple_of(BATCH_TICKS),
             false => self.due,
         };
         self.wake * TICK_MS
@@ -101,7 +107,12 @@ impl Ticker {
     /// Takes note of an input other than a tick.
     pub fn observe(&mut self, input: &Input) {
         match input {
-            Input::Peer(PeerInput::Message(_)) => self.heard = Some(self.due),
+            Input::Peer(PeerInput::Message(envelope)) => {
+                self.heard = Some(self.due);
+                if envelope.heartbeat_commit().is_some() {
+                    self.heartbeat_by = self.due + BATCH_TICKS + 1;
+                }
+            }
             Input::Disk(DiskInput::Written { .. })
             | Input::Source(SourceInput::TaskFinished { .. }) => {
                 self.busy_until = self.busy_until.max(self.due + BUSY_TICKS);
@@ -113,7 +124,11 @@ impl Ticker {
 
 #[cfg(test)]
 mod tests {
+    use kingbus_base::types::NodeId;
+    use raft::eraftpb::MessageType;
+
     use super::*;
+    use crate::envelope::Envelope;
 
     /// Follows the plan, and returns how many ticks each wakeup delivers.
     fn batches(ticker: &mut Ticker, wakeups: usize) -> Vec<u64> {
@@ -134,6 +149,21 @@ mod tests {
         assert_eq!(batches(&mut ticker, 20), [1; 20]);
         ticker.heard = Some(ticker.due);
         assert_eq!(batches(&mut ticker, 5), [10, 10, 10, 1, 1]);
+    }
+
+    #[test]
+    fn idle_follower_wakes_only_for_heartbeats() {
+        let mut envelope = Envelope::without_log(NodeId(1), NodeId(2), &Default::default());
+        envelope.message.msg_type = MessageType::MsgHeartbeat;
+        let heartbeat = Input::Peer(PeerInput::Message(envelope));
+        let mut ticker = Ticker::new(35, true);
+        ticker.observe(&heartbeat);
+        for now_ms in [135, 235, 335] {
+            assert!(ticker.plan() > now_ms);
+            assert_eq!(ticker.take(now_ms).count, 10);
+            ticker.observe(&heartbeat);
+        }
+        assert_eq!(batches(&mut ticker, 4), [17, 10, 1, 1]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use kingbus_binlog::gtid::Uuid;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_node::io::{SourceEffect, SourceInput};
 use kingbus_platform::metrics::histogram;
-use kingbus_platform::os::TcpStream;
+use kingbus_platform::os::{self, TcpStream};
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tasks::child;
 use kingbus_platform::tls::Stream;
@@ -33,7 +33,7 @@ use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::inbox::{Inbox, NodeGone};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, interval, timeout};
+use tokio::time::{Instant, interval, interval_at, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
@@ -324,7 +324,9 @@ impl Connection {
         identity: &Identity,
     ) -> Result<std::convert::Infallible, CloseReason> {
         let mut began = Instant::now();
-        let mut ticks = interval(TICK);
+        // The connections of all streams tick together, so that their thread wakes once.
+        let phase = Duration::from_micros(os::unix_time_us() % TICK.as_micros() as u64);
+        let mut ticks = interval_at(began + TICK - phase, TICK);
         let mut read_bytes_max = usize::MAX;
         loop {
             let reads = session.wants_input();

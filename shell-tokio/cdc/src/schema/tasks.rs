@@ -8,12 +8,13 @@ use kingbus_api::refusal::Refusal;
 use kingbus_api::schema::SchemaReport;
 use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
+use kingbus_base::backoff::Backoff;
 use kingbus_log::state::schemas::Schemas;
 use kingbus_node::io::Event;
 use kingbus_schema::{Conditions, Outcome, Schedule, SnapshotError};
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::subscriptions::Subscription;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::snapshot::Requester;
@@ -27,6 +28,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Interval at which the leader scans new binlog for tables that have become unknown.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What is added to that interval on an idle stream.
+const IDLE_BACKOFF: Backoff = Backoff::new(1_000, 9_000);
 
 impl SchemaTracker {
     /// Keeps the stored history current whenever this node is the leader.
@@ -44,6 +48,10 @@ impl SchemaTracker {
                         | Event::SchemaHistoryChanged
                 )
             }),
+            applied: node
+                .events
+                .subscribe(|event| matches!(event, Event::Applied(_))),
+            idle_ms: 0,
             schedule: Schedule::default(),
             started: Instant::now(),
             logged: None,
@@ -89,6 +97,8 @@ struct AutomaticReads<'a> {
     tracker: &'a SchemaTracker,
     node: &'a NodeHandle,
     changes: Subscription,
+    applied: Subscription,
+    idle_ms: u64,
     schedule: Schedule,
     started: Instant,
     /// The last error in the server log.
@@ -104,20 +114,39 @@ impl AutomaticReads<'_> {
                 self.changes.wait().await;
                 continue;
             }
-            let delay = match self.step().await {
-                Ok(true) => continue,
-                Ok(false) => SCAN_INTERVAL,
+            match self.step().await {
+                Ok(true) => {}
+                Ok(false) => self.wait_for_scan().await,
                 Err(text) => {
                     let report = SchemaReport {
                         error: Some(text.to_string()),
                         ..SchemaReport::default()
                     };
                     self.node.report_schema(report).await;
-                    RETRY_DELAY
+                    self.changes.wait_until(Instant::now() + RETRY_DELAY).await;
                 }
-            };
-            self.changes.wait_until(Instant::now() + delay).await;
+            }
         }
+    }
+
+    /// Waits longer and longer while nothing is applied, because a node may lead hundreds of idle streams.
+    async fn wait_for_scan(&mut self) {
+        let is_idle = async {
+            sleep(SCAN_INTERVAL).await;
+            timeout(Duration::from_millis(self.idle_ms), self.applied.wait())
+                .await
+                .is_err()
+        };
+        let is_idle = tokio::select! {
+            biased;
+            () = self.changes.wait() => false,
+            is_idle = is_idle => is_idle,
+        };
+        self.idle_ms = if is_idle {
+            IDLE_BACKOFF.next_ms(self.idle_ms)
+        } else {
+            0
+        };
     }
 
     /// Scans the new binlog, reports, and reads the source if that is due. Returns whether it was.
