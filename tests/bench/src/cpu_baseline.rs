@@ -1,6 +1,6 @@
 //! Measures a lower bound on the CPU time that three nodes need for a backlog of large
 //! transactions. A minimal program reads the data from a socket, checksums it, forwards it to two
-//! followers and makes it durable on three disks.
+//! followers with their cipher, and makes it durable on three disks.
 //!
 //! ```text
 //! source -> leader: checked twice, written -+-> follower: checked, written
@@ -15,6 +15,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use kingbus_base::checksum::crc32c;
 use kingbus_harness::scratch::Scratch;
 use rustix::fs::{FallocateFlags, OFlags, fallocate};
@@ -27,6 +28,8 @@ use super::results::cpu_s_per_gb;
 const PIECE_BYTES: usize = 1 << 20;
 /// Alignment required for direct writes.
 const BLOCK_BYTES: usize = 4 << 10;
+/// The size of a TLS record.
+const RECORD_BYTES: usize = 16 << 10;
 /// The source cycles through this many pieces, which exceeds the CPU cache.
 const PIECES: usize = 64;
 
@@ -80,15 +83,23 @@ fn send(mut to: TcpStream, pieces: u64) -> Duration {
     cpu.try_into().expect("a time that only grows")
 }
 
-/// Receives all pieces, checksums each one `checks` times, forwards it and makes it durable.
-fn carry(mut from: TcpStream, checks: u32, file: &File, mut to: Vec<TcpStream>) {
+/// Receives all pieces, checksums and encrypts each one `passes` times, forwards it and makes it durable.
+fn carry(mut from: TcpStream, passes: u32, file: &File, mut to: Vec<TcpStream>) {
     let mut memory = vec![0; PIECE_BYTES + BLOCK_BYTES];
     let begin = memory.as_ptr().align_offset(BLOCK_BYTES);
     let piece = &mut memory[begin..begin + PIECE_BYTES];
+    let key = LessSafeKey::new(UnboundKey::new(&AES_128_GCM, &[0; 16]).expect("a key"));
     let mut at = 0;
     while from.read_exact(piece).is_ok() {
-        for _ in 0..checks {
+        for _ in 0..passes {
             std::hint::black_box(crc32c(piece));
+            // The leader encrypts for each follower. Decrypting costs a follower the same.
+            for record in piece.chunks_mut(RECORD_BYTES) {
+                let nonce = Nonce::assume_unique_for_key([0; 12]);
+                let _tag = key
+                    .seal_in_place_separate_tag(nonce, Aad::empty(), record)
+                    .expect("encrypted");
+            }
         }
         for stream in &mut to {
             stream.write_all(piece).expect("a write");
