@@ -6,6 +6,7 @@ mod placement;
 mod query_server;
 mod real_sources;
 mod sinks;
+mod threads;
 
 use std::fs;
 
