@@ -13,6 +13,7 @@ mod cpu_baseline;
 mod encryption;
 mod failover;
 mod fanout;
+mod fleet_load;
 mod ingest;
 mod latency;
 mod latency_baseline;

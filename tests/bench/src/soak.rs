@@ -1,5 +1,5 @@
-//! Checks that the default timeouts hold when all cores are busy. Three nodes run under full load
-//! without any leader failure, so there must be no election.
+//! Checks that the default timeouts hold when all cores are busy. Three nodes run under full load, with
+//! further streams and sinks, and without any leader failure. There must be no election.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,6 +15,7 @@ use kingbus_harness::wait::seconds;
 use mysql::prelude::Queryable;
 
 use super::Arguments;
+use super::fleet_load::FleetLoad;
 use super::ingest::resident_mib_max;
 use super::results::{Results, rate};
 
@@ -66,8 +67,13 @@ pub fn hour(arguments: &Arguments, figures: &mut Results) {
     cluster.wait_serving();
     source.semi_sync_on();
     let before = last(&source.executed());
+    let fleet = FleetLoad::start(&scratch, &mut cluster);
     let load = Load::new(&cluster, &source);
-    let seen = load.run(seconds(60 * minutes));
+    let span = seconds(60 * minutes);
+    let seen = thread::scope(|scope| {
+        scope.spawn(|| fleet.run(&cluster, span, figures));
+        load.run(span)
+    });
     let took = load.start.elapsed();
     let transactions = (last(&source.executed()) - before) as f64 / took.as_secs_f64();
     let bytes = load.tail_bytes.into_inner() / cluster.nodes.len() as u64;
