@@ -15,6 +15,7 @@ mod failover;
 mod fanout;
 mod fleet_load;
 mod ingest;
+mod labels;
 mod latency;
 mod latency_baseline;
 mod limits;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kingbus_harness::failover::median;
 
+use super::labels::label;
 use super::targets::{Target, targets};
 
 /// The results so far, in the order in which they were first measured.
@@ -16,7 +17,7 @@ pub struct Results {
 #[derive(Debug)]
 pub struct Measurement {
     name: String,
-    unit: &'static str,
+    pub unit: &'static str,
     values: Vec<f64>,
 }
 
@@ -132,8 +133,8 @@ impl Results {
         );
         for figure in &self.all {
             out += &format!(
-                "| `{}` | {} | {:.2} | {:.2} | {:.2} | {} |\n",
-                figure.name,
+                "| {} | {} | {:.2} | {:.2} | {:.2} | {} |\n",
+                label(&figure.name),
                 figure.unit,
                 figure.min(),
                 figure.median(),

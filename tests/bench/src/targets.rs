@@ -1,5 +1,6 @@
 //! Defines the performance targets, most of which are ratios of results from the same run.
 
+use super::labels::label;
 use super::results::{Measurement, Results};
 
 /// A performance target and the measured value.
@@ -123,7 +124,7 @@ impl Measured<'_> {
             ("undo_mbs", "undo_mysqlbinlog_mbs", 10.0),
         ] {
             self.at_least(
-                &format!("{figure} / {other}"),
+                &format!("{} / {}", label(figure), label(other)),
                 self.ratio(figure, other),
                 Some(wanted),
             );
@@ -156,7 +157,10 @@ impl Measured<'_> {
 
     fn add(&mut self, name: &str, is: Option<f64>, wanted: Option<f64>, at_least: bool) {
         if let (Some(is), Some(wanted)) = (is, wanted) {
-            let name = name.to_owned();
+            let name = match self.figures.find(name) {
+                Some(figure) => format!("{}, {}", label(name), figure.unit),
+                None => name.to_owned(),
+            };
             self.targets.push(Target {
                 name,
                 is,
