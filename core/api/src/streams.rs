@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::text::printable;
 use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
 use serde::{Deserialize, Serialize};
 
@@ -84,6 +85,7 @@ pub struct CopyStatus {
     pub is_stable_leader: bool,
     pub placement_version: u64,
     pub registry_version: u64,
+    pub cluster_version: Version,
 }
 
 string_enum! {

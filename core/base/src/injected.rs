@@ -98,6 +98,8 @@ bugs! {
         "Forcing a new cluster drops entries not known to be committed.",
     RecoveryKeepsFounder = "recovery-keeps-founder":
         "Forcing a new cluster keeps the old cluster ID.",
+    RecoveryTakesAnyCopy = "recovery-takes-any-copy":
+        "A stream is recovered from its first surviving copy, not from the most complete one.",
 
     // Retention by time.
     YoungFilePurged = "young-file-purged": "The search by age goes one file too far.",

@@ -12,6 +12,10 @@ pub(crate) fn assert_action(view: &View, now: &Observation, action: &Action) {
         let stream = registry.streams.get(&copy.stream);
         stream.is_some_and(|stream| stream.members().any(|member| member == copy.member))
     };
+    let is_recovering = |copy: &CopyId| {
+        let stream = registry.streams.get(&copy.stream);
+        stream.is_some_and(|stream| stream.recovering_member() == Some(copy.member))
+    };
     let is_in_use = |copy: &CopyId| {
         matches!(
             now.copies.get(copy),
@@ -27,11 +31,18 @@ pub(crate) fn assert_action(view: &View, now: &Observation, action: &Action) {
             assert!(!is_in_use(copy), "a copy is not opened twice: {copy}");
             let founds_stream = !founders.is_empty() && !now.copies.contains_key(copy);
             assert!(
-                !founds_stream || !registry.streams[&copy.stream].is_founded,
+                !founds_stream || registry.streams[&copy.stream].is_new(),
                 "an empty copy never founds a stream again: {copy}"
             );
         }
-        Action::Close(copy) => assert!(!is_member(copy), "a member keeps running: {copy}"),
+        Action::Close(copy) => assert!(
+            !is_member(copy) || is_recovering(copy),
+            "a member keeps running: {copy}"
+        ),
+        Action::Recover(copy, _) => assert!(
+            is_recovering(copy) && matches!(now.copies.get(copy), Some(CopyState::Closed)),
+            "only the closed copy that the registry names is recovered: {copy}"
+        ),
         Action::Delete(copy) => {
             assert!(!is_member(copy), "a member keeps its data: {copy}");
             assert!(!is_in_use(copy), "only a closed copy is deleted: {copy}");

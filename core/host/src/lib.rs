@@ -6,17 +6,21 @@
 
 #![forbid(unsafe_code)]
 
+mod archives;
 mod balance;
 mod compression;
 mod copy;
 pub mod disk_scheduler;
+mod founding;
 mod invariants;
 mod overview;
 mod placement;
 mod reconcile;
+pub mod recovery;
 mod shares;
 mod view;
 
+pub use self::archives::{ArchiveId, ChoiceError};
 pub use self::compression::Compression;
 pub use self::copy::{CopyId, CopyState};
 pub use self::overview::Absence;

@@ -14,7 +14,7 @@ use crate::view::View;
 /// Automatic moves start only while fewer streams than this are moving. Each copies a whole log.
 const MOVES_MAX: usize = 8;
 
-const COPIES_DEFAULT: usize = 3;
+pub(crate) const COPIES_DEFAULT: usize = 3;
 
 /// Where an operator wants a stream. What is omitted is chosen automatically.
 #[derive(Clone, Debug, Default)]
@@ -221,9 +221,17 @@ impl View {
         if streams.iter().filter(is_moving).count() >= MOVES_MAX {
             return None;
         }
+        // A stream that a recovery has left without a quorum stays listed on the nodes that have its data.
+        let cluster = self.nodes();
+        let can_move = |id: StreamId, stream: &Stream| {
+            let left = stream
+                .members()
+                .filter(|member| cluster.contains_key(&configured(*member)));
+            2 * left.count() > stream.members().count() || self.leader(id).is_some()
+        };
         streams
             .iter()
-            .filter(|(_, stream)| stream.is_founded)
+            .filter(|(id, stream)| stream.is_founded && can_move(**id, stream))
             .find_map(|(id, stream)| {
                 let kept = &stream.nodes() & &eligible;
                 if kept.len() >= stream.copies.min(eligible.len()) {

@@ -1,15 +1,17 @@
 //! Compares the registry with this node's copies, and decides what to do about the differences.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::streams::CopyStatus;
 use kingbus_base::types::{NodeId, StreamId};
+use kingbus_base::version::Version;
 use kingbus_log::members::configured;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::streams::{Addresses, Placement, RegistryChange, Stream, StreamChange};
 
 use crate::balance::Balancer;
 use crate::copy::{CopyId, CopyState};
+use crate::founding::Founding;
 use crate::invariants::assert_action;
 use crate::shares::{Share, Shares};
 use crate::view::{Endpoints, Report, Saved, View};
@@ -25,6 +27,9 @@ const REOPEN_MS: u64 = 30_000;
 
 /// Maximum number of registry changes in flight, which leaves room for operators' requests.
 const CHANGES_MAX: usize = 32;
+
+/// A recovery has disk threads of its own, so it starts only while fewer copies than this are busy.
+const RECOVERIES_MAX: usize = 8;
 
 /// The state of this node at the start of a round.
 #[derive(Debug, Default)]
@@ -49,6 +54,8 @@ pub enum Action {
     Close(CopyId),
     /// Delete the directory of a copy that is not running.
     Delete(CopyId),
+    /// Force a new cluster on a copy that is not running, as [`crate::recovery::recover_copy`] says.
+    Recover(CopyId, Box<Stream>),
     /// Propose this through the default stream.
     Change(Box<RegistryChange>),
     /// Pass a placement and the initial source to the running copy.
@@ -74,11 +81,16 @@ enum Paced {
 pub struct Host {
     view: View,
     balancer: Balancer,
+    founding: Founding,
+    /// The copies that have been closed in order to be recovered.
+    unrecovered: BTreeSet<CopyId>,
     shares: Shares,
     /// The earliest time at which each action is repeated.
     due_ms: BTreeMap<Paced, u64>,
     /// Whether the default stream has lost its registry. `None` until it has offered one.
     is_lost: Option<bool>,
+    /// Whether the cluster was recovered from a node that had not heard of this node's newest streams.
+    has_newer_streams: bool,
 }
 
 impl Host {
@@ -112,7 +124,9 @@ impl Host {
         let is_lost =
             new.registry.last_id == StreamId::DEFAULT && old.registry.last_id != StreamId::DEFAULT;
         self.is_lost = Some(is_lost);
-        if is_lost || new.registry.version <= old.registry.version {
+        self.has_newer_streams = new.registry.version > old.registry.version
+            && new.registry.last_id < old.registry.last_id;
+        if is_lost || self.has_newer_streams || new.registry.version <= old.registry.version {
             new.registry.clone_from(&old.registry);
         }
         (new != *old).then_some(new)
@@ -167,6 +181,7 @@ impl Host {
             view: &self.view,
             now,
             due_ms: &mut self.due_ms,
+            unrecovered: &mut self.unrecovered,
             actions: Vec::new(),
         };
         round.release_copies();
@@ -174,7 +189,13 @@ impl Host {
             round.run_copy(*id, stream);
         }
         if let Some(is_lost) = self.is_lost {
-            round.maintain_registry(is_lost);
+            round.maintain_registry(is_lost, self.has_newer_streams);
+        }
+        let leads = now.default.iter().any(|status| status.summary.is_leader);
+        for (id, change) in self.founding.overdue(&self.view) {
+            if leads {
+                round.change(id, change);
+            }
         }
         let default = now.default.iter().map(|status| (StreamId::DEFAULT, status));
         let others = now
@@ -238,12 +259,15 @@ struct Round<'a> {
     view: &'a View,
     now: &'a Observation,
     due_ms: &'a mut BTreeMap<Paced, u64>,
+    unrecovered: &'a mut BTreeSet<CopyId>,
     actions: Vec<Action>,
 }
 
 impl Round<'_> {
     fn release_copies(&mut self) {
         let registry = self.view.registry();
+        self.unrecovered
+            .retain(|copy| self.now.copies.contains_key(copy));
         let copies = self.now.copies.iter();
         for (copy, state) in
             copies.filter(|(copy, _)| registry.is_released(copy.stream, copy.member))
@@ -269,7 +293,7 @@ impl Round<'_> {
             let mut voters = stream.placement.voters.keys().copied();
             match voters.find(|member| configured(*member) == self.view.node) {
                 // Every founder had a directory. With an empty one it might found the stream again.
-                Some(member) if stream.is_founded && stream.founders.contains_key(&member) => {
+                Some(member) if !stream.is_new() && stream.founders.contains_key(&member) => {
                     self.change(id, StreamChange::Rebuild(member))
                 }
                 Some(member) => self.open(copy_of(member), stream),
@@ -282,7 +306,26 @@ impl Round<'_> {
         {
             return;
         }
+        let recovering = stream.recovering_member();
+        let is_chosen = recovering == Some(copy.member);
         match state {
+            // It still belongs to the Raft group that has lost its quorum.
+            CopyState::Running(status)
+                if recovering.is_some() && status.placement_version <= stream.reached_version =>
+            {
+                if is_chosen {
+                    self.unrecovered.insert(copy.clone());
+                    self.actions.push(Action::Close(copy.clone()));
+                } else if status.is_stable_leader
+                    && recovering.is_some_and(|chosen| !self.view.is_reachable(configured(chosen)))
+                {
+                    // The chosen node has not returned, and an operator has recovered this copy instead.
+                    self.lead(id, stream, status);
+                }
+            }
+            CopyState::Closed if is_chosen && self.unrecovered.contains(copy) => {
+                self.recover(copy, stream)
+            }
             CopyState::Failed(_) if !self.is_due(Paced::Reopen(copy.clone()), REOPEN_MS) => {}
             CopyState::Closed | CopyState::Failed(_) => self.open(copy.clone(), stream),
             CopyState::Running(status) if status.is_wiped => {
@@ -290,6 +333,23 @@ impl Round<'_> {
             }
             CopyState::Running(status) if status.summary.is_leader => self.lead(id, stream, status),
             CopyState::Running(_) | CopyState::Busy => {}
+        }
+    }
+
+    fn recover(&mut self, copy: &CopyId, stream: &Stream) {
+        let busy = self
+            .now
+            .copies
+            .values()
+            .filter(|state| matches!(state, CopyState::Busy));
+        let starting = self
+            .actions
+            .iter()
+            .filter(|action| matches!(action, Action::Recover(..)));
+        if busy.count() + starting.count() < RECOVERIES_MAX {
+            self.unrecovered.remove(copy);
+            self.actions
+                .push(Action::Recover(copy.clone(), Box::new(stream.clone())));
         }
     }
 
@@ -314,7 +374,16 @@ impl Round<'_> {
 
     /// Carries the placement from the registry into the stream, and its progress back.
     fn lead(&mut self, id: StreamId, stream: &Stream, status: &CopyStatus) {
-        if status.placement_version < stream.placement.version {
+        let predates_founding =
+            self.now.default.as_ref().is_some_and(|default| {
+                default.is_current && default.cluster_version < Version::FIFTH
+            });
+        // The source comes only afterwards, so a stream that is created again has acknowledged nothing.
+        if stream.is_new() && !predates_founding {
+            if status.is_stable_leader && status.cluster_version >= Version::FOURTH {
+                self.change(id, StreamChange::Founded);
+            }
+        } else if status.placement_version < stream.placement.version {
             if self.is_due(Paced::Place(id), ROUND_MS) {
                 self.actions.push(Action::Place(
                     id,
@@ -334,11 +403,13 @@ impl Round<'_> {
         }
     }
 
-    fn maintain_registry(&mut self, is_lost: bool) {
+    fn maintain_registry(&mut self, is_lost: bool, has_newer_streams: bool) {
         let (view, zone) = (self.view, &self.now.zone);
         let registry = view.registry();
         if is_lost {
             self.propose(StreamId::DEFAULT, RegistryChange::Restore(registry.clone()));
+        } else if has_newer_streams {
+            self.propose(StreamId::DEFAULT, RegistryChange::Merge(registry.clone()));
         } else if registry.zones.get(&view.node) != zone.as_ref() {
             self.propose(
                 StreamId::DEFAULT,

@@ -9,6 +9,7 @@ pub mod error;
 mod job;
 mod log_start;
 pub mod members;
+mod new_cluster;
 mod patch;
 mod record;
 mod record_reader;
@@ -24,6 +25,7 @@ pub use bookmark::Bookmarks;
 pub use effect::DiskEffect;
 pub use job::{Done, JOB_ROWS_MAX, Job, LogPosition, RepairCopy, StableLog, Store, record_start};
 pub use log_start::{LogStart, find_log_start};
+pub use new_cluster::NewCluster;
 pub use record::{
     ALIGNMENT, Kind, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN, SegmentHeader, record_len,
 };

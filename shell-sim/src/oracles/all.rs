@@ -129,9 +129,14 @@ impl Oracles {
     /// Whether a node is a member, and its disk has all that is committed.
     pub fn can_survive(&self, node: usize) -> bool {
         let is_member = self.members.have_begun() && self.members.last().get(id(node)).is_some();
+        is_member && self.has_all_committed(node) && self.acknowledged.is_applied()
+    }
+
+    /// Whether a node's disk has the last entry that any node has applied.
+    pub fn has_all_committed(&self, node: usize) -> bool {
         let has =
             |(index, term): (Index, u64)| self.logs.of(node).durable.term_at(index.0) == Some(term);
-        is_member && self.state.last().is_some_and(has) && self.acknowledged.is_applied()
+        self.state.last().is_some_and(has)
     }
 
     /// Whether all voters are in `term`, and have every entry that is durable on this node.

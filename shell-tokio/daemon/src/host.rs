@@ -274,6 +274,18 @@ impl HostDriver {
                 });
                 self.slots.insert(copy, Slot::Deleting(task));
             }
+            Action::Recover(copy, stream) => {
+                let config = self.config.clone();
+                let identity = self.process.identity.clone();
+                let task = crate::recovery::recover_copy(config, identity, copy.clone(), stream);
+                // Without a handle, the copy is busy until the task ends, and then closed or failed.
+                let slot = Slot::Open {
+                    task: child(task),
+                    stop: None,
+                    handle: Arc::default(),
+                };
+                self.slots.insert(copy, slot);
+            }
             Action::Change(change) => {
                 let node = self.default().expect("it was observed").clone();
                 let tasks = node.tasks.clone();

@@ -8,6 +8,7 @@ pub(crate) mod driver;
 mod host;
 pub mod logging;
 mod ports;
+pub mod recovery;
 pub mod reload;
 #[cfg(test)]
 mod reopen_tests;

@@ -358,6 +358,13 @@ impl Command {
                     change: change.clone(),
                 })
             }
+            Command::Registry { by, number, change } if change.version() >= Version::FIFTH => {
+                of_fifth(v5::Command::Registry {
+                    by: *by,
+                    number: *number,
+                    change: change.clone(),
+                })
+            }
             Command::SetClusterVersion(version) if *version >= Version::FOURTH => {
                 of_fourth(v4::Command::SetClusterVersion(*version))
             }

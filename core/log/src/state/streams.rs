@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::{DEFAULT, STREAMS_MAX};
 use kingbus_base::types::{NodeId, StreamId};
+use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::SourceDefinition;
@@ -17,6 +18,10 @@ use crate::members::{MEMBERS_MAX, REJOIN_STEP, configured};
 
 /// Bounds the sources that wait for their streams, since the registry must fit into a purge entry.
 const PENDING_SOURCES_BYTES_MAX: usize = 128 << 10;
+
+/// The key in `Stream::issued` of the member from which a stream is being recovered, since version 5. No
+/// node has this ID, and the stored format has no room for another field.
+const RECOVERING: NodeId = NodeId(0);
 
 /// Peer addresses, by node ID or by member ID.
 pub type Addresses = BTreeMap<NodeId, String>;
@@ -43,9 +48,9 @@ pub struct Stream {
     pub placement: Placement,
     /// The initial members. All of them must vote for the first leader.
     pub founders: Addresses,
-    /// Whether the first leader has been elected.
+    /// Whether the first leader has been elected. [`Stream::recover_from`] resets it.
     pub is_founded: bool,
-    /// The initial source, until then.
+    /// The initial source, until the stream's own log has it.
     pub source: Option<Box<SourceDefinition>>,
     /// The last placement that was reached.
     pub reached_version: u64,
@@ -72,6 +77,10 @@ pub enum RegistryChange {
     Drain(NodeId, bool),
     /// Replaces a registry that was lost with the default stream's log by a node's own record of it.
     Restore(Registry),
+    /// Sets the registry that a recovery or an import has planned on a stopped node. Since version 5.
+    Replace(Registry),
+    /// Takes over the IDs that are newer than this registry, and their streams. Since version 5.
+    Merge(Registry),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +105,28 @@ pub enum StreamChange {
         members: Vec<NodeId>,
         voters: Vec<NodeId>,
     },
+    /// The Raft group no longer needs all of its founders, and may be given its source. Since version 5.
+    Founded,
+    /// Replaces a stream that was never founded by one with a new ID and these founders. Since version 5.
+    Recreate(Addresses),
+}
+
+impl RegistryChange {
+    /// Returns the lowest cluster version that can store it.
+    pub fn version(&self) -> Version {
+        match self {
+            RegistryChange::Replace(_)
+            | RegistryChange::Merge(_)
+            | RegistryChange::Stream(_, _, StreamChange::Founded | StreamChange::Recreate(_)) => {
+                Version::FIFTH
+            }
+            RegistryChange::Create(_)
+            | RegistryChange::Stream(..)
+            | RegistryChange::Zone(..)
+            | RegistryChange::Drain(..)
+            | RegistryChange::Restore(_) => Version::FOURTH,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,7 +156,7 @@ impl From<Rejection> for Refusal {
                 Refusal::new(ErrorCode::NotFound, "The stream has been deleted.")
             }
             Rejection::NotFounded => in_progress(
-                "The stream is still being created. Start its nodes, or delete it and create it again.",
+                "The stream is still being created or recovered. Start its nodes, and try again.",
             ),
             Rejection::Superseded => in_progress("The stream has just been changed. Try again."),
         }
@@ -163,13 +194,25 @@ impl Registry {
             RegistryChange::Restore(_) if self.last_id != StreamId::DEFAULT => {
                 return Err(Rejection::Superseded);
             }
-            RegistryChange::Restore(registry) => {
+            RegistryChange::Merge(other) => return self.merge(other),
+            RegistryChange::Restore(registry) | RegistryChange::Replace(registry) => {
                 *self = Registry {
                     version: self.version.max(registry.version),
                     ..registry.clone()
                 }
             }
         }
+        Ok(())
+    }
+
+    fn merge(&mut self, other: &Registry) -> Result<(), Rejection> {
+        let mut newer = other.streams.clone();
+        newer.retain(|id, _| *id > self.last_id);
+        if newer.values().any(|new| self.named(&new.name).is_some()) {
+            return Err(Rejection::NameTaken);
+        }
+        self.streams.append(&mut newer);
+        self.last_id = self.last_id.max(other.last_id);
         Ok(())
     }
 
@@ -203,10 +246,13 @@ impl Registry {
             .clone();
         stream.apply(change)?;
         self.check_port(id, stream.port)?;
-        match *change == StreamChange::Delete {
-            true => self.streams.remove(&id),
-            false => self.streams.insert(id, stream),
-        };
+        self.streams.remove(&id);
+        if let StreamChange::Recreate(_) = change {
+            self.last_id.0 += 1;
+            self.streams.insert(self.last_id, stream);
+        } else if *change != StreamChange::Delete {
+            self.streams.insert(id, stream);
+        }
         Ok(())
     }
 
@@ -246,6 +292,30 @@ impl Stream {
         self.reached_version == self.placement.version
     }
 
+    /// Whether it still waits for its first leader.
+    pub fn is_new(&self) -> bool {
+        !self.is_founded && self.recovering_member().is_none()
+    }
+
+    /// Makes one member found the stream again, with the log that it has. That has happened once its log
+    /// has a placement after `reached_version`, so the current one must be new to all copies.
+    pub fn recover_from(&mut self, member: NodeId) {
+        self.issued.insert(RECOVERING, member);
+        self.is_founded = false;
+        self.reached_version = self.placement.version - 1;
+    }
+
+    /// Returns the member from which it is being recovered.
+    pub fn recovering_member(&self) -> Option<NodeId> {
+        self.issued.get(&RECOVERING).copied()
+    }
+
+    /// Ends its creation or recovery.
+    pub fn set_founded(&mut self) {
+        self.is_founded = true;
+        self.issued.remove(&RECOVERING);
+    }
+
     /// Starts a new placement. A node that has a copy keeps it, even if that was about to leave.
     pub fn place(&mut self, nodes: &Addresses) {
         let mut voters = Addresses::new();
@@ -262,6 +332,17 @@ impl Stream {
     pub fn apply(&mut self, change: &StreamChange) -> Result<(), Rejection> {
         match change {
             StreamChange::Delete => {}
+            StreamChange::Founded | StreamChange::Recreate(_) if !self.is_new() => {
+                return Err(Rejection::Superseded);
+            }
+            StreamChange::Founded => self.set_founded(),
+            StreamChange::Recreate(founders) => self.founders.clone_from(founders),
+            // It comes from a leader of the Raft group that the recovery replaces.
+            StreamChange::Progress { version, .. }
+                if self.recovering_member().is_some() && *version <= self.reached_version =>
+            {
+                return Err(Rejection::Superseded);
+            }
             StreamChange::Move { .. } | StreamChange::Rebuild(_) if !self.is_founded => {
                 return Err(Rejection::NotFounded);
             }
@@ -295,7 +376,8 @@ impl Stream {
                 members,
                 voters,
             } => {
-                (self.is_founded, self.source) = (true, None);
+                self.set_founded();
+                self.source = None;
                 self.leaving
                     .retain(|member, since| *since > *version || members.contains(member));
                 let is_reached = members == voters && self.placement.voters.keys().eq(voters);

@@ -1,7 +1,6 @@
 //! Proposes changes to the registry of streams, and reports their outcome.
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::streams::RegistryChange;
 
@@ -10,7 +9,7 @@ use crate::io::{Effect, Event};
 
 impl RequestHandler<'_> {
     pub(crate) fn change_registry(&mut self, token: u64, change: Box<RegistryChange>) {
-        if self.node.applied.cluster_version < Version::FOURTH {
+        if self.node.applied.cluster_version < change.version() {
             let text = "Streams are available once all nodes have started with this version.";
             return self.refuse(token, ErrorCode::UpgradeRequired, text);
         }

@@ -1,31 +1,34 @@
-//! Forces a new single-node cluster from one node's data after quorum is permanently lost.
+//! Forces a new cluster from one node's data after quorum is permanently lost.
 //!
-//! While the node is stopped, an entry is appended to its log that makes it the only member, with a
+//! While the node is stopped, an entry is appended to its log that makes it the only voter, with a
 //! new founder. That entry's record marks it and everything before it as committed. After a crash,
 //! the log has either that record or its old membership. The lost nodes still have the old founder,
 //! so they stay separate if they come back.
 
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, SegmentId};
-use kingbus_base::version::Version;
 use kingbus_log::members::{Member, Members, Role};
 use kingbus_log::state::catalog::Command;
-use kingbus_log::{HardState, Recovered, SegmentStart, Writer};
+use kingbus_log::{HardState, NewCluster, Recovered, SegmentStart, Writer};
 use raft::eraftpb::{Entry, EntryType};
 
+use super::Consensus;
+use super::envelope::Envelope;
 use crate::config::Config;
 use crate::io::DiskEffect;
+use crate::peers::Rejection;
 
 /// The other nodes may keep running and reach later terms. The gap ensures that none of their
 /// entries shares a term with one of this node's.
 const TERM_GAP: u64 = 1 << 20;
 
-/// Returns the disk effects that make a stopped node the only member of a new cluster. Each write
+/// Returns the disk effects that make a stopped node the only voter of a new cluster. Each write
 /// must be durable before the next effect is executed. `founder` must be random.
 pub fn force_new_cluster(
     config: &Config,
     recovered: &Recovered,
     founder: DiskId,
+    new: &NewCluster,
 ) -> Vec<DiskEffect> {
     let applied = &recovered.applied;
     let last = match injected(Bug::RecoveryDropsTail) {
@@ -43,13 +46,18 @@ pub fn force_new_cluster(
         data: data.into(),
         ..Entry::default()
     };
-    // The first cluster version cannot store previous founders.
-    let version = Command::SetClusterVersion(Version::SECOND).encode();
-    let members = only_member(config, recovered, founder).found().encode();
-    let entries = [
-        entry(1, EntryType::EntryNormal, version),
-        entry(2, EntryType::EntryConfChangeV2, members),
-    ];
+    let version = Command::SetClusterVersion(new.version);
+    let commands = (1..).zip([&version].into_iter().chain(&new.commands));
+    let mut entries = Vec::from_iter(
+        commands.map(|(offset, command)| entry(offset, EntryType::EntryNormal, command.encode())),
+    );
+    let count = entries.len() as u64 + 1;
+    let members = new_members(config, recovered, founder, &new.learners);
+    entries.push(entry(
+        count,
+        EntryType::EntryConfChangeV2,
+        members.found().encode(),
+    ));
     let layout = config.layout();
     let lens = entries
         .iter()
@@ -67,12 +75,18 @@ pub fn force_new_cluster(
     }
     let first = writer.first_segment().max(SegmentId(1));
     writer.begin_segment(start, first, applied.base.as_deref().cloned(), &mut effects);
-    writer.append(Some(hard), &entries[..1], applied.index, true, &mut effects);
-    writer.append(None, &entries[1..], Index(last + 2), true, &mut effects);
+    let (commands, membership) = entries.split_at(entries.len() - 1);
+    writer.append(Some(hard), commands, applied.index, true, &mut effects);
+    writer.append(None, membership, Index(last + count), true, &mut effects);
     effects
 }
 
-fn only_member(config: &Config, recovered: &Recovered, founder: DiskId) -> Members {
+fn new_members(
+    config: &Config,
+    recovered: &Recovered,
+    founder: DiskId,
+    learners: &[Member],
+) -> Members {
     let before = &recovered.applied.members;
     let own = before.get(config.id).or(config.members.get(config.id));
     let own = Member {
@@ -85,5 +99,39 @@ fn only_member(config: &Config, recovered: &Recovered, founder: DiskId) -> Membe
     let kept = before
         .founder()
         .filter(|_| injected(Bug::RecoveryKeepsFounder));
-    Members::with_founder(kept.or(Some(founder)), vec![own])
+    let mut all = [&[own], learners].concat();
+    all.sort_by_key(|member| member.id);
+    Members::with_founder(kept.or(Some(founder)), all)
+}
+
+impl Consensus {
+    /// Checks that the leader of a forced cluster has the entries that this node committed in the old one.
+    /// Raft takes that for granted, and would acknowledge the leader's entries without comparing them.
+    pub(crate) fn check_same_history(&self, envelope: &Envelope) -> Result<(), Rejection> {
+        let message = &envelope.message;
+        if message.term < self.term().max(TERM_GAP) || !envelope.is_append() {
+            return Ok(());
+        }
+        let log = &self.raft.raft.raft_log;
+        let entries = message
+            .entries
+            .iter()
+            .map(|entry| (entry.index, entry.term));
+        let conflict = std::iter::once((message.index, message.log_term))
+            .chain(entries)
+            .take_while(|(index, _)| *index <= log.committed)
+            // A purged entry has term 0.
+            .find(|(index, term)| {
+                log.term(*index)
+                    .is_ok_and(|own| own != 0 && *term != 0 && own != *term)
+            });
+        match conflict {
+            None => Ok(()),
+            Some((index, _)) => Err(Rejection::Corrupt(format!(
+                "this copy has diverged from the cluster that `kingbus recover` started: it has committed \
+                 a different entry {index}. Its data is unchanged. See \"A survivor has diverged\" in the \
+                 disaster recovery guide"
+            ))),
+        }
+    }
 }

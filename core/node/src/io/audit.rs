@@ -161,11 +161,16 @@ fn registry_change(change: &RegistryChange) -> Option<(Verb, String)> {
                 START,
                 format!("a rebuild of member {member} of the stream '{name}'"),
             ),
-            StreamChange::Progress { .. } => return None,
+            StreamChange::Progress { .. } | StreamChange::Founded | StreamChange::Recreate(_) => {
+                return None;
+            }
         },
         RegistryChange::Drain(node, true) => (START, format!("draining node {node}")),
         RegistryChange::Drain(node, false) => (("undrain", "Undrained"), format!("node {node}")),
-        RegistryChange::Zone(..) | RegistryChange::Restore(_) => return None,
+        RegistryChange::Zone(..)
+        | RegistryChange::Restore(_)
+        | RegistryChange::Replace(_)
+        | RegistryChange::Merge(_) => return None,
     })
 }
 

@@ -74,6 +74,7 @@ impl Node {
         {
             return Err(Rejection::Drop);
         }
+        self.consensus.check_same_history(envelope)?;
         self.membership.record_removal(&self.state, envelope);
         self.peers
             .check_acknowledged_entries(&self.consensus, envelope)

@@ -51,6 +51,7 @@ impl Reporter<'_> {
                 && self.membership.is_change_known_to_quorum(node, consensus),
             placement_version: catalog.placement.version,
             registry_version: catalog.registry.version,
+            cluster_version: node.applied.cluster_version,
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kingbus_base::types::{NodeId, StreamId};
 use kingbus_host::{Action, CopyId, CopyState};
 
 use crate::engine::SimulatedStream;
@@ -12,6 +13,8 @@ use crate::oracles::{Verdict, Violation};
 pub struct Directories {
     /// The copies whose deletion has begun.
     deleted: BTreeSet<CopyId>,
+    /// The copies from which a recovery continues their streams. They are closed for that.
+    pub chosen: BTreeSet<(StreamId, NodeId)>,
 }
 
 impl Directories {
@@ -36,6 +39,14 @@ impl Directories {
             }
             Action::Open(copy, _) if is_open(&copy.name) => {
                 format!("{copy} is opened alongside another copy with the same name")
+            }
+            Action::Close(copy) | Action::Recover(copy, _)
+                if self.chosen.contains(&(copy.stream, copy.member)) =>
+            {
+                return Ok(());
+            }
+            Action::Recover(copy, _) => {
+                format!("{copy} is recovered twice, or without being chosen")
             }
             Action::Close(copy) | Action::Delete(copy)
                 if members.is_some_and(|members| members.get(copy.member).is_some()) =>

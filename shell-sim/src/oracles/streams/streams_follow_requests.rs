@@ -16,6 +16,8 @@ pub struct StreamRequests {
     requests: Vec<(RegistryChange, bool)>,
     /// Whether the cluster has had a reason to move streams by itself.
     pub may_have_moved: bool,
+    /// The streams that continue under a new ID, because a founder had failed.
+    pub recreated: BTreeSet<StreamId>,
 }
 
 /// Checks a stream at the moment when the registry drops its initial source.
@@ -55,7 +57,7 @@ impl StreamRequests {
             .requests
             .iter()
             .filter(|request| matches!(request, (RegistryChange::Create(_), true)));
-        if created.count() as u64 > registry.last_id.0 {
+        if (created.count() + self.recreated.len()) as u64 > registry.last_id.0 {
             return Some("a stream was not created".to_owned());
         }
         (1..=registry.last_id.0).map(StreamId).find_map(|id| {
@@ -91,8 +93,15 @@ impl StreamRequests {
         // A removed node no longer hears of the registry.
         copies.retain(|copy| cluster.contains(&configured(*copy)));
         let Some(stream) = registry.streams.get(&id) else {
+            let is_recreated = self.recreated.contains(&id);
+            let has_ingested =
+                simulated.is_some_and(|stream| !stream.oracles.history.executed().is_empty());
             return first(&[
-                (deletion.is_none(), "has vanished"),
+                (deletion.is_none() && !is_recreated, "has vanished"),
+                (
+                    is_recreated && has_ingested,
+                    "was created again although it had binlog",
+                ),
                 (!copies.is_empty(), "still has a copy"),
             ]);
         };

@@ -1,6 +1,6 @@
 //! Plays the operator who changes the membership and transfers leadership, and checks those changes.
 
-mod recover;
+pub(super) mod recover;
 
 use kingbus_base::types::{Index, NodeId};
 use kingbus_base::version::Version;

@@ -2,6 +2,7 @@
 
 use kingbus_base::types::DiskId;
 use kingbus_base::version::Version;
+use kingbus_log::{NewCluster, Recovered};
 use kingbus_node::force_new_cluster;
 use kingbus_node::io::DiskEffect;
 
@@ -28,14 +29,9 @@ pub(super) fn recover(env: &mut Env<'_>, from: usize) -> Verdict {
         process::stop(env, node)?;
         env.nodes[node].supported_version = Version::LAST;
     }
-    env.nodes[survivor].armed.clear();
-    env.nodes[survivor].disk.bad_reads = None;
-    env.nodes[survivor].disk.segments.repair();
     let joint = env.oracles.members.last().is_joint();
     env.probes.hit_if(joint, "recovered_inside_a_change");
-    while !write_new_cluster(env, survivor)? {
-        env.probes.hit("recovery_interrupted");
-    }
+    force(env, survivor, &NewCluster::default())?;
     env.probes.hit("recovered");
     env.call(|membership: &mut Membership, _| {
         membership.changes.forget();
@@ -57,13 +53,29 @@ pub(super) fn recover(env: &mut Env<'_>, from: usize) -> Verdict {
     Ok(())
 }
 
+/// Reads the log of a stopped node, whose disk the operator has made readable.
+pub(crate) fn read_stopped(env: &mut Env<'_>, node: usize) -> Result<Recovered, Violation> {
+    env.nodes[node].armed.clear();
+    env.nodes[node].disk.bad_reads = None;
+    env.nodes[node].disk.segments.repair();
+    Ok(read_log(env, node)?.expect("its disk is sound"))
+}
+
+/// Forces a new cluster on a stopped node, and repeats that after each interruption.
+pub(crate) fn force(env: &mut Env<'_>, node: usize, new: &NewCluster) -> Verdict {
+    while !write_new_cluster(env, node, new)? {
+        env.probes.hit("recovery_interrupted");
+    }
+    Ok(())
+}
+
 /// Runs the recovery once. Returns whether it completed.
-fn write_new_cluster(env: &mut Env<'_>, node: usize) -> Result<bool, Violation> {
-    let before = read_log(env, node)?.expect("its disk is sound");
+fn write_new_cluster(env: &mut Env<'_>, node: usize, new: &NewCluster) -> Result<bool, Violation> {
+    let before = read_stopped(env, node)?;
     let member = &mut env.nodes[node];
     let founder = DiskId::of_random(member.rng.draw() as u32);
     let config = process::config(env, node);
-    let effects = force_new_cluster(&config, &before, founder);
+    let effects = force_new_cluster(&config, &before, founder, new);
     env.oracles.members.may_found(founder);
     for effect in effects {
         let is_write = matches!(effect, DiskEffect::Write { .. });
@@ -80,7 +92,7 @@ fn write_new_cluster(env: &mut Env<'_>, node: usize) -> Result<bool, Violation> 
         env.oracles.logs.synced(node, u64::MAX);
     }
     let after = read_log(env, node)?.expect("its disk is sound");
-    a_survivor_forms_a_new_cluster(node, &before, &after)?;
+    a_survivor_forms_a_new_cluster(node, &new.learners, &before, &after)?;
     env.oracles.leads(node, after.hard.term)?;
     Ok(true)
 }

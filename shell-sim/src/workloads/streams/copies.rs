@@ -9,6 +9,7 @@ use kingbus_node::io::{AdminInput, DiskInput, Effect, Event, Input};
 use super::faults::StreamFault;
 use super::hosts::Hosts;
 use super::operator::StreamOperator;
+use super::recovery::lose_machines;
 use crate::engine::shell::clock::catch_up;
 use crate::engine::shell::process;
 use crate::engine::{Env, SimulatedNode, SimulatedStream, Workload, may_lose_data};
@@ -149,6 +150,10 @@ impl Workload for Copies {
                     }),
                 );
             }
+            Some(StreamFault::LoseMachines { count, first }) => env
+                .in_stream(StreamId::DEFAULT, move |env| {
+                    lose_machines(env, count, first)
+                }),
             Some(change) => env.in_stream(StreamId::DEFAULT, move |env| {
                 env.call(|operator: &mut StreamOperator, env| {
                     operator.change(env, change);

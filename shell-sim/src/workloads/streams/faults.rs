@@ -25,6 +25,11 @@ pub(super) enum StreamFault {
     LoseCopy(Target),
     /// A copy stops trusting its disk.
     CorruptCopy(Target),
+    /// Consecutive machines are permanently lost, and the operator recovers the cluster.
+    LoseMachines {
+        count: u64,
+        first: u64,
+    },
 }
 
 /// There are few names, so that they are used again.
@@ -45,6 +50,7 @@ syntax! {
     "drop-messages" [] => Partition,
     "lose-copy" [target] => LoseCopy(target),
     "corrupt-copy" [target] => CorruptCopy(target),
+    "lose-machines" [count "from" "node" first] => LoseMachines { count, first },
 }
 
 syntax! {

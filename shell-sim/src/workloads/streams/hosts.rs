@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_base::types::{NodeId, StreamId};
+use kingbus_host::recovery::{Outcome, RecoveryPlan};
 use kingbus_host::{Action, CopyId, CopyState, Host, Observation, ROUND_MS, Report, Saved};
 use kingbus_log::members::configured;
 use kingbus_node::io::{AdminEffect, AdminInput, DiskInput, Effect, Event, Input};
 
 use super::copies::{create_stream, open_copy};
 use super::operator::StreamOperator;
+use super::recovery::recover_copy;
 use super::{OPEN_FAULT_PPM, ZONES, simulated};
 use crate::engine::shell::process;
 use crate::engine::trace::Note;
@@ -60,11 +62,7 @@ impl Workload for Hosts {
 
     fn on_start(&mut self, env: &mut Env<'_>, node: usize) -> Verdict {
         let machine = env.machine_of(node);
-        let saved = self
-            .registry_files
-            .get(&machine)
-            .and_then(|bytes| Saved::decode(bytes));
-        let host = Host::new(node_id(node), saved.unwrap_or_default());
+        let host = Host::new(node_id(node), self.saved(machine));
         self.processes.insert(
             machine,
             HostProcess {
@@ -101,6 +99,26 @@ impl Hosts {
             names: BTreeMap::new(),
             directories: Directories::default(),
             rng: Rng::new(env.seed, "hosts", 0),
+        }
+    }
+
+    /// Reads a machine's registry file.
+    pub(super) fn saved(&self, machine: usize) -> Saved {
+        let bytes = self.registry_files.get(&machine);
+        bytes
+            .and_then(|bytes| Saved::decode(bytes))
+            .unwrap_or_default()
+    }
+
+    pub(super) fn name(&self, id: StreamId) -> String {
+        self.names[&id].clone()
+    }
+
+    pub(super) fn expect_recovery(&mut self, plan: &RecoveryPlan) {
+        for stream in &plan.streams {
+            if let Outcome::Recover(member) = stream.outcome {
+                self.directories.chosen.insert((stream.id, member));
+            }
         }
     }
 
@@ -214,7 +232,11 @@ impl Hosts {
         // Each action is an event, so that the process can crash between any two.
         for (mut us, action) in (1..).zip(actions) {
             let mut channel = Channel::Local;
-            if let Action::Open(copy, _) | Action::Close(copy) | Action::Delete(copy) = &action {
+            if let Action::Open(copy, _)
+            | Action::Close(copy)
+            | Action::Delete(copy)
+            | Action::Recover(copy, _) = &action
+            {
                 self.directories
                     .check(&action, &now.copies, simulated(env, copy.stream))?;
                 env.probes
@@ -295,7 +317,11 @@ impl Hosts {
         if !matches!(action, Action::Share(..) | Action::Report(_)) {
             env.note(Note::Text(format!("host {}: {action:?}", machine + 1)));
         }
-        if let Action::Open(copy, _) | Action::Close(copy) | Action::Delete(copy) = &action {
+        if let Action::Open(copy, _)
+        | Action::Close(copy)
+        | Action::Delete(copy)
+        | Action::Recover(copy, _) = &action
+        {
             self.process(env, node).busy.remove(copy);
             self.wake(machine);
         }
@@ -321,6 +347,12 @@ impl Hosts {
                 env.probes.hit("copy_deleted");
                 env.in_stream(copy.stream, move |env| {
                     process::erase(env, node_index(copy.member))
+                });
+            }
+            Action::Recover(copy, stream) => {
+                self.directories.chosen.remove(&(copy.stream, copy.member));
+                env.in_stream(copy.stream, move |env| {
+                    recover_copy(env, node_index(copy.member), &stream)
                 });
             }
             Action::Change(change) => {

@@ -8,6 +8,7 @@ mod generate;
 mod hosts;
 mod lost_registry;
 mod operator;
+mod recovery;
 
 use kingbus_base::types::StreamId;
 use kingbus_log::members::MemberChange;
@@ -61,7 +62,9 @@ pub const WORKLOAD: Registration = Registration {
         ("copy_rebuilt_after_an_alert", Rate::Expected),
         ("healthy_stream_checked", Rate::Expected),
         ("leadership_offered", Rate::Expected),
+        ("machines_lost", Rate::Expected),
         ("placement_passed", Rate::Step),
+        ("recovered_without_directories", Rate::Rare),
         ("registry_change_proposed", Rate::Step),
         ("registry_changed", Rate::Step),
         ("registry_restored", Rate::Expected),
@@ -69,9 +72,14 @@ pub const WORKLOAD: Registration = Registration {
         ("removal_refused_during_a_move", Rate::Rare),
         ("stream_deleted", Rate::Expected),
         ("stream_moved", Rate::Expected),
+        ("stream_recovered", Rate::Expected),
+        ("stream_recreated", Rate::Rare),
     ],
     profile: Some((generate::profile, 9)),
-    extend: Some(lost_registry::extend),
+    extend: Some(|schedule, rng| {
+        lost_registry::extend(schedule, rng);
+        recovery::extend(schedule, rng);
+    }),
     ..Registration::new(start)
 };
 

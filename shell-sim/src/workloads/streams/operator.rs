@@ -29,6 +29,7 @@ pub(super) struct StreamOperator {
     registry: Registry,
     /// Whether the log still lacks that registry, so that it rejects all changes of streams.
     is_lost: bool,
+    is_recovered: bool,
     founders: BTreeMap<StreamId, Addresses>,
     requests: StreamRequests,
     rng: Rng,
@@ -57,7 +58,7 @@ impl Workload for StreamOperator {
                 stream.facts.is_deleted
                     || members.all(|member| !stream.nodes[node_index(member.id)].wiped)
             }),
-            // The operator would have to recover each stream, and older binaries have none.
+            // `lose-machines` recovers a cluster with streams, and older binaries have none.
             What::Recover { .. } | What::Program { .. } => false,
             _ => true,
         }
@@ -82,16 +83,25 @@ impl Workload for StreamOperator {
                 .iter()
                 .map(|(id, stream)| (*id, stream.founders.clone())),
         );
+        if let RegistryChange::Replace(_) = **change {
+            self.requests.may_have_moved = true;
+            self.is_recovered = true;
+            return self.update_streams(env);
+        }
         let RegistryChange::Stream(id, _, change) = &**change else {
             return Ok(());
         };
+        if matches!(change, StreamChange::Recreate(_)) && self.registry.rejection.is_none() {
+            env.probes.hit("stream_recreated");
+            self.requests.recreated.insert(*id);
+        }
         let is_progress = matches!(change, StreamChange::Progress { .. });
         if let Some(stream) = simulated(env, *id) {
             if is_progress {
                 if has_initial_source(env) {
                     check_founded(stream)?;
                 }
-            } else {
+            } else if *change != StreamChange::Founded {
                 env.in_stream(*id, |env| env.call(Copies::disturb));
             }
         }
@@ -137,6 +147,9 @@ impl Workload for StreamOperator {
                 .ok()
                 .filter(|_| registry.streams.values().any(is_stranded))
         });
+        if self.is_recovered {
+            self.plan(env, |_, view| delete_unstarted(view));
+        }
         // Only an operator reduces the number of copies, even if a removal has left too few nodes.
         self.plan(env, |_, view| {
             let nodes = view.members().len();
@@ -195,6 +208,7 @@ impl StreamOperator {
             founders: founders.collect(),
             is_lost: !registry.streams.is_empty(),
             registry,
+            is_recovered: false,
             requests: StreamRequests::default(),
             rng: Rng::new(seed, "stream operator", 0),
         }
@@ -203,6 +217,13 @@ impl StreamOperator {
     /// Returns the initial members of a stream, even if it has been deleted.
     pub(super) fn founders(&self, id: StreamId) -> &Addresses {
         &self.founders[&id]
+    }
+
+    pub(super) fn has_founded_all(&self) -> bool {
+        self.registry
+            .streams
+            .values()
+            .all(|stream| stream.is_founded)
     }
 
     /// Tells the engine what the registry says of each stream.
@@ -248,7 +269,10 @@ impl StreamOperator {
                 .ok(),
             StreamFault::Quota(name) => view.plan_change(&name.to_string(), quota(Some(1))).ok(),
             StreamFault::Drain(target) => view.plan_drain(node_id(env.resolve(target)), true).ok(),
-            StreamFault::Partition | StreamFault::LoseCopy(_) | StreamFault::CorruptCopy(_) => None,
+            StreamFault::Partition
+            | StreamFault::LoseCopy(_)
+            | StreamFault::CorruptCopy(_)
+            | StreamFault::LoseMachines { .. } => None,
         });
     }
 
@@ -297,6 +321,15 @@ pub(super) fn new_stream(env: &Env<'_>, name: Name) -> Stream {
         source: has_initial_source(env).then_some(source),
         ..Stream::default()
     }
+}
+
+/// Deletes a stream that had not started yet when most of its nodes were lost, as the manual says.
+fn delete_unstarted(view: &kingbus_host::View) -> Option<RegistryChange> {
+    let members = BTreeSet::from_iter(view.members().keys().copied().map(configured));
+    let stream = view.registry().streams.values().find(|stream| {
+        stream.is_new() && 2 * (&stream.nodes() & &members).len() <= stream.nodes().len()
+    })?;
+    view.plan_change(&stream.name, StreamChange::Delete).ok()
 }
 
 fn quota(bytes: Option<u64>) -> StreamChange {

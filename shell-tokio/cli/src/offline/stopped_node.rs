@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use kingbus_api::streams::{DEFAULT, parse_name};
+use kingbus_host::CopyId;
 use kingbus_platform::config::Config;
 use kingbus_platform::config::stream::{StreamCopy, copy_directory};
 use kingbus_store::disk::copies;
@@ -24,7 +25,20 @@ pub struct StreamArg {
 pub(crate) struct StoppedNode {
     pub(crate) config: Config,
     pub(crate) identity: Identity,
-    _lock: Directory,
+    pub(crate) lock: Directory,
+}
+
+impl StoppedNode {
+    /// Opens it for the default stream.
+    pub(crate) fn open(node: &Config) -> Result<StoppedNode> {
+        StreamArg { stream: None }.open(node)
+    }
+}
+
+/// Returns the configuration with which a copy is the only member of its stream.
+pub(crate) fn config_of(node: &Config, id: CopyId) -> Config {
+    let founders = [(id.member, String::new())].into();
+    node.for_stream(&StreamCopy { id, founders })
 }
 
 impl StreamArg {
@@ -44,9 +58,7 @@ impl StreamArg {
         let Some(name) = self.other() else {
             return Ok(node.clone());
         };
-        let id = copies::find(&node.data, name)?;
-        let founders = [(id.member, String::new())].into();
-        Ok(node.for_stream(&StreamCopy { id, founders }))
+        Ok(config_of(node, copies::find(&node.data, name)?))
     }
 
     pub(crate) fn open(&self, node: &Config) -> Result<StoppedNode> {
@@ -56,7 +68,7 @@ impl StreamArg {
         Ok(StoppedNode {
             config,
             identity,
-            _lock: lock,
+            lock,
         })
     }
 }

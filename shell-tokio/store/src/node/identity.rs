@@ -101,6 +101,12 @@ impl Identity {
         }
     }
 
+    /// Returns the ID of the node that a data directory belongs to, if it says so.
+    pub fn node_of(directory: &Directory) -> Result<Option<u64>, DiskError> {
+        let text = directory.note("node.toml").read()?;
+        Ok(text.and_then(|text| Some(toml::from_str::<Owner>(&text).ok()?.node)))
+    }
+
     /// Determines the identity and stores it in the directory on first start. Rejects a directory
     /// that belongs to another node or cluster.
     pub fn find(config: &Config, directory: &Directory) -> Result<Identity, IdentityError> {

@@ -1,5 +1,5 @@
-//! Defines the stored formats of cluster version 5, which adds the state of the sinks' tables, and
-//! the members that have moved to another address.
+//! Defines the stored formats of cluster version 5, which adds the state of the sinks' tables,
+//! the members that have moved to another address, and more changes of the registry.
 //!
 //! State is stored as in version 4, followed by the deliveries and moved members of it and its base.
 //! They are omitted while there are none.
@@ -18,6 +18,7 @@ use crate::state::base::Base;
 use crate::state::catalog;
 use crate::state::cdc::CdcChange;
 use crate::state::delivery::Delivery;
+use crate::state::streams::RegistryChange;
 
 /// The extensions of a state and of its base: those of version 4, then those of version 5.
 #[derive(Serialize, Deserialize)]
@@ -44,6 +45,11 @@ pub enum Command {
         by: u64,
         number: u64,
         change: Box<CdcChange>,
+    },
+    Registry {
+        by: u64,
+        number: u64,
+        change: Box<RegistryChange>,
     },
 }
 
@@ -127,6 +133,9 @@ impl From<Command> for catalog::Command {
             }
             Command::SetClusterVersion(version) => catalog::Command::SetClusterVersion(version),
             Command::Cdc { by, number, change } => catalog::Command::Cdc { by, number, change },
+            Command::Registry { by, number, change } => {
+                catalog::Command::Registry { by, number, change }
+            }
         }
     }
 }
