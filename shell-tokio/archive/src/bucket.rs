@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kingbus_archive::{Manifest, Object, ObjectName, Objects};
+use kingbus_host::ArchiveId;
 use kingbus_platform::config;
 use object_store::path::Path;
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
@@ -140,6 +141,18 @@ impl Bucket {
             (self.path(&name).filename() == Some(encoded)).then_some((name, object))
         };
         Ok(listed.into_iter().filter_map(own).collect())
+    }
+
+    /// Lists the directories of the streams, sorted by name. Those of deleted streams are among them.
+    pub async fn streams(&self) -> Result<Vec<ArchiveId>, ArchiveError> {
+        location::check_mounted(&self.settings)?;
+        let prefix = self.prefix.clone().join(config::stream::DIRECTORY);
+        let listed = self.store.list_with_delimiter(Some(&prefix)).await;
+        let listed = listed.map_err(|error| self.failed("list the streams", (&error).into()))?;
+        let names = listed.common_prefixes.iter().filter_map(Path::filename);
+        let mut all = Vec::from_iter(names.filter_map(ArchiveId::parse));
+        all.sort();
+        Ok(all)
     }
 
     /// Lists a directory in which some file has a name that is not a valid path.

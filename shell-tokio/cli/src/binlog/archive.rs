@@ -8,10 +8,12 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use kingbus_archive::{FileScanner, Inventory, Manifest, RetainedStart};
 use kingbus_archive_storage::{Bucket, Download, Manifests};
+use kingbus_host::ArchiveId;
 use kingbus_platform::config::{self, user_input};
 use kingbus_store::disk::copies;
 use serde_json::json;
 
+use super::archived_streams::{self, bucket_of};
 use super::output_file::{NewFile, sha256};
 use crate::client::{local_node, note};
 use crate::offline::stopped_node::StreamArg;
@@ -20,13 +22,19 @@ use crate::terminal::output::{is_json, json_only, pretty, say, verified};
 use crate::terminal::progress::Progress;
 
 /// An empty archive means that the URL is wrong or the archive was lost.
-pub(crate) const EMPTY: &str = "The archive is empty. Check its URL.";
+pub(crate) const EMPTY: &str =
+    "The archive is empty. Check its URL, or see `kingbus archive streams`.";
 
 /// The subcommands of `kingbus archive`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ArchiveCommand {
     /// List the archived binlog files
     List {
+        #[command(flatten)]
+        location: LocationArgs,
+    },
+    /// List the streams that the archive has, including deleted ones
+    Streams {
         #[command(flatten)]
         location: LocationArgs,
     },
@@ -45,6 +53,9 @@ pub(crate) enum ArchiveCommand {
     Verify {
         #[command(flatten)]
         location: LocationArgs,
+        /// Verify every stream in the archive, including deleted ones
+        #[arg(long)]
+        all_streams: bool,
     },
 }
 
@@ -65,32 +76,60 @@ pub(crate) struct LocationArgs {
 }
 
 impl LocationArgs {
-    fn open(&self) -> Result<Bucket> {
-        let given = match &self.url {
-            Some(_) if self.stream.other().is_some() => {
-                bail!("With --url, omit --stream and end the URL with /streams/NAME-ID.");
+    /// Opens the archive of the selected stream.
+    async fn open(&self) -> Result<Bucket> {
+        let root = self.root()?;
+        let Some(name) = self.stream.other() else {
+            return Ok(root);
+        };
+        if let Some(id) = self.registered(name) {
+            return bucket_of(&root, Some(&id));
+        }
+        match &archived_streams::find(&root, Some(name)).await?[..] {
+            [] => {
+                bail!("There is no stream '{name}' in the archive. See `kingbus archive streams`.")
             }
+            [only] => bucket_of(&root, only.id.as_ref()),
+            several => bail!(
+                "The archive has several streams of this name:\n{}Omit --stream, and give a --url that ends \
+                 in /streams/DIRECTORY.",
+                archived_streams::describe(several)
+            ),
+        }
+    }
+
+    fn root(&self) -> Result<Bucket> {
+        let given = match &self.url {
             Some(url) => config::Archive::at(url).context("--url")?,
             None => self.configured()?,
         };
         open(given, self.key_file.as_deref())
     }
 
+    fn config_file(&self) -> PathBuf {
+        self.config.clone().unwrap_or_else(local_node::place)
+    }
+
     fn configured(&self) -> Result<config::Archive> {
-        let file = self.config.clone().unwrap_or_else(local_node::place);
+        let file = self.config_file();
         let name = file.display();
         let text = user_input::read(&file)
             .map_err(|error| anyhow!("{name}: {error}. Pass --url or --config"))?;
         let found = config::Archive::parse(&text).with_context(|| name.to_string())?;
-        let archive = found.with_context(|| format!("{name}: no [archive] section. Pass --url"))?;
-        let Some(name) = self.stream.other() else {
-            return Ok(archive);
-        };
-        let data = config::Config::load(&file)?.data;
-        let id = copies::load(&data)?.registry.named(name).map(|(id, _)| id);
-        let unknown =
-            format!("There is no stream '{name}'. For a deleted one, pass its archive with --url.");
-        Ok(archive.of_stream(name, id.context(unknown)?))
+        found.with_context(|| format!("{name}: no [archive] section. Pass --url"))
+    }
+
+    /// Returns the directory of the local node's stream with this name, if its registry can be read.
+    fn registered(&self, name: &str) -> Option<ArchiveId> {
+        if self.url.is_some() {
+            return None;
+        }
+        let data = config::Config::load(&self.config_file()).ok()?.data;
+        let (stream, _) = copies::load(&data).ok()?.registry.named(name)?;
+        Some(ArchiveId {
+            name: name.to_owned(),
+            stream,
+        })
     }
 }
 
@@ -138,14 +177,21 @@ impl ArchiveCommand {
     pub(crate) fn run(self) -> Result<()> {
         block_on(async {
             match self {
-                ArchiveCommand::List { location } => list(&location.open()?).await,
+                ArchiveCommand::List { location } => list(&location.open().await?).await,
                 ArchiveCommand::Get {
                     location,
                     files,
                     output_dir,
-                } => get(&location.open()?, &files, &output_dir).await,
-                ArchiveCommand::Verify { location } => {
-                    match verify(&location.open()?, None, None).await? {
+                } => get(&location.open().await?, &files, &output_dir).await,
+                ArchiveCommand::Streams { location } => {
+                    archived_streams::list(&location.root()?).await
+                }
+                ArchiveCommand::Verify {
+                    location,
+                    all_streams: true,
+                } => archived_streams::verify_all(&location.root()?).await,
+                ArchiveCommand::Verify { location, .. } => {
+                    match verify(&location.open().await?, None, None).await? {
                         (0, problems) if problems.is_empty() => Err(anyhow!(EMPTY)),
                         (files, problems) => verified(
                             &format!("Verified {files} files; no problems found."),

@@ -1,6 +1,7 @@
 //! Implements the commands that read, verify, restore and purge the binlog.
 
 pub(crate) mod archive;
+pub(crate) mod archived_streams;
 pub(crate) mod dump;
 mod file_order;
 pub(crate) mod find;

@@ -8,14 +8,16 @@ use kingbus_admin_api::streams::{NewStream, StreamMove, StreamRebuild, StreamSet
 use kingbus_admin_api::{Done, endpoints};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::{Overview, StreamOverview};
+use kingbus_archive_storage::Bucket;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::types::NodeId;
-use kingbus_host::{NodeChoice, View};
+use kingbus_host::{ArchiveId, NodeChoice, View};
 use kingbus_log::members::configured;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::streams::{RegistryChange, Stream, StreamChange};
 use kingbus_store::node::source_settings;
 use tokio::time::{sleep, timeout};
+use tracing::warn;
 
 use crate::Port;
 use crate::routes::{Route, declared, route};
@@ -25,6 +27,9 @@ use crate::server::signature::JsonBody;
 /// How long a request waits for this node to save the registry, and how often it checks.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 const SAVE_POLL: Duration = Duration::from_millis(10);
+
+/// How long the creation of a stream waits for a listing of the archive.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const QUOTA_BYTES_MIN: u64 = 1_000_000;
 
@@ -101,6 +106,7 @@ async fn create(port: Port, body: JsonBody<NewStream>) -> Result<Json<Done>, Fai
             source_settings::plan(source.with_defaults()?, &Catalog::default(), &port.keys)?;
         stream.source = Some(Box::new(change.definition));
     }
+    port.reserve_archived_ids().await?;
     port.change_registry(|view| view.plan_create(stream, &choice(new.nodes, new.copies)))
         .await
 }
@@ -195,6 +201,30 @@ impl Port {
             port: port.map(|port| (port > 0).then_some(port)),
             quota_bytes: quota_bytes.map(|bytes| (bytes > 0).then_some(bytes)),
         })
+    }
+
+    /// Keeps a new stream out of the directories that an earlier cluster has left in the archive. If the
+    /// archive is unreachable, the stream is created anyway: its archiver never writes to a foreign history.
+    async fn reserve_archived_ids(&self) -> Result<(), Refusal> {
+        let Some(archive) = self.config.borrow().archive.clone() else {
+            return Ok(());
+        };
+        let listing = async { Bucket::open(&archive)?.streams().await };
+        let Ok(Ok(found)) = timeout(ARCHIVE_TIMEOUT, listing).await else {
+            warn!(
+                "cannot list the archive; creating a stream without checking that its directory is unused"
+            );
+            return Ok(());
+        };
+        self.wait_for_registry().await?;
+        let Some(change) = ArchiveId::reserve(&found, self.host.lock().view().registry()) else {
+            return Ok(());
+        };
+        match self.node().await?.change_registry(Box::new(change)).await {
+            // Streams can be created during a rolling upgrade.
+            Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => Ok(()),
+            result => result,
+        }
     }
 
     /// Plans a change on the current registry and commits it. The next request to this node sees it.

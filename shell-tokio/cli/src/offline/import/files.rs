@@ -88,8 +88,12 @@ impl Files {
             configured.map_or_else(|| config::Archive::at(&url), Ok)?,
             key_file,
         )?;
-        match listed(&bucket, None).await? {
-            (inventory, flaws) if flaws.is_empty() => Files::archived(&bucket, inventory.files()),
+        Files::whole_archive(&bucket).await
+    }
+
+    pub(super) async fn whole_archive(bucket: &Bucket) -> Result<Files> {
+        match listed(bucket, None).await? {
+            (inventory, flaws) if flaws.is_empty() => Files::archived(bucket, inventory.files()),
             (_, flaws) => Err(anyhow!(
                 "{}\nThe stored binlog cannot have gaps. Use --archive, or import a contiguous range of \
                  files",
@@ -98,21 +102,24 @@ impl Files {
         }
     }
 
-    /// Selects the last file of the configured archive, which may be the open one.
-    pub(super) async fn end_of_archive(config: &Config, key_file: Option<&Path>) -> Result<Files> {
-        let none = format!(
-            "--archive: {} has no [archive] section",
-            config.file.display()
-        );
-        let bucket = open(config.archive.clone().context(none)?, key_file)?;
-        let (inventory, flaws) = listed(&bucket, None).await?;
-        flaws
-            .iter()
-            .try_for_each(|text| crate::terminal::output::say(&format!("{text}\n")))?;
+    /// Selects the last file of an archive, which may be the open one.
+    pub(super) async fn end_of_archive(bucket: &Bucket) -> Result<Files> {
+        let (inventory, problems) = listed(bucket, None).await?;
+        for text in problems {
+            crate::terminal::output::detail(&format!("{text}\n"))?;
+        }
         Files::archived(
-            &bucket,
+            bucket,
             &inventory.files()[inventory.files().len().saturating_sub(1)..],
         )
+    }
+
+    /// Whether a store with these GTIDs can be the result of importing a part of this archive.
+    pub(super) fn may_continue(&self, executed: &GtidSet) -> bool {
+        let Some(Origin::Archived(_, last)) = self.all.last().map(|file| &file.origin) else {
+            return true;
+        };
+        last.gtids.contains_set(&executed.minus(&last.before))
     }
 
     fn archived(bucket: &Bucket, manifests: &[Arc<Manifest>]) -> Result<Files> {

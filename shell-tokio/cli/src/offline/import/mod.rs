@@ -2,21 +2,27 @@
 //! node ingests the files as if they came from a source.
 
 mod files;
+mod fleet;
 mod offline;
 
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
+use kingbus_api::streams::DEFAULT;
 use kingbus_base::version::Version;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_host::ArchiveId;
 use kingbus_platform::config::Config;
 use kingbus_platform::os;
 use kingbus_source::number;
+use kingbus_store::node::identity::Identity;
 use serde_json::json;
 
 use self::files::{File, Files};
 use self::offline::OfflineNode;
-use crate::binlog::archive::block_on;
+use crate::binlog::archive::{block_on, open};
+use crate::binlog::archived_streams;
 use crate::offline::stopped_node::StreamArg;
 use crate::terminal::output::done;
 use crate::terminal::progress::Progress;
@@ -29,9 +35,19 @@ pub struct ImportArgs {
     /// Binlog files of one server, a directory containing them, or the URL of an archive
     #[arg(value_name = "FILES|DIR|URL", required_unless_present = "archive")]
     from: Vec<String>,
-    /// Resume from the configured archive: import its newest file, and serve older ones from the archive
+    /// Resume from the configured archive: import the newest file of each stream, and serve older ones
+    /// from the archive
     #[arg(long, conflicts_with = "from")]
     archive: bool,
+    /// The directory to use for a name that several archived streams have, such as shop-7
+    #[arg(
+        long,
+        value_name = "NAME-ID",
+        value_delimiter = ',',
+        conflicts_with = "from"
+    )]
+    #[arg(value_parser = archive_id)]
+    choose: Vec<ArchiveId>,
     /// File containing the archive's encryption keys, like archive.key_file
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
@@ -44,28 +60,39 @@ impl ImportArgs {
     pub fn run(&self) -> Result<()> {
         os::set_private_umask();
         let of_node = Config::load(&self.config)?;
-        let config = self.stream.config(&of_node)?;
-        let executed = block_on(async {
-            let files = match self.archive {
-                true => Files::end_of_archive(&config, self.key_file.as_deref()).await?,
-                false => Files::named(&self.from, &config, self.key_file.as_deref()).await?,
+        block_on(async {
+            let key_file = self.key_file.as_deref();
+            if !self.archive {
+                let files =
+                    Files::named(&self.from, &self.stream.config(&of_node)?, key_file).await?;
+                return self.import_one(&of_node, &files).await;
+            }
+            let none = format!(
+                "--archive: {} has no [archive] section",
+                of_node.file.display()
+            );
+            let root = open(of_node.archive.clone().context(none)?, key_file)?;
+            let name = self.stream.stream.as_deref();
+            let is_only_default = match name {
+                Some(name) => name == DEFAULT,
+                None => root.streams().await?.is_empty(),
             };
-            let (facts, schemas) = (files.facts().await?, files.schemas().await?);
-            let stopped = self.stream.open(&of_node)?;
-            let mut node = OfflineNode::open(&config, &stopped.identity)?;
-            let copied = match node.begin(facts).await {
-                Ok(stored) => copy(&files.all, stored, &mut node).await,
-                Err(error) => Err(error),
-            };
-            // `begin` has waited for the newest cluster version.
-            let schemas = schemas.and_then(|history| history.encode(Version::LAST));
-            let copied = match (copied, schemas) {
-                (Ok(()), Some(history)) => node.set_schemas(history).await,
-                (copied, _) => copied,
-            };
-            let executed = node.end().await;
-            copied.and(executed)
-        })?;
+            if is_only_default && self.choose.is_empty() {
+                return self
+                    .import_one(&of_node, &Files::end_of_archive(&root).await?)
+                    .await;
+            }
+            let found = archived_streams::find(&root, name).await?;
+            self.restore_streams(&of_node, &root, found).await
+        })
+    }
+
+    async fn import_one(&self, of_node: &Config, files: &Files) -> Result<()> {
+        // Unreadable files are reported before the data directory is created.
+        files.facts().await?;
+        let stopped = self.stream.open(of_node)?;
+        let config = &stopped.config;
+        let executed = import(files, config, &stopped.identity).await?;
         let others = match config.cluster {
             Some(_) if config.stream.is_some() => " Add copies with `kingbus stream move`.",
             Some(_) => " Add other nodes with `kingbus members add`.",
@@ -77,6 +104,30 @@ impl ImportArgs {
         );
         done(&text, json!({ "executed": executed.to_string() }))
     }
+}
+
+fn archive_id(text: &str) -> Result<ArchiveId> {
+    ArchiveId::parse(text.trim())
+        .context("expected a directory that `kingbus archive streams` lists")
+}
+
+/// Imports files and their schema history into one stream, and returns its executed GTIDs.
+async fn import(files: &Files, config: &Config, identity: &Identity) -> Result<GtidSet> {
+    let facts = files.facts().await?;
+    let schemas = files.schemas().await?;
+    let mut node = OfflineNode::open(config, identity)?;
+    let copied = match node.begin(facts).await {
+        Ok(stored) => copy(&files.all, stored, &mut node).await,
+        Err(error) => Err(error),
+    };
+    // `begin` has waited for the newest cluster version.
+    let schemas = schemas.and_then(|history| history.encode(Version::LAST));
+    let copied = match (copied, schemas) {
+        (Ok(()), Some(history)) => node.set_schemas(history).await,
+        (copied, _) => copied,
+    };
+    let executed = node.end().await;
+    copied.and(executed)
 }
 
 /// Imports the files, resuming with the one in which the store ends.

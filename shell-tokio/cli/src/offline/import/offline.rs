@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use kingbus_api::facts::SourceFacts;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::retention::Limits;
@@ -13,15 +13,18 @@ use kingbus_archive::Import;
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Epoch, Index, TICK_MS};
 use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_daemon::recovery::open_log;
 use kingbus_log::members::Members;
+use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::{SourceDefinition, Start};
 use kingbus_log::state::schemas::NewSchemas;
+use kingbus_log::state::streams::{Registry, RegistryChange};
 use kingbus_node::Node;
 use kingbus_node::io::{
     AdminEffect, AdminInput, DiskInput, Effect, Input, SourceEffect, SourceInput,
 };
 use kingbus_platform::config::Config;
-use kingbus_store::disk::open::{self, OpenError};
+use kingbus_store::disk::open::Opened;
 use kingbus_store::disk::{Cache, Disk, Reader};
 use kingbus_store::node::identity::Identity;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
@@ -48,33 +51,63 @@ pub(super) struct OfflineNode {
     failure: Option<String>,
 }
 
+/// Whether a stream has a source, or binlog that was not imported.
+pub(super) fn has_source(state: &Applied) -> bool {
+    state
+        .catalog
+        .source
+        .as_ref()
+        .is_some_and(|source| source.host != HOST)
+        || state.file.is_some() && state.file_source != Some(Uuid::default())
+}
+
 impl OfflineNode {
     /// Opens the node as the sole member of a store that contains only imported data.
     pub(super) fn open(config: &Config, identity: &Identity) -> Result<OfflineNode> {
+        let opened = open_log(config, identity)?;
+        let applied = &opened.recovered.applied;
+        if has_source(applied)
+            || applied
+                .members
+                .iter()
+                .any(|member| member.id.0 != config.node())
+        {
+            let data = config.data.display();
+            bail!(
+                "data = {data}: this node already has a source or other members. Use an empty data directory"
+            );
+        }
+        OfflineNode::start(config, identity, opened)
+    }
+
+    /// Commits a registry to the default stream, of which this node must be the sole member.
+    pub(super) async fn replace_registry(
+        config: &Config,
+        identity: &Identity,
+        registry: Registry,
+    ) -> Result<()> {
+        let mut node = OfflineNode::start(config, identity, open_log(config, identity)?)?;
+        node.lead().await?;
+        let version = registry.version;
+        let change = Box::new(RegistryChange::Replace(registry));
+        node.step(Input::Admin(AdminInput::ChangeRegistry {
+            token: 0,
+            change,
+        }));
+        let committed = node
+            .until(|this| this.node.copy_status().registry_version > version)
+            .await;
+        node.disk.stop().await;
+        committed
+    }
+
+    fn start(config: &Config, identity: &Identity, opened: Opened) -> Result<OfflineNode> {
         let mut given = kingbus_daemon::node_config(config, identity);
         let own = given.members.get(given.id).cloned();
         given.members = Members::new(vec![own.context(
             "an import starts a new cluster. Remove cluster.join from the configuration",
         )?]);
         given.limits = Limits::default();
-        let opened =
-            open::open(&config.data, identity.server_uuid).map_err(|error| match error {
-                OpenError::Corrupt(corruption) => anyhow!("{corruption}"),
-                OpenError::Failed(text) => anyhow!(text),
-            })?;
-        let applied = &opened.recovered.applied;
-        let has_source = applied
-            .catalog
-            .source
-            .as_ref()
-            .is_some_and(|source| source.host != HOST)
-            || applied.file.is_some() && applied.file_source != Some(Uuid::default());
-        if has_source || applied.members.iter().any(|member| member.id != given.id) {
-            let data = config.data.display();
-            bail!(
-                "data = {data}: this node already has a source or other members. Use an empty data directory"
-            );
-        }
         let (to, answers) = mpsc::unbounded_channel();
         let reader = Reader::new(
             opened.storage.files.clone(),
@@ -94,15 +127,20 @@ impl OfflineNode {
         })
     }
 
-    /// Makes the node request a dump. Returns the file in which the store ends.
-    pub(super) async fn begin(&mut self, mut facts: SourceFacts) -> Result<Option<String>> {
+    /// Waits until the node leads at the newest cluster version.
+    async fn lead(&mut self) -> Result<()> {
         self.until(|this| {
             let status = this.status();
             status.role == NodeRole::Leader
                 && status.applied == status.last
                 && status.cluster_version == status.supported_version
         })
-        .await?;
+        .await
+    }
+
+    /// Makes the node request a dump. Returns the file in which the store ends.
+    pub(super) async fn begin(&mut self, mut facts: SourceFacts) -> Result<Option<String>> {
+        self.lead().await?;
         let status = self.status();
         let stored = status.first_file.is_some().then_some(status.binlog.file);
         if stored.is_some() {
