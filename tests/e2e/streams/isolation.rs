@@ -122,7 +122,11 @@ fn no_byte_account_or_token_crosses_streams() {
     refused(
         node,
         &format!("stream create c --host localhost {taken}"),
-        "--stream c",
+        "was not created",
+    );
+    run(
+        node,
+        &format!("stream create c --no-wait --host localhost {taken}"),
     );
     node.wait_output(&["status", "--stream", "c"], "source of stream 'a'");
     node.wait_output(&["users", "list"], "without --stream");
@@ -140,7 +144,7 @@ fn no_byte_account_or_token_crosses_streams() {
     });
     run(node, "stream delete b --yes");
     run(node, "stream create b");
-    wait_copies(node, &["a.1.1", "b.4.1", "c.3.1"]);
+    wait_copies(node, &["a.1.1", "b.5.1", "c.4.1"]);
     node.wait_stream_executed("b", "");
     assert!(in_b.ping().is_err() && in_a.ping().is_ok());
 }

@@ -29,8 +29,8 @@ use crate::terminal::output::{done, message, response};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A new stream has a leader and has tried its source within this time.
-const CREATE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A new stream has a leader and has tried its source within this time, even if one of its nodes fails.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Interval at which a waiting command says what it waits for.
 const REMINDER_PAUSE: Duration = Duration::from_secs(15);
@@ -220,17 +220,12 @@ impl Target {
                     format!("Configure its source with `kingbus source set --stream {name}`.")
                 }
                 (Some(_), Some(failure)) if failure.streams[0] == *name => {
-                    bail!(
-                        "{}\nThe stream '{name}' exists and keeps trying. \
-                         Correct it with `kingbus source set \
-                         --stream {name}`, or run `kingbus stream delete {name}`.",
-                        failure.alert.text
-                    );
+                    bail!("{}\n{}", failure.alert.text, self.abandon(&client, stream));
                 }
                 _ if Instant::now() >= deadline => {
                     note(
-                        "warning: the stream exists, but is not ready. Its first election needs all of \
-                         its nodes",
+                        "warning: the stream exists, but is not ready. Its first election needs a quorum \
+                         of its nodes",
                     );
                     format!("See `kingbus status --stream {name}`.")
                 }
@@ -247,6 +242,24 @@ impl Target {
                 json!(stream),
             );
         }
+    }
+
+    /// Deletes a new stream if it has failed without storing any binlog, and says what became of it.
+    fn abandon(&self, client: &Client, stream: &StreamOverview) -> String {
+        let name = &self.name;
+        // A stream is served as soon as it has binlog.
+        let is_empty =
+            stream.serving.is_empty() && stream.source_state != Some(SourceState::Streaming);
+        if is_empty && client.call(&endpoints::DELETE_STREAM.of(name)).is_ok() {
+            return format!(
+                "The stream '{name}' was not created. Run the command again once that is fixed, or add \
+                 --no-wait for a stream that keeps trying."
+            );
+        }
+        format!(
+            "The stream '{name}' exists and keeps trying. Correct it with `kingbus source set --stream \
+             {name}`, or run `kingbus stream delete {name}`."
+        )
     }
 
     fn await_placement(&self, client: &Client, no_wait: bool) -> Result<()> {
