@@ -95,6 +95,9 @@ serviceMonitor:
 recover:
   # Stops all nodes, and runs `kingbus recover` on the volumes of the pods with these numbers.
   nodes: []
-  # Makes the one listed node a new cluster. Otherwise, nothing is changed.
+  # All pods whose volumes have survived. They join the recovered cluster with their streams.
+  survivors: []
+  # Starts a new cluster from the one pod in `nodes`. Otherwise, nothing is changed.
   forceNewCluster: false
+  # Recovers only this stream.
   stream: ""

@@ -3,6 +3,9 @@
 {{- if and $recover.forceNewCluster (ne (len ($recover.nodes | default list)) 1) }}
 {{- fail "recover.forceNewCluster needs exactly one node in recover.nodes: the one with the newest log." }}
 {{- end }}
+{{- if and $recover.stream $recover.survivors }}
+{{- fail "recover.survivors is for a recovery of all streams. Omit it, or omit recover.stream." }}
+{{- end }}
 {{- /* The services, the StatefulSet and the disruption budget must not select these pods. */}}
 {{- $labels := set (include "kingbus.labels" . | fromYaml) "app.kubernetes.io/name" "kingbus-recover" }}
 {{- range $id := $recover.nodes }}
@@ -34,6 +37,9 @@ spec:
             - --config=/etc/kingbus/kingbus.toml
             {{- with $recover.stream }}
             - {{ printf "--stream=%s" . | quote }}
+            {{- end }}
+            {{- with $recover.survivors }}
+            - {{ printf "--survivors=%s" (join "," .) | quote }}
             {{- end }}
             {{- if $recover.forceNewCluster }}
             - --force-new-cluster
