@@ -1,6 +1,7 @@
 //! Tests several sources in one cluster.
 
 mod addresses;
+mod disasters;
 mod isolation;
 mod placement;
 mod query_server;
