@@ -41,6 +41,8 @@ pub struct StreamPeers {
 #[derive(Default)]
 struct Lane {
     connections: Weak<Connections>,
+    /// The revision of the address book in which they were found.
+    revision: u64,
     /// Their losses that Raft knows of.
     losses: u64,
     /// The frames that wait for their turn on the bulk connection.
@@ -107,17 +109,20 @@ impl StreamPeers {
 
     fn connections(&mut self, to: NodeId) -> Option<Arc<Connections>> {
         let lane = self.lanes.entry(to).or_default();
+        let revision = self.switchboard.local.revision.load(Ordering::Acquire);
         if let Some(connections) = lane.connections.upgrade() {
             let losses = connections.losses();
             if std::mem::replace(&mut lane.losses, losses) != losses {
                 lane.dropped.store(true, Ordering::Relaxed);
             }
             let shard = self.switchboard.local.node_threads.number(self.id);
-            if connections.shard == shard && connections.is_connected() {
+            if lane.revision == revision && connections.shard == shard && connections.is_connected()
+            {
                 return Some(connections);
             }
         }
         let connections = self.switchboard.connections(self.id, to)?;
+        lane.revision = revision;
         if lane.connections.as_ptr() != Arc::as_ptr(&connections) {
             lane.connections = Arc::downgrade(&connections);
             lane.losses = connections.losses();

@@ -1,6 +1,6 @@
 //! Connects a node's streams with the other nodes.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -39,6 +39,8 @@ pub(super) struct LocalNode {
     pub(super) bulk_threads: Shards,
     /// Older nodes know fewer tags, and accept too few connections for every shard to have its own.
     has_version_5: AtomicBool,
+    /// Grows whenever the address book may have changed.
+    pub(super) revision: AtomicU64,
 }
 
 impl LocalNode {
@@ -64,6 +66,7 @@ impl Switchboard {
             node_threads: Shards::new(threads, || Executor::new("node", os::set_short_time_slice)),
             bulk_threads: Shards::new(threads, || Executor::new("bulk", os::set_bulk_scheduling)),
             has_version_5: AtomicBool::new(false),
+            revision: AtomicU64::new(0),
         });
         Switchboard {
             inboxes: SharedMap::default(),
@@ -81,6 +84,7 @@ impl Switchboard {
     /// Sets the nodes of the saved registry, which streams reach even while the default one is down.
     pub fn set_registered(&self, nodes: &Addresses) {
         self.address_book().set_registered(nodes);
+        self.local.revision.fetch_add(1, Ordering::Release);
     }
 
     /// Chooses the members for which binlog is compressed.
@@ -100,6 +104,7 @@ impl Switchboard {
 
     pub(super) fn set_members(&self, members: &Members) {
         self.address_book().set_members(members);
+        self.local.revision.fetch_add(1, Ordering::Release);
     }
 
     pub(super) fn set_cluster_version(&self, version: Version) {

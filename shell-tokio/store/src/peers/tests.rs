@@ -6,6 +6,7 @@ use kingbus_base::types::{Index, NodeId, StreamId};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_log::members::{Member, Members};
+use kingbus_log::state::streams::Addresses;
 use kingbus_node::envelope::Envelope;
 use kingbus_node::io::{Input, PeerInput};
 use kingbus_platform::secret::{Keys, Secret};
@@ -64,21 +65,29 @@ async fn listening(own: Credentials) -> (String, Inputs) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let switchboard = Switchboard::new(own, Default::default(), Arc::default(), 1);
-    switchboard.inboxes.lock().insert(Default::default(), inbox);
+    for id in [0, 1] {
+        switchboard
+            .inboxes
+            .lock()
+            .insert(StreamId(id), inbox.clone());
+    }
     tokio::spawn(listen(listener, switchboard));
     (address, inputs)
 }
 
-/// Returns connections to node 2, at its configured address or else the one in the log.
-fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> StreamPeers {
+fn stream_peers(id: StreamId, switchboard: &Switchboard) -> StreamPeers {
     let directory = tempfile::tempdir().expect("a directory");
     let files = Arc::new(Files::open(directory.path()).expect("opened"));
-    let (_inbox, answers, _inputs) = inbox::queues();
-    let reader = Reader::new(files, Arc::new(Cache::new(0)), answers);
+    let reader = Reader::new(files, Arc::new(Cache::new(0)), inbox::queues().1);
+    StreamPeers::new(id, switchboard.clone(), reader, Default::default())
+}
+
+/// Returns connections to node 2, at its configured address or else the one in the log.
+fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> StreamPeers {
     let file = in_file.map(|address| (NodeId(2), address)).into_iter();
     let file = file.chain([(own.node, "127.0.0.1:1".to_owned())]);
     let switchboard = Switchboard::new(own, file.collect(), Arc::default(), 1);
-    let mut peers = StreamPeers::new(StreamId::DEFAULT, switchboard, reader, Default::default());
+    let mut peers = stream_peers(StreamId::DEFAULT, &switchboard);
     let member = Member::voter(NodeId(2), in_log.to_owned());
     peers.set_members(&Members::new(vec![member]));
     peers
@@ -141,6 +150,28 @@ async fn message_arrives_and_unreachable_peer_is_reported() {
     assert_eq!(unreachable, Some(NodeId(2)), "not connected yet");
     assert_eq!(peers.send(envelope(1, 2)), None, "told only now and then");
     assert!(is_message(first(&mut peers, 1, &mut inputs).await));
+}
+
+/// After a recovery, a lost node must get no acknowledgement, although the default stream answers it.
+#[tokio::test]
+async fn stream_stops_sending_to_a_node_that_has_left_the_registry() {
+    let (address, mut inputs) = listening(credentials(2, keys(NEW, None))).await;
+    let mut nodes = Addresses::from([(NodeId(1), "127.0.0.1:1".to_owned()), (NodeId(2), address)]);
+    let switchboard = Switchboard::new(
+        credentials(1, keys(NEW, None)),
+        nodes.clone(),
+        Arc::default(),
+        1,
+    );
+    let [mut default, mut named] = [0, 1].map(|id| stream_peers(StreamId(id), &switchboard));
+    default.set_members(&Members::new(vec![Member::voter(NodeId(2), "")]));
+    switchboard.set_registered(&nodes);
+    assert!(is_message(first(&mut named, 1, &mut inputs).await));
+
+    nodes.remove(&NodeId(2));
+    switchboard.set_registered(&nodes);
+    tokio::time::sleep(SILENCE / 4).await;
+    assert_eq!(named.send(envelope(1, 1)), Some(NodeId(2)));
 }
 
 #[tokio::test]
