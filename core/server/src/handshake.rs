@@ -172,9 +172,24 @@ pub(super) struct Response<'a> {
     pub(super) database: Option<&'a [u8]>,
     /// The requested zstd level, if any.
     zstd_level: Option<u8>,
+    /// The connection attributes, as length-encoded names and values.
+    attributes: &'a [u8],
 }
 
 impl Response<'_> {
+    /// Whether the client is a MySQL replica or `mysqlbinlog`. Both learn the binlog's version from its
+    /// events, whereas connectors and MariaDB's programs act on the version in the greeting.
+    pub(super) fn is_mysql_binlog_reader(&self) -> bool {
+        self.has_attribute(b"_client_name", b"libmysql")
+            && self.has_attribute(b"_client_role", b"binary_log_listener")
+    }
+
+    fn has_attribute(&self, name: &[u8], value: &[u8]) -> bool {
+        let mut reader = Reader::new(self.attributes);
+        std::iter::from_fn(|| Some((reader.lenenc_bytes()?, reader.lenenc_bytes()?)))
+            .any(|attribute| attribute == (name, value))
+    }
+
     /// Returns the negotiated compression, or an error if the client's choice is not allowed.
     pub(super) fn compression(&self, allowed: &Algorithms) -> Result<Option<Method>, SqlError> {
         // zlib wins if the client supports both, as in MySQL.
@@ -213,6 +228,7 @@ pub(super) fn parse_change_user(payload: &[u8], agreed: u32) -> Option<Response<
         plugin: plugin.filter(|name| !name.is_empty()),
         database: Some(database),
         zstd_level: None,
+        attributes: &[],
     })
 }
 
@@ -253,10 +269,7 @@ pub(super) fn parse_response<'a>(payload: &'a [u8], greeting: &Greeting) -> Opti
         let rest = reader.rest();
         reader.nul_str().unwrap_or(rest)
     });
-    if has(capability::CONNECT_ATTRS) {
-        // Connection attributes are ignored.
-        let _attributes = reader.lenenc_bytes();
-    }
+    let attributes = has(capability::CONNECT_ATTRS).then(|| reader.lenenc_bytes());
     Some(Response {
         agreed,
         mirrored: requested & MIRRORED,
@@ -266,5 +279,6 @@ pub(super) fn parse_response<'a>(payload: &'a [u8], greeting: &Greeting) -> Opti
         plugin,
         database,
         zstd_level: reader.u8(),
+        attributes: attributes.flatten().unwrap_or_default(),
     })
 }

@@ -60,7 +60,9 @@ impl Session {
         match route {
             // A MariaDB replica that is greeted by MySQL silently turns GTIDs off.
             Route::To { greeting, .. }
-                if Flavor::of(&greeting.version) != Flavor::of(&sent.version) =>
+                if Flavor::of(&greeting.version) != Flavor::of(&sent.version)
+                    && !(Flavor::of(&sent.version).is_mariadb()
+                        && response.is_mysql_binlog_reader()) =>
             {
                 let (own, announced) = (Flavor::of(&greeting.version), Flavor::of(&sent.version));
                 let text = format!(
