@@ -19,5 +19,6 @@ mod slow_links;
 mod source_commits;
 mod source_retry;
 mod standalone;
+mod stop_check;
 mod support;
 mod wiped_disk;

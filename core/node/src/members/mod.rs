@@ -4,6 +4,7 @@ mod cluster_version;
 mod placement;
 mod reconfigure;
 pub mod rejoin;
+pub mod stop_check;
 
 use kingbus_api::states::NodeRole;
 use kingbus_base::types::{Index, NodeId};
@@ -11,6 +12,7 @@ use kingbus_log::members::Role;
 use serde::Serialize;
 
 use self::cluster_version::VersionUpgrade;
+pub use self::placement::check_registry;
 use self::reconfigure::PendingChange;
 use crate::admin::{RequestHandler, Requests};
 use crate::consensus::envelope::Envelope;

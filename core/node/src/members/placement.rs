@@ -8,7 +8,7 @@ use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_log::members::{MemberChange, Members, configured};
 use kingbus_log::state::catalog::{Command, SourceDefinition};
-use kingbus_log::state::streams::{Placement, Stream};
+use kingbus_log::state::streams::{Placement, Registry, Stream};
 
 use super::MembershipHandler;
 
@@ -159,49 +159,62 @@ impl MembershipHandler<'_> {
                 "Use `kingbus stream move` to change the nodes of a stream.",
             ));
         }
-        let streams = || catalog.registry.streams.values();
-        let all = self.node.members().iter().map(|member| member.id);
-        let (removed, mut staying): (Vec<_>, Vec<_>) =
-            all.partition(|id| changes.contains(&MemberChange::Remove(*id)));
-        staying = staying.into_iter().map(configured).collect();
-        for id in changes
-            .iter()
-            .filter(|change| change.new_address().is_some())
-            .map(MemberChange::id)
-        {
-            if streams().next().is_some() && id != configured(id) {
-                return Err(Refusal::rejected(
-                    "A cluster with streams needs node IDs below 1000.",
+        let members: Vec<_> = self.node.members().iter().map(|member| member.id).collect();
+        check_registry(&catalog.registry, &members, changes, |id| {
+            self.health.is_reachable(self.node, id)
+        })
+    }
+}
+
+/// Checks a change of the cluster's `members` against the streams that they store.
+pub fn check_registry(
+    registry: &Registry,
+    members: &[NodeId],
+    changes: &[MemberChange],
+    is_reachable: impl Fn(NodeId) -> bool,
+) -> Result<(), Refusal> {
+    let streams = || registry.streams.values();
+    let all = members.iter().copied();
+    let (removed, mut staying): (Vec<_>, Vec<_>) =
+        all.partition(|id| changes.contains(&MemberChange::Remove(*id)));
+    staying = staying.into_iter().map(configured).collect();
+    for id in changes
+        .iter()
+        .filter(|change| change.new_address().is_some())
+        .map(MemberChange::id)
+    {
+        if streams().next().is_some() && id != configured(id) {
+            return Err(Refusal::rejected(
+                "A cluster with streams needs node IDs below 1000.",
+            ));
+        }
+    }
+    let keeps_quorum = |stream: &Stream| {
+        let left = stream
+            .members()
+            .filter(|member| staying.contains(&configured(*member)));
+        2 * left.count() > stream.members().count()
+    };
+    for id in removed {
+        let node = configured(id);
+        for stream in streams().filter(|stream| stream.has_copy_on(node)) {
+            let name = &stream.name;
+            if is_reachable(id) {
+                return Err(Refusal::rejected(format!(
+                    "Node {id} still has streams, such as '{name}'. Run `kingbus members drain \
+                     {node}` first."
+                )));
+            }
+            if !keeps_quorum(stream) {
+                return Err(Refusal::new(
+                    ErrorCode::WouldLoseQuorum,
+                    format!(
+                        "Stream '{name}' needs node {id} for a quorum. Start the node and \
+                         drain it, or delete the stream."
+                    ),
                 ));
             }
         }
-        let keeps_quorum = |stream: &Stream| {
-            let left = stream
-                .members()
-                .filter(|member| staying.contains(&configured(*member)));
-            2 * left.count() > stream.members().count()
-        };
-        for id in removed {
-            let node = configured(id);
-            for stream in streams().filter(|stream| stream.has_copy_on(node)) {
-                let name = &stream.name;
-                if self.health.is_reachable(self.node, id) {
-                    return Err(Refusal::rejected(format!(
-                        "Node {id} still has streams, such as '{name}'. Run `kingbus members drain \
-                         {node}` first."
-                    )));
-                }
-                if !keeps_quorum(stream) {
-                    return Err(Refusal::new(
-                        ErrorCode::WouldLoseQuorum,
-                        format!(
-                            "Stream '{name}' needs node {id} for a quorum. Start the node and \
-                             drain it, or delete the stream."
-                        ),
-                    ));
-                }
-            }
-        }
-        Ok(())
     }
+    Ok(())
 }
