@@ -138,6 +138,12 @@ pub enum Kind {
     SinkUnfenced,
     /// A sink has dead letters that no operator has acknowledged.
     SinkDeadLetters,
+    /// A stream has used most of its quota.
+    QuotaNearlyFull,
+    /// A stream has one copy, although the cluster has nodes for three.
+    SingleCopy,
+    /// A member's stored address differs from the one in its configuration.
+    AddressMismatch,
 }
 
 impl Kind {
@@ -167,6 +173,8 @@ impl Kind {
             | Kind::SinkUnfenced
             | Kind::SinkDeadLetters
             | Kind::OverQuota
+            | Kind::QuotaNearlyFull
+            | Kind::SingleCopy
             | Kind::QuorumInOneZone
             | Kind::SourceShared
             | Kind::ReplicaDisconnected
@@ -196,12 +204,13 @@ impl Kind {
             | Kind::DuplicateNode
             | Kind::StreamFailed
             | Kind::SlowLink
+            | Kind::AddressMismatch
             | Kind::NotAMember => false,
         }
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 53] = [
+    pub const ALL: [Kind; 56] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -255,6 +264,9 @@ impl Kind {
         Kind::SinkSnapshotStalled,
         Kind::SinkUnfenced,
         Kind::SinkDeadLetters,
+        Kind::QuotaNearlyFull,
+        Kind::SingleCopy,
+        Kind::AddressMismatch,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
@@ -362,7 +374,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::SinkDeadLetters as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::AddressMismatch as usize + 1, Kind::ALL.len());
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

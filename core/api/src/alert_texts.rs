@@ -358,8 +358,30 @@ impl Kind {
             Kind::OverQuota => (
                 "over-quota",
                 Critical,
-                "The stream's ingest is paused, which blocks semi-sync commits on its source.",
+                "The stream's ingest has stalled, which blocks semi-sync commits on its source.",
                 "Purge binlog, lower the retention, or raise the quota with `kingbus stream set`.",
+            ),
+            Kind::QuotaNearlyFull => (
+                "quota-nearly-full",
+                Warning,
+                "At 90% of the quota, lagging readers lose their grace. At 100%, ingest stalls and \
+                 semi-sync commits block.",
+                "Lower the retention with `kingbus retention set`, or raise the quota with `kingbus \
+                 stream set`.",
+            ),
+            Kind::SingleCopy => (
+                "single-copy",
+                Notice,
+                "The stream stops while that node is down, and is lost with its disk.",
+                "Run `kingbus stream move STREAM --copies 3`.",
+            ),
+            Kind::AddressMismatch => (
+                "address-mismatch",
+                Warning,
+                "The other nodes reach it only through a fallback address, which they may not know \
+                 after a restart.",
+                "If the stored address is wrong, correct it with `kingbus members update`. Otherwise, \
+                 put it in the node's own cluster.nodes and restart the node.",
             ),
             Kind::StreamFailed => (
                 "stream-failed",

@@ -40,6 +40,7 @@ impl Completeness {
                 return Completeness::Pending;
             }
             Some(SourceState::Streaming) => "the cluster lags behind the source",
+            Some(SourceState::Stalled) => "ingest has stalled for lack of space",
             Some(SourceState::Paused) => "replication from the source is paused",
             Some(SourceState::Unconfigured) => "no source is configured",
             Some(

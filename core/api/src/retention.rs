@@ -11,6 +11,9 @@ pub const GRACE_BYTES_DEFAULT: u64 = 16 << 30;
 /// Default for the extra seconds that binlog is retained for a lagging replica or node.
 pub const GRACE_SECONDS_DEFAULT: u64 = 24 * 60 * 60;
 
+/// A stream that has used this much of its quota raises a warning.
+pub const QUOTA_WARNING_PERCENT: u64 = 80;
+
 /// Retention limits. Whole binlog files that exceed any of them are purged automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -36,6 +39,25 @@ impl Default for Limits {
             held_bytes: GRACE_BYTES_DEFAULT,
             held_seconds: GRACE_SECONDS_DEFAULT,
         }
+    }
+}
+
+impl Limits {
+    /// Returns a warning if these limits let the binlog grow until it nearly fills the quota.
+    pub fn quota_conflict(&self, quota_bytes: u64) -> Option<String> {
+        let problem = match self.bytes {
+            Some(bytes) if bytes < quota_bytes / 100 * QUOTA_WARNING_PERCENT => return None,
+            Some(bytes) => format!(
+                "The retention size of {} is too large for",
+                size::exact(bytes)
+            ),
+            None => "No retention size keeps the binlog below".to_owned(),
+        };
+        Some(format!(
+            "{problem} the quota of {}, at which ingest stalls. Keep it below {QUOTA_WARNING_PERCENT}% of \
+             the quota with `kingbus retention set --size SIZE`.",
+            size::exact(quota_bytes)
+        ))
     }
 }
 

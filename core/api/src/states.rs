@@ -41,12 +41,21 @@ string_enum! {
         Connecting = "connecting",
         /// Receiving binlog.
         Streaming = "streaming",
+        /// Connected, but nothing is ingested until there is space on the disks and in the quota.
+        Stalled = "stalled",
         /// The last attempt failed. It is retried automatically unless the source is refused.
         Failed = "failed",
         /// Paused by an operator.
         Paused = "paused",
         /// This node is not the leader, so it has no connection to the source.
         OnLeader = "followed by the leader",
+    }
+}
+
+impl SourceState {
+    /// Whether the source has started to send its binlog on the current connection.
+    pub fn is_connected(self) -> bool {
+        matches!(self, SourceState::Streaming | SourceState::Stalled)
     }
 }
 

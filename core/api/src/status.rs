@@ -131,8 +131,8 @@ impl Status {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SourceStatus {
-    /// `none`, `connecting`, `streaming`, `failed` (retried automatically), `paused` (by an
-    /// operator) or `followed by the leader`.
+    /// `none`, `connecting`, `streaming`, `stalled` (out of disk space or quota), `failed` (retried
+    /// automatically), `paused` (by an operator) or `followed by the leader`.
     pub state: SourceState,
     /// Host name or IP address.
     pub host: Option<String>,

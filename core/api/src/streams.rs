@@ -10,7 +10,7 @@ use kingbus_binlog::gtid::Uuid;
 use serde::{Deserialize, Serialize};
 
 use crate::alert::{Alert, AlertStatus, Severity};
-use crate::states::SourceState;
+use crate::states::{Commits, SourceState};
 use crate::string_enum::string_enum;
 
 /// The stream that every node has, and that is meant when none is named.
@@ -57,6 +57,32 @@ pub struct CopySummary {
     pub replicas: u64,
     pub retained_bytes: u64,
     pub alerts: Vec<Alert>,
+    #[serde(skip)]
+    pub details: CopyDetails,
+}
+
+/// The part of a summary that cluster version 4 does not have. It travels in the report's trailer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyDetails {
+    /// The disk space that this copy may still use.
+    pub free_bytes: Option<u64>,
+    /// Only a leader with a source has this and `failover`.
+    pub commits: Option<Commits>,
+    pub failover: Option<FailoverReadiness>,
+}
+
+string_enum! {
+    /// What would happen if a stream's source failed now.
+    FailoverReadiness {
+        /// A candidate would replace it automatically.
+        Ready = "ready",
+        /// There is a usable candidate, but automatic failover is disabled.
+        Manual = "manual",
+        /// An alert says why no candidate could replace it.
+        Blocked = "blocked",
+        /// No candidate is configured.
+        Unconfigured = "none",
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,6 +172,16 @@ pub struct StreamOverview {
     pub retained_bytes: u64,
     /// Ingest pauses at this many retained bytes.
     pub quota_bytes: Option<u64>,
+    /// The disk space that it may still use on the fullest of its reachable nodes.
+    #[serde(default)]
+    pub free_bytes: Option<u64>,
+    /// What commits on its source wait for, as in the status. Null without a source or a leader.
+    #[serde(default)]
+    pub commits: Option<Commits>,
+    /// `ready` for automatic failover, `manual`, `blocked`, or `none` without candidates. Null without a
+    /// source or a leader.
+    #[serde(default)]
+    pub failover: Option<FailoverReadiness>,
     /// Its own MySQL port.
     pub port: Option<u16>,
     /// The severity of its most severe alert.
@@ -168,6 +204,15 @@ pub struct NodeOverview {
     pub streams: u64,
     /// Number of those that it leads.
     pub leaders: u64,
+    /// Number of clients that read binlog from it, in all streams. Null if it is unreachable.
+    #[serde(default)]
+    pub replicas: Option<u64>,
+    /// Bytes of binlog that it stores, in all streams. Null if it is unreachable.
+    #[serde(default)]
+    pub retained_bytes: Option<u64>,
+    /// Its free disk space. Null if unknown.
+    #[serde(default)]
+    pub free_bytes: Option<u64>,
     /// `HOST:PORT` of its admin port, once it has reported.
     pub admin: Option<String>,
 }
@@ -193,7 +238,9 @@ pub fn with_stream_option(text: &str, stream: &str) -> String {
         "upgrade",
     ];
     let needs_it = |command: &str| {
-        !command.contains("--stream") && !OF_CLUSTER.iter().any(|name| command.starts_with(name))
+        !command.contains("--stream")
+            && !command.contains("--all-streams")
+            && !OF_CLUSTER.iter().any(|name| command.starts_with(name))
     };
     let parts =
         text.split('`')

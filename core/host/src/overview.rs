@@ -16,7 +16,8 @@ use kingbus_log::members::configured;
 use crate::view::{Endpoints, UNREACHABLE_AFTER_MS, View};
 
 /// The alerts that every stream on a node would raise for the same cause.
-const OF_NODES: [Kind; 7] = [
+const OF_NODES: [Kind; 8] = [
+    Kind::AddressMismatch,
     Kind::NodeUnreachable,
     Kind::DiskFull,
     Kind::DiskNearlyFull,
@@ -25,6 +26,9 @@ const OF_NODES: [Kind; 7] = [
     Kind::IdentityMismatch,
     Kind::DuplicateNode,
 ];
+
+/// Maximum number of streams that an alert names in one list.
+const NAMES_MAX: usize = 3;
 
 /// Why this node does not run a stream.
 #[derive(Debug, PartialEq, Eq)]
@@ -102,8 +106,9 @@ impl View {
             // The rest counts the voters of one stream.
             let node = one.text.split(". ").next().unwrap_or_default();
             one.text = format!(
-                "{node}. Streams with a copy on it: {}",
-                self.streams_on(NodeId(one.node))
+                "{node}. Streams with a copy on it: {}. {}",
+                self.streams_on(NodeId(one.node)),
+                self.quorum_margins(NodeId(one.node))
             );
         }
         all.into_iter()
@@ -255,10 +260,14 @@ impl View {
                 alerts.extend(copy.alerts.iter().find(is_its_corruption).cloned());
             }
         }
-        // Only this node's own copy has this alert, because it is not sent to other nodes.
+        // Before cluster version 5, a copy does not send this alert to its leader.
         alerts.retain(|alert| alert.kind != Kind::SlowLink);
-        let all = self.copies(id).flat_map(|(_, copy)| &copy.alerts);
-        alerts.extend(all.filter(|alert| alert.kind == Kind::SlowLink).cloned());
+        for (node, copy) in self.copies(id) {
+            let is_own = |alert: &&Alert| {
+                alert.kind == Kind::SlowLink && configured(NodeId(alert.node)) == node
+            };
+            alerts.extend(copy.alerts.iter().filter(is_own).cloned());
+        }
         alerts.retain_mut(|one| {
             one.node = configured(NodeId(one.node)).0;
             match one.kind {
@@ -298,6 +307,14 @@ impl View {
                 format!("A quorum of the voters is in zone '{zone}'"),
             ));
         }
+        if let Some(only) = voters.first()
+            && stream.is_some_and(|stream| stream.copies == 1)
+            && voters.len() == 1
+            && self.members().len() >= 3
+        {
+            let text = format!("The only copy is on node {only}");
+            alerts.push(alert(Kind::SingleCopy, NodeId(0), text));
+        }
         let is_expected =
             stream.is_some_and(|one| one.is_founded) && self.now_ms > 2 * UNREACHABLE_AFTER_MS;
         if is_expected && best.is_none_or(|copy| copy.voters.is_empty()) {
@@ -320,6 +337,10 @@ impl View {
             || self.nodes().into_keys().collect(),
             |stream| stream.nodes(),
         );
+        let details = self
+            .best_copy(id)
+            .map(|(_, copy)| copy.details)
+            .unwrap_or_default();
         StreamOverview {
             name: name.to_owned(),
             id: id.0,
@@ -344,8 +365,66 @@ impl View {
                 .map_or(0, |(_, copy)| copy.retained_bytes),
             quota_bytes: stream.and_then(|stream| stream.placement.quota_bytes),
             port: stream.and_then(|stream| stream.port),
+            free_bytes: self
+                .copies(id)
+                .filter_map(|(_, copy)| copy.details.free_bytes)
+                .min(),
+            commits: details.commits,
+            failover: details.failover,
             severity: None,
         }
+    }
+
+    /// Describes the voters that remain in the streams of an unreachable node, the worst first.
+    fn quorum_margins(&self, down: NodeId) -> String {
+        let mut lost = Vec::new();
+        let mut at_risk = Vec::new();
+        for (id, name) in self.names() {
+            let voters: BTreeSet<_> = match (self.best_copy(id), self.registry().streams.get(&id)) {
+                (Some((_, copy)), _) if !copy.voters.is_empty() => {
+                    copy.voters.iter().copied().map(configured).collect()
+                }
+                (_, Some(stream)) => stream.members().map(configured).collect(),
+                (_, None) => continue,
+            };
+            if !voters.contains(&down) {
+                continue;
+            }
+            let up = self
+                .copies(id)
+                .filter(|(node, copy)| {
+                    let is_corrupt = |alert: &Alert| {
+                        alert.kind == Kind::DiskCorrupt && configured(NodeId(alert.node)) == *node
+                    };
+                    *node != down && voters.contains(node) && !copy.alerts.iter().any(is_corrupt)
+                })
+                .count();
+            let text = format!("'{name}' ({up} of {} voters up)", voters.len());
+            match up.checked_sub(voters.len() / 2 + 1) {
+                None => lost.push(text),
+                Some(0) => at_risk.push(text),
+                Some(_) => {}
+            }
+        }
+        let mut sentences = Vec::new();
+        for (margin, names) in [
+            ("Quorum is lost", lost),
+            ("One more failure loses quorum", at_risk),
+        ] {
+            match names.len() {
+                0 => {}
+                1..=NAMES_MAX => sentences.push(format!("{margin} in {}", names.join(", "))),
+                count => sentences.push(format!(
+                    "{margin} in {} and {} more",
+                    names[..NAMES_MAX].join(", "),
+                    count - NAMES_MAX
+                )),
+            }
+        }
+        if sentences.is_empty() {
+            return "No stream depends on its vote, even after another failure".to_owned();
+        }
+        sentences.join(". ")
     }
 
     fn streams_on(&self, node: NodeId) -> u64 {
@@ -358,6 +437,7 @@ impl View {
 
     fn node_overviews(&self) -> Vec<NodeOverview> {
         let (registry, leaders) = (self.registry(), self.leader_counts());
+        let copies = |node| self.recent(node).map(|last| last.report.copies.values());
         let overview = |node: NodeId| NodeOverview {
             node: node.0,
             zone: registry.zones.get(&node).cloned(),
@@ -365,6 +445,10 @@ impl View {
             drained: registry.drained.contains(&node),
             streams: self.streams_on(node),
             leaders: leaders.get(&node).copied().unwrap_or(0),
+            replicas: copies(node).map(|all| all.map(|copy| copy.replicas).sum()),
+            retained_bytes: copies(node).map(|all| all.map(|copy| copy.retained_bytes).sum()),
+            free_bytes: copies(node)
+                .and_then(|all| all.filter_map(|copy| copy.details.free_bytes).max()),
             admin: self
                 .reports
                 .get(&node)

@@ -258,7 +258,7 @@ fn default_stream_has_the_whole_node_only_while_it_is_alone() {
 }
 
 #[test]
-fn report_leaves_out_the_alerts_that_version_4_cannot_decode() {
+fn trailer_has_what_version_4_cannot_decode() {
     let alert = |kind| Alert {
         kind,
         node: 1,
@@ -276,11 +276,49 @@ fn report_leaves_out_the_alerts_that_version_4_cannot_decode() {
         .into(),
         ..Report::default()
     };
-    let sent = with(vec![alert(Kind::SlowLink), alert(Kind::DiskFull)]);
-    assert_eq!(
-        Report::decode(&sent.encode()),
-        Some(with(vec![alert(Kind::DiskFull)]))
-    );
+    let mut sent = with(vec![alert(Kind::DiskFull), alert(Kind::SlowLink)]);
+    for copy in sent.copies.values_mut() {
+        copy.details.free_bytes = Some(7);
+    }
+    let old = with(vec![alert(Kind::DiskFull)]);
+    assert_eq!(postcard::from_bytes(&sent.encode()), Ok(old.clone()));
+    assert_eq!(Report::decode(&sent.encode()), Some(sent));
+    let from_old = postcard::to_stdvec(&old).expect("encoded");
+    assert_eq!(Report::decode(&from_old), Some(old));
+}
+
+#[test]
+fn unreachable_node_is_reported_with_the_remaining_voters() {
+    let mut view = cluster("abc", 5);
+    report(&mut view, &[Kind::NodeUnreachable]);
+    let mut second = view.reports[&NodeId(1)].report.clone();
+    second.copies.pop_last();
+    view.record(NodeId(2), second);
+    let text = &view.overview().alerts[0].alert.text;
+    for part in [
+        "Quorum is lost in 's4' (1 of 3 voters up).",
+        "One more failure loses quorum in 's0' (2 of 3 voters up)",
+        "and 1 more",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn node_catches_up_once_with_the_streams_that_have_a_leader() {
+    let mut view = cluster("abc", 2);
+    view.node = NodeId(2);
+    view.record(NodeId(2), Report::default());
+    assert_eq!(view.catching_up(), ["s0", "s1"]);
+    view.now_ms = 10_000;
+    report(&mut view, &[]);
+    let mut without_s1 = view.reports[&NodeId(1)].report.clone();
+    without_s1.copies.pop_last();
+    view.record(NodeId(1), without_s1.clone());
+    assert_eq!(view.catching_up(), ["s0"]);
+    view.record(NodeId(2), without_s1);
+    view.record(NodeId(2), Report::default());
+    assert!(view.catching_up().is_empty());
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_api::alert::Kind;
-use kingbus_api::streams::{CopySummary, DEFAULT};
+use kingbus_api::alert::{Alert, Kind};
+use kingbus_api::streams::{CopyDetails, CopySummary, DEFAULT};
 use kingbus_base::checksum::crc32c;
 use kingbus_base::types::{NodeId, StreamId};
 use kingbus_base::version::Version;
@@ -56,6 +56,8 @@ pub struct View {
     pub(crate) now_ms: u64,
     pub(crate) saved: Saved,
     pub(crate) reports: BTreeMap<NodeId, Received>,
+    /// Whether all of this node's copies have been caught up at some time since it started.
+    pub(crate) has_caught_up: bool,
 }
 
 impl Saved {
@@ -73,19 +75,31 @@ impl Saved {
     }
 }
 
+/// What follows a report, where a node of cluster version 4 ignores it: for each copy in order, its
+/// details and the alerts that such a node cannot decode.
+type Trailer = Vec<(CopyDetails, Vec<Alert>)>;
+
 impl Report {
-    /// Encodes it without the alerts that would make a node of cluster version 4 drop it.
     pub fn encode(&self) -> Vec<u8> {
         let mut report = self.clone();
+        let mut trailer = Trailer::with_capacity(report.copies.len());
         for copy in report.copies.values_mut() {
-            copy.alerts
-                .retain(|alert| alert.kind.version() <= Version::FOURTH);
+            let newer = copy
+                .alerts
+                .extract_if(.., |alert| alert.kind.version() > Version::FOURTH);
+            trailer.push((copy.details, newer.collect()));
         }
-        postcard::to_stdvec(&report).expect("a report can be encoded")
+        postcard::to_stdvec(&(report, trailer)).expect("a report can be encoded")
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Report> {
-        postcard::from_bytes(bytes).ok()
+        let (mut report, rest) = postcard::take_from_bytes::<Report>(bytes).ok()?;
+        let trailer: Trailer = postcard::from_bytes(rest).unwrap_or_default();
+        for (copy, (details, alerts)) in report.copies.values_mut().zip(trailer) {
+            copy.details = details;
+            copy.alerts.extend(alerts);
+        }
+        Some(report)
     }
 }
 
@@ -134,6 +148,33 @@ impl View {
         let nodes = self.nodes();
         self.reports
             .retain(|node, _| *node == self.node || nodes.contains_key(node));
+        if node == self.node && !self.members().is_empty() {
+            self.has_caught_up = self.catching_up().is_empty();
+        }
+    }
+
+    /// Returns the streams that this node has yet to catch up with after its start. Once there are none,
+    /// there never are again, so a later fault in one stream does not make the node unready.
+    pub fn catching_up(&self) -> Vec<&str> {
+        if self.has_caught_up {
+            return Vec::new();
+        }
+        let is_behind = |id: StreamId| {
+            let own = self
+                .recent(self.node)
+                .and_then(|own| own.report.copies.get(&id));
+            match self.best_copy(id).filter(|(_, copy)| copy.is_leader) {
+                Some((_, leader)) => own.is_none_or(|own| leader.serving && !own.serving),
+                // Once the others have had time to report, there is nobody to catch up with.
+                None => self.now_ms <= 2 * UNREACHABLE_AFTER_MS,
+            }
+        };
+        self.registry()
+            .streams
+            .iter()
+            .filter(|(id, stream)| stream.has_copy_on(self.node) && is_behind(**id))
+            .map(|(_, stream)| &*stream.name)
+            .collect()
     }
 
     pub(crate) fn recent(&self, node: NodeId) -> Option<&Received> {

@@ -82,6 +82,9 @@ pub struct NodeOptions {
     pub logins: LoginRules,
     /// The configuration keys that are ignored because their values are ambiguous.
     pub ambiguous: AmbiguousKeys,
+    /// The CRC32C of the peer address that this node advertises.
+    #[serde(default)]
+    pub address_crc: Option<u32>,
 }
 
 /// For each of [`AmbiguousKeys::NAMES`], whether its value is ambiguous.
@@ -122,6 +125,7 @@ impl Default for NodeOptions {
             hooks: HookOptions::default(),
             logins: LoginRules::default(),
             ambiguous: AmbiguousKeys::default(),
+            address_crc: None,
         }
     }
 }

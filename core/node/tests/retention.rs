@@ -15,6 +15,7 @@ use kingbus_log::state::catalog::{SourceDefinition, Start};
 use kingbus_log::state::consumers::{Consumer, ConsumerChange};
 use kingbus_log::state::index::{BinlogFile, Checkpoint};
 use kingbus_log::state::schemas::{NO_HISTORY, NewSchemas};
+use kingbus_log::state::streams::Placement;
 use kingbus_node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
 use kingbus_node::{Config, Node};
 
@@ -308,6 +309,50 @@ fn consumer_holds_an_old_file_for_so_long_and_is_named_meanwhile() {
             .error
             .is_some_and(|text| text.contains("search"));
         assert_eq!((status.first, named), (first, is_named), "after {age_s} s");
+    }
+}
+
+#[test]
+fn grace_ends_before_the_quota_or_the_disk_stalls_ingest() {
+    let quota = |kib: u64| {
+        let placement = Placement {
+            version: 1,
+            voters: [(NodeId(2), "n2".to_owned())].into(),
+            quota_bytes: Some(kib << 10),
+        };
+        Input::Admin(AdminInput::Place(placement, None))
+    };
+    let free = |segments: u64| Input::Disk(DiskInput::Free(segments << 20));
+    for (bytes, seconds) in [(Some(0), None), (None, Some(3_600)), (None, Some(9_000))] {
+        // The log has 1,400 KiB.
+        for (input, is_tight) in [
+            (quota(1_650), false),
+            (quota(1_500), true),
+            (free(8), false),
+            (free(7), true),
+        ] {
+            let mut alone = Alone::with_an_old_file(Limits {
+                bytes,
+                seconds,
+                ..Limits::default()
+            });
+            let change = ConsumerChange::Is(Consumer {
+                name: "search".to_owned(),
+                scn: Default::default(),
+                entry: Index(1),
+                reported_unix_s: 0,
+            });
+            alone.told(Input::Admin(AdminInput::Consume { token: 3, change }));
+            assert_eq!(alone.status_after(BEGUN + 3_600).first, 1);
+            alone.told(input);
+            alone.status_after_a_second();
+            let is_purged = alone.status_after_a_second().first > 1;
+            assert_eq!(
+                is_purged,
+                is_tight && seconds != Some(9_000),
+                "{bytes:?}, {seconds:?}"
+            );
+        }
     }
 }
 

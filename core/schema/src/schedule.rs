@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kingbus_api::schema::SchemaReport;
-use kingbus_api::states::{DiskState, SourceState};
+use kingbus_api::states::DiskState;
 use kingbus_api::status::Status;
 use kingbus_base::backoff::Backoff;
 use kingbus_base::version::Version;
@@ -37,7 +37,7 @@ impl Conditions {
     /// Returns `None` if nothing may be read now. `is_stored`: the Raft log refers to a history.
     pub fn of(status: &Status, is_stored: bool) -> Option<Conditions> {
         let is_old_format = Version(status.cluster_version) < Version::FOURTH;
-        let may_read = status.source.state == SourceState::Streaming
+        let may_read = status.source.state.is_connected()
             && status.serving
             && status.disk.state == DiskState::Ok
             && status.schema.as_ref().is_some_and(|schema| !schema.stopped)

@@ -52,7 +52,7 @@ impl ReadOutlook {
             .nodes
             .iter()
             .filter_map(|node| node.report.as_ref()?.source.as_ref());
-        if has_history || sources.any(|source| source.state == SourceState::Streaming) {
+        if has_history || sources.any(|source| source.state.is_connected()) {
             ReadOutlook::Pending
         } else {
             ReadOutlook::Unlikely

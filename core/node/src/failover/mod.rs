@@ -6,7 +6,6 @@ mod version2;
 
 use kingbus_api::alert::Kind;
 use kingbus_api::failover::FailoverStatus;
-use kingbus_api::states::SourceState;
 use kingbus_api::status::SourceStatus;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
@@ -76,7 +75,7 @@ impl Failover {
                 &view,
                 &Server { host, port },
                 status.had_all,
-                source.state == SourceState::Streaming,
+                source.state.is_connected(),
             );
         }
     }

@@ -20,7 +20,7 @@ use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::failover::FailoverStatus;
 use kingbus_api::report::{NodeReport, ReplicaReport, Report};
 use kingbus_api::schema::SchemaReport;
-use kingbus_api::states::{Commits, NodeRole};
+use kingbus_api::states::{Commits, NodeRole, SourceState};
 use kingbus_api::status::SourceStatus;
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
@@ -273,6 +273,13 @@ impl Health {
         report
             .alerts
             .retain(|alert| alert.kind.version() <= node.applied.cluster_version);
+        // To an older node, an unknown state would mean that the leader is not connected.
+        if let Some(source) = &mut report.source
+            && source.state == SourceState::Stalled
+            && node.applied.cluster_version < Version::FIFTH
+        {
+            source.state = SourceState::Streaming;
+        }
         let trailer = trailer(&report);
         let mut payload = ControlMessage::Report(Box::new(report), self.ping(node))
             .encode()

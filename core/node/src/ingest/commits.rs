@@ -77,10 +77,11 @@ impl Ingest {
         if consensus.leader().is_some() && !consensus.is_leader() {
             return watch.reported;
         }
-        if self.source_state(node, consensus) == SourceState::Streaming {
+        if self.source_state(node, consensus).is_connected() {
             return match watch.is_enabled == Some(true) {
                 _ if watch.is_stuck => Commits::Blocked,
                 true if !self.semi_sync || watch.has_rivals => Commits::OtherReplicas,
+                true if node.stall_reason().is_some() => Commits::Blocked,
                 true if self.not_waiting_since.is_none() => Commits::Quorum,
                 true | false => Commits::Asynchronous,
             };
@@ -116,11 +117,12 @@ impl Ingest {
             (Commits::Blocked, _) if !consensus.is_leader() => return None,
             (Commits::Blocked, SourceState::Paused) => "replication is paused. Run `kingbus source \
                 resume`".to_owned(),
-            (Commits::Blocked, SourceState::Streaming) if !self.semi_sync => {
+            (Commits::Blocked, state) if state.is_connected() && !self.semi_sync => {
                 "semi-sync is enabled there, but kingbus is configured not to acknowledge. \
                  Reconnect its semi-sync standby, or run `kingbus source set --semi-sync`"
                     .to_owned()
             }
+            (Commits::Blocked, SourceState::Stalled) => node.stall_reason()?.to_owned(),
             (Commits::Blocked, SourceState::Streaming) => {
                 "a commit has been waiting for several seconds. A quorum has not stored it, the source's \
                  disk is full, or the source requires more than one acknowledgement"

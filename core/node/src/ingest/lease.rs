@@ -1,6 +1,5 @@
 //! Claims the source for this cluster, and stands down when another cluster has the better claim.
 
-use kingbus_api::states::SourceState;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::{Command, StandDown};
@@ -34,7 +33,7 @@ impl IngestHandler<'_> {
             },
             succeeds_holder: predecessor.is_some_and(|(at, source)| {
                 applied.catalog.stood_down.is_none()
-                    && source.state == SourceState::Streaming
+                    && source.state.is_connected()
                     && node.ms_since(at) <= PREDECESSOR_MS_MAX
             }),
         }

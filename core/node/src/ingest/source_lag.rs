@@ -95,7 +95,10 @@ impl Ingest {
     /// Returns the alert conditions of a source that is streaming.
     pub(crate) fn stream_alerts(&self, node: &NodeState, address: &str) -> Vec<(Kind, String)> {
         let mut all = Vec::new();
-        if self.lag_ms(node).is_some_and(|ms| ms > SOURCE_LAG_MS_MAX) {
+        // A stall has its own alert, which names the cause.
+        if self.lag_ms(node).is_some_and(|ms| ms > SOURCE_LAG_MS_MAX)
+            && node.stall_reason().is_none()
+        {
             let text = format!("The cluster is lagging behind the source {address}");
             all.push((Kind::SourceLag, text));
         }

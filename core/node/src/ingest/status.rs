@@ -44,6 +44,7 @@ impl Ingest {
             | (State::UpdatingCatalog { .. }, Some(_)) => SourceState::Connecting,
             (State::Waiting(_) | State::Refused, Some(_)) => SourceState::Failed,
             (State::Streaming(_), Some(_)) if !self.is_sending => SourceState::Connecting,
+            (State::Streaming(_), Some(_)) if node.stall_reason().is_some() => SourceState::Stalled,
             (State::Streaming(_), Some(_)) => SourceState::Streaming,
         }
     }
@@ -53,9 +54,16 @@ impl Ingest {
         let stood_down = node.applied.catalog.stood_down;
         self.refusal_text(node)
             .or_else(|| stood_down.map(|reason| node.with_source_address(&reason.to_string())))
+            .or_else(|| self.stall_text(node, consensus))
             .or_else(|| self.error.clone().filter(|_| leads))
             .or_else(|| self.slow_start_text(node))
             .or_else(|| self.lease_wait_text(node))
+    }
+
+    fn stall_text(&self, node: &NodeState, consensus: &Consensus) -> Option<String> {
+        let reason = node.stall_reason()?;
+        (self.source_state(node, consensus) == SourceState::Stalled)
+            .then(|| node.with_source_address(reason))
     }
 
     /// Explains the delay if another session held the lease, and it cannot be requested again.

@@ -21,7 +21,7 @@ use crate::io::DiskEffect;
 
 /// File ages are checked ten times per retention period, within these bounds.
 const PAUSE_MS_MAX: u64 = 60_000;
-const PAUSE_MS_MIN: u64 = 1_000;
+pub(super) const PAUSE_MS_MIN: u64 = 1_000;
 
 /// Returns the interval between age checks for a retention period of `seconds`.
 pub(super) fn pause_ms(seconds: u64) -> u64 {
@@ -192,7 +192,8 @@ impl RetentionHandler<'_> {
                     .map_or(0, |now| now.saturating_sub(begun));
                 let least = limits.seconds.unwrap_or(u64::MAX);
                 let is_pinned = file.first > self.first_pinned()
-                    && age < least.saturating_add(limits.held_seconds);
+                    && age < least.saturating_add(limits.held_seconds)
+                    && !self.is_space_needed(&ages.files, middle, self.pressure_bytes());
                 ages.pinned |= age >= least && is_pinned;
                 age >= least && !is_pinned
             }

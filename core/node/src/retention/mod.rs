@@ -1,6 +1,6 @@
 //! Decides on the leader what to purge: what an operator requests, or what exceeds the retention
 //! limits. Entries that a live node is missing or a connected replica is still reading are kept
-//! until the grace allowance runs out. After that, the node catches up from a snapshot, and the
+//! until the grace or the space runs out. After that, the node catches up from a snapshot, and the
 //! replica gets an error that names what is missing.
 //!
 //! ```text
@@ -10,6 +10,7 @@
 mod age;
 mod archive_check;
 mod pins;
+mod pressure;
 pub(crate) mod purge;
 mod schema_wait;
 mod size;
@@ -198,6 +199,10 @@ impl RetentionHandler<'_> {
             Limit::FreeBytes => (self.shortfall_bytes(limits.free_bytes?) > 0).then_some(true),
             Limit::Seconds => {
                 let seconds = limits.seconds?;
+                if self.pressure_bytes() > 0 {
+                    let soon = self.node.now.after_ms(age::PAUSE_MS_MIN);
+                    self.retention.ages_due = self.retention.ages_due.min(soon);
+                }
                 let is_due = self.retention.ages_due <= self.node.now;
                 if is_due {
                     self.retention.ages_due = self.node.now.after_ms(age::pause_ms(seconds));

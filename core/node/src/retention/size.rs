@@ -18,7 +18,9 @@ impl RetentionHandler<'_> {
     /// Purges what exceeds a limit and is not pinned.
     pub(super) fn purge_excess(&mut self, limit: Limit, files: &[BinlogFile]) {
         let needed = self.first_pinned();
-        let verdicts = (0..files.len()).map(|at| self.verdict(limit, files, at, needed));
+        let pressure_bytes = self.pressure_bytes();
+        let verdicts =
+            (0..files.len()).map(|at| self.verdict(limit, files, at, needed, pressure_bytes));
         let verdicts: Vec<Verdict> = verdicts.collect();
         match verdicts.iter().rposition(|one| *one == Verdict::Purge) {
             Some(last) => self.purge_before(PurgeRequest::Limit(limit), files[last].clone()),
@@ -28,7 +30,14 @@ impl RetentionHandler<'_> {
 
     /// Decides whether to purge everything before a file, for a limit that does not require reading
     /// the files.
-    fn verdict(&self, limit: Limit, files: &[BinlogFile], at: usize, needed: Index) -> Verdict {
+    fn verdict(
+        &self,
+        limit: Limit,
+        files: &[BinlogFile],
+        at: usize,
+        needed: Index,
+        pressure_bytes: u64,
+    ) -> Verdict {
         let (limits, file) = (self.node.limits(), &files[at]);
         if !self.is_worth_a_purge(file) {
             return Verdict::Retain;
@@ -51,6 +60,7 @@ impl RetentionHandler<'_> {
         };
         match (is_beyond, is_grace_over || file.first <= needed) {
             (false, _) => Verdict::Retain,
+            (true, false) if self.is_space_needed(files, at, pressure_bytes) => Verdict::Purge,
             (true, false) => Verdict::Pinned,
             (true, true) => Verdict::Purge,
         }
@@ -58,7 +68,7 @@ impl RetentionHandler<'_> {
 
     /// Returns the bytes freed by purging everything before this file. More may have been purged
     /// since the index was read.
-    fn freed_bytes(&self, file: &BinlogFile) -> u64 {
+    pub(super) fn freed_bytes(&self, file: &BinlogFile) -> u64 {
         let gone = self.node.applied.log_bytes - self.node.retained_bytes();
         file.log_bytes.saturating_sub(gone)
     }

@@ -118,13 +118,25 @@ impl NodeState {
         self.applied.log_bytes - base.map_or(0, |base| base.applied.log_bytes)
     }
 
+    pub(crate) fn quota_bytes(&self) -> Option<u64> {
+        self.applied.catalog.placement.quota_bytes
+    }
+
     /// Returns the stream's quota if it is used up.
     pub(crate) fn exceeded_quota(&self) -> Option<u64> {
-        self.applied
-            .catalog
-            .placement
-            .quota_bytes
+        self.quota_bytes()
             .filter(|quota| self.retained_bytes() >= *quota)
+    }
+
+    /// Returns why a leader cannot store more binlog, if it cannot.
+    pub(crate) fn stall_reason(&self) -> Option<&'static str> {
+        if self.exceeded_quota().is_some() {
+            Some("ingest has stalled because the stream has reached its quota")
+        } else if self.disk.full || self.is_short_of_space() {
+            Some("ingest has stalled for lack of disk space")
+        } else {
+            None
+        }
     }
 
     /// Prefixes `text` with the source's address.

@@ -2,7 +2,9 @@
 
 use kingbus_api::alert::Kind;
 use kingbus_api::input::size;
+use kingbus_api::retention::QUOTA_WARNING_PERCENT;
 use kingbus_api::states::{NodeRole, SourceState};
+use kingbus_base::checksum::crc32c;
 
 use super::Reporter;
 
@@ -80,6 +82,9 @@ impl Reporter<'_> {
         if let Some(text) = self.peers.identity_mismatch(self.node) {
             add(Kind::IdentityMismatch, text);
         }
+        if let Some(text) = self.address_mismatch() {
+            add(Kind::AddressMismatch, text);
+        }
         if let Some(text) = self.peers.malformed_message(self.node) {
             add(Kind::MalformedMessage, text);
         }
@@ -93,14 +98,8 @@ impl Reporter<'_> {
             for (kind, text) in self.source_alerts() {
                 add(kind, text);
             }
-            if let Some(quota) = self.node.exceeded_quota() {
-                add(
-                    Kind::OverQuota,
-                    format!(
-                        "The retained binlog has reached the quota of {}",
-                        size::exact(quota)
-                    ),
-                );
+            if let Some((kind, text)) = self.quota_alert() {
+                add(kind, text);
             }
             if let Some(text) = self.older_members() {
                 add(Kind::OlderVersion, text);
@@ -151,7 +150,9 @@ impl Reporter<'_> {
             .and_then(|rest| rest.strip_prefix(": "));
         let error = own.unwrap_or(error);
         let kind = match status.state {
-            SourceState::Streaming => return self.ingest.stream_alerts(self.node, &address),
+            SourceState::Streaming | SourceState::Stalled => {
+                return self.ingest.stream_alerts(self.node, &address);
+            }
             _ if self.node.applied.catalog.stood_down.is_some() => {
                 let text =
                     format!("This cluster has stood down from the source {address}: {error}");
@@ -166,6 +167,43 @@ impl Reporter<'_> {
         };
         let text = format!("Cannot replicate from the source {address}: {error}");
         vec![(kind, text)]
+    }
+
+    fn quota_alert(&self) -> Option<(Kind, String)> {
+        let quota = self.node.quota_bytes()?;
+        let (kind, used) = match self
+            .node
+            .retained_bytes()
+            .saturating_mul(100)
+            .checked_div(quota)?
+        {
+            ..QUOTA_WARNING_PERCENT => return None,
+            100.. => (Kind::OverQuota, "has reached".to_owned()),
+            percent => (Kind::QuotaNearlyFull, format!("is at {percent}% of")),
+        };
+        Some((
+            kind,
+            format!(
+                "The retained binlog {used} the quota of {}",
+                size::exact(quota)
+            ),
+        ))
+    }
+
+    /// Until an operator updates a member's address, the nodes' configuration files may override it.
+    fn address_mismatch(&self) -> Option<String> {
+        let config = &self.node.config;
+        let own = self
+            .node
+            .members()
+            .get(config.id)
+            .filter(|own| own.has_moved)?;
+        (config.options.address_crc? != crc32c(own.address.as_bytes())).then(|| {
+            format!(
+                "The stored address of node {} is {}, but its own cluster.nodes has another one",
+                own.id, own.address
+            )
+        })
     }
 
     fn older_members(&self) -> Option<String> {

@@ -1,7 +1,10 @@
 //! Summarizes the node for the host that runs it beside other streams.
 
+use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::states::NodeRole;
-use kingbus_api::streams::{CopyStatus, CopySummary, SourceSummary};
+use kingbus_api::streams::{
+    CopyDetails, CopyStatus, CopySummary, FailoverReadiness, SourceSummary,
+};
 
 use super::Reporter;
 use crate::config::CONTACT_LOST_MS;
@@ -23,6 +26,13 @@ impl Reporter<'_> {
                 lag_ms: status.behind_ms,
             }
         });
+        let alerts = self.health.alerts(node);
+        let ingests = is_leader && source.is_some();
+        let details = CopyDetails {
+            free_bytes: node.disk.free_bytes,
+            commits: ingests.then(|| self.ingest.commits(node, consensus)),
+            failover: ingests.then(|| self.failover_readiness(&alerts)),
+        };
         CopyStatus {
             summary: CopySummary {
                 is_leader,
@@ -32,7 +42,8 @@ impl Reporter<'_> {
                 source,
                 replicas: self.replicas.clients().count() as u64,
                 retained_bytes: node.retained_bytes(),
-                alerts: self.health.alerts(node),
+                alerts,
+                details,
             },
             members: members
                 .iter()
@@ -52,6 +63,28 @@ impl Reporter<'_> {
             placement_version: catalog.placement.version,
             registry_version: catalog.registry.version,
             cluster_version: node.applied.cluster_version,
+        }
+    }
+
+    /// Relies on the alerts, because checking the candidates again for each summary would be costly.
+    fn failover_readiness(&self, alerts: &[Alert]) -> FailoverReadiness {
+        let catalog = &self.node.applied.catalog;
+        let blocks =
+            |alert: &Alert| matches!(alert.kind, Kind::NoUsableCandidate | Kind::FailoverBlocked);
+        let mut servers = catalog
+            .failover_state
+            .candidates
+            .iter()
+            .map(|candidate| candidate.definition.server());
+        let source = || catalog.source.as_ref().map(|source| source.server());
+        if alerts.iter().any(blocks) {
+            FailoverReadiness::Blocked
+        } else if servers.all(|server| server.is_service() || Some(server) == source()) {
+            FailoverReadiness::Unconfigured
+        } else if catalog.failover_state.policy.after_ms.is_none() {
+            FailoverReadiness::Manual
+        } else {
+            FailoverReadiness::Ready
         }
     }
 }

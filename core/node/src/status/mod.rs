@@ -131,6 +131,7 @@ impl Reporter<'_> {
         let kept_bytes = self.node.retained_bytes();
         let free_bytes = self.node.disk.free_bytes;
         let retain_bytes = self.node.limits().bytes.unwrap_or(u64::MAX);
+        let retain_bytes = retain_bytes.min(self.node.quota_bytes().unwrap_or(u64::MAX));
         let full_in_s = free_bytes
             .filter(|free| retain_bytes.saturating_sub(kept_bytes) > *free)
             .and_then(|free| self.health.seconds_until_grown(self.node, free));
@@ -181,7 +182,7 @@ impl Reporter<'_> {
             .and_then(|one| one.origin.as_ref())
         {
             (status.host, status.port) = (Some(origin.host.clone()), Some(origin.port));
-            if status.state == SourceState::Streaming {
+            if status.state.is_connected() {
                 status.state = SourceState::Connecting;
             }
         }

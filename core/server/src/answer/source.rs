@@ -207,7 +207,19 @@ impl SessionState {
         tls: &Encryption,
         unix_time: u64,
     ) -> Row {
-        let source = &status.source;
+        // A follower shows the leader's error, so that it does not look healthy while nothing arrives.
+        let leader = status
+            .nodes
+            .iter()
+            .find(|node| Some(node.node) == status.leader);
+        let source = leader
+            .and_then(|node| node.report.as_ref()?.source.as_ref())
+            .filter(|source| source.state != SourceState::Streaming && source.error.is_some())
+            .filter(|source| {
+                (&source.host, source.port) == (&status.source.host, status.source.port)
+            })
+            .filter(|_| status.source.state == SourceState::OnLeader)
+            .unwrap_or(&status.source);
         let (state, receives) = match source.state {
             SourceState::Streaming => ("Waiting for source to send event", "Yes"),
             SourceState::Connecting => ("Connecting to source", "Connecting"),
@@ -215,6 +227,7 @@ impl SessionState {
                 "Waiting to reconnect after a failed source event read",
                 "Connecting",
             ),
+            SourceState::Stalled => ("Waiting for disk space or quota", "No"),
             SourceState::Paused => ("", "No"),
             // This node replicates from the leader, which has the details.
             _ if status.leader.is_some() => {
@@ -225,7 +238,10 @@ impl SessionState {
         let stores = source.state != SourceState::Paused;
         let is_receiving = match source.state {
             SourceState::Streaming => true,
-            SourceState::Connecting | SourceState::Failed | SourceState::Paused => false,
+            SourceState::Connecting
+            | SourceState::Failed
+            | SourceState::Stalled
+            | SourceState::Paused => false,
             SourceState::Unconfigured | SourceState::OnLeader | SourceState::Unknown => {
                 status.leader.is_some()
             }

@@ -38,6 +38,9 @@ pub struct OperatorSettings {
     pub has_stood_down: bool,
     /// The cluster-wide retention limits, if set.
     pub limits: Option<Limits>,
+    /// Whether the stream has a quota. The simulator sets only quotas that are used up.
+    pub is_over_quota: bool,
+    placement_version: u64,
     pub intents: Intents,
     definition: Option<SourceDefinition>,
     policy: Policy,
@@ -85,6 +88,10 @@ impl OperatorSettings {
                 self.paused |= self.has_stood_down;
             }
             Command::SetRetention { limits, .. } => self.limits = *limits,
+            Command::Place(placement) if placement.version > self.placement_version => {
+                self.placement_version = placement.version;
+                self.is_over_quota = placement.quota_bytes.is_some();
+            }
             Command::ChangeFailover {
                 change: FailoverChange::Policy(policy),
                 ..

@@ -14,6 +14,8 @@ pub struct Observed<'a> {
     pub serves: bool,
     /// Whether the node was notified that its disk is full.
     pub is_full: bool,
+    /// Whether any disk has been short of space.
+    pub was_short_of_space: bool,
     /// Its connection to the source.
     pub link: Option<&'a Link>,
     /// The commit time of its last applied transaction, and the ticks since it was applied.
@@ -63,17 +65,24 @@ fn source_is_true(status: &Status, seen: &Observed<'_>, all: &Oracles) -> bool {
     let is_so = match seen.link {
         Some(link) if link.begun && outgoing.is_none() => {
             let semi_sync = link.facts.as_ref().map(|facts| facts.semi_sync);
-            source.state == SourceState::Streaming && Some(source.semi_sync) == semi_sync
+            let must_stall =
+                seen.is_full || all.commands.behind(Index(status.applied)).is_over_quota;
+            let is_right = match source.state {
+                SourceState::Streaming => !must_stall,
+                SourceState::Stalled => must_stall || seen.was_short_of_space,
+                _ => false,
+            };
+            is_right && Some(source.semi_sync) == semi_sync
         }
         Some(_) => source.state == SourceState::Connecting,
         None => {
             let tells_of_one = source.semi_sync || source.encrypted || source.waits.is_some();
-            source.state != SourceState::Streaming && !tells_of_one && source.behind_ms.is_none()
+            !source.state.is_connected() && !tells_of_one && source.behind_ms.is_none()
         }
     };
     let is_own = match source.state {
         SourceState::OnLeader => !leads,
-        SourceState::Failed => leads && source.error.is_some(),
+        SourceState::Failed | SourceState::Stalled => leads && source.error.is_some(),
         SourceState::Connecting | SourceState::Streaming => leads,
         _ => true,
     };

@@ -53,7 +53,8 @@ pub fn is_beyond_limits(
     all: &Oracles,
 ) -> Result<(), Violation> {
     let kept = all.bytes_after(base.applied.index);
-    let held = |limits: &Limits| limits.held_bytes * u64::from(is_held(base, all));
+    let has_space = !was_short_of_space && !known(base, all).any(|set| set.is_over_quota);
+    let held = |limits: &Limits| limits.held_bytes * u64::from(has_space && is_held(base, all));
     let mut limits = known(base, all).map(|set| set.limits.unwrap_or(configured));
     let is_due = limits.any(|limits| {
         // Age limits have their own oracle.

@@ -81,6 +81,7 @@ impl Workload for Reports {
     }
 
     fn on_status(&mut self, env: &mut Env<'_>, node: usize, status: &Status) -> Verdict {
+        let was_short_of_space = env.was_short_of_space();
         let SimulatedNode {
             process,
             disk,
@@ -97,6 +98,7 @@ impl Workload for Reports {
         let seen = Observed {
             serves: process.serves,
             is_full: disk.full,
+            was_short_of_space,
             link: link.as_ref(),
             last_commit,
         };

@@ -40,7 +40,13 @@ pub(super) fn check_pins(
     }
     let configured = env.settings.limits();
     let mut limits = in_force.iter().map(|set| set.limits.unwrap_or(configured));
-    let is_grace_over = by == 0 && limits.any(|limits| is_grace_over(env, limits, base));
+    let needs_space = in_force.iter().any(|set| set.is_over_quota)
+        || env
+            .nodes
+            .values()
+            .any(|node| node.impaired.short_of_space_us >= Some(since_us));
+    let is_grace_over =
+        by == 0 && (needs_space || limits.any(|limits| is_grace_over(env, limits, base)));
     let is_pinned = pins.iter().any(|pin| pin.needs < base.first());
     env.probes.hit("purge_checked_against_pins");
     env.probes.hit_if(is_pinned, "purged_after_the_grace");

@@ -19,10 +19,11 @@ use kingbus_platform::metrics::history::source_lag;
 
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-const SOURCE_STATES: [SourceState; 5] = [
+const SOURCE_STATES: [SourceState; 6] = [
     SourceState::Unconfigured,
     SourceState::Connecting,
     SourceState::Streaming,
+    SourceState::Stalled,
     SourceState::Failed,
     SourceState::Paused,
 ];

@@ -90,6 +90,13 @@ fn add_overview(page: &mut Exposition, all: &Overview) {
             "Bytes of retained binlog at which ingest pauses",
             stream.quota_bytes.map(|bytes| (&labels[..], bytes)),
         );
+        page.gauge(
+            "quota_used_ratio",
+            "Retained binlog as a fraction of the quota",
+            stream
+                .quota_bytes
+                .map(|quota| (&labels[..], stream.retained_bytes as f64 / quota as f64)),
+        );
     }
 }
 

@@ -23,6 +23,8 @@ pub struct Sample {
     /// Time from the last transaction's commit on the source to its arrival on this node, if one
     /// arrived recently.
     pub source_lag_ms: Option<u64>,
+    /// The cluster's lag behind the source, which the leader also measures while nothing arrives.
+    pub cluster_lag_ms: Option<u64>,
     /// Lag of this node's slowest client. None: the node has no clients.
     pub replicas_behind_ms: Option<u64>,
 }
@@ -47,11 +49,17 @@ impl History {
             samples.pop_front();
         }
         let behind = report.replicas.iter().map(|replica| replica.behind_ms);
+        let leader = status
+            .nodes
+            .iter()
+            .find(|node| Some(node.node) == status.leader);
         samples.push_back(Sample {
             at_ms,
             log_bytes: report.log_bytes,
             transactions: report.transactions,
             source_lag_ms: source_lag(status, now).map(|lag| lag.as_millis() as u64),
+            cluster_lag_ms: leader
+                .and_then(|node| node.report.as_ref()?.source.as_ref()?.behind_ms),
             replicas_behind_ms: behind.max(),
         });
         true

@@ -42,6 +42,7 @@ pub fn write(event: &Event) {
             }
             SourceState::Unconfigured => info!("no source is configured"),
             SourceState::Connecting
+            | SourceState::Stalled
             | SourceState::Failed
             | SourceState::Paused
             | SourceState::OnLeader

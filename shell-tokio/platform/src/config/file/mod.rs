@@ -12,6 +12,7 @@ use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
+use kingbus_base::checksum::crc32c;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_failover::{HookOptions, LoginRules};
@@ -106,6 +107,9 @@ pub(super) fn parse(
         }),
         rejoins,
         rejoin_step: REJOIN_STEP,
+        address_crc: cluster
+            .as_ref()
+            .map(|cluster| crc32c(cluster.nodes[&cluster.id].as_bytes())),
         has_archive: file.archive.is_some(),
         requires_archive: file
             .archive
