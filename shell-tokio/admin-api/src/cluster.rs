@@ -21,6 +21,25 @@ pub struct NodeStatus {
     /// All streams, as in `GET /v1/streams`. Present only if there are several and the path names none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overview: Option<Overview>,
+    /// The value for `identity.server_uuid`. Each named stream derives its own UUID from it, so it is
+    /// absent in their status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_uuid: Option<String>,
+    /// The stream's quota, if it has one.
+    #[serde(default)]
+    pub quota_bytes: Option<u64>,
+    /// The named streams that this node has not caught up with since it started.
+    #[serde(default)]
+    pub catching_up: Vec<String>,
+}
+
+/// Query parameters of `GET /readyz`.
+#[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReadinessQuery {
+    /// Also fail after a start, until the node has caught up with all of its streams that have a leader.
+    /// Default: false
+    pub caught_up: Option<bool>,
 }
 
 /// Query parameters of `GET /v1/events`.

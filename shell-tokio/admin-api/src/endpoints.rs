@@ -26,7 +26,7 @@ use crate::cdc::{
 };
 use crate::cluster::{
     Change, EventsQuery, LeaderTransfer, NewLeader, NewPassword, NewUser, NodeStatus, Operation,
-    User,
+    ReadinessQuery, User,
 };
 use crate::inspection::{
     HistoryQuery, IndexedTables, RowIndexStatus, TableQuery, TopQuery, UndoQuery,
@@ -37,7 +37,7 @@ use crate::streams::{NewStream, StreamMove, StreamRebuild, StreamSettings};
 
 // Probes and status
 pub const LIVEZ: Endpoint<(), (), (), Raw> = at("GET /livez");
-pub const READYZ: Endpoint<(), (), (), Raw> = at("GET /readyz");
+pub const READYZ: Endpoint<(), ReadinessQuery, (), Raw> = at("GET /readyz");
 pub const STATUS: Endpoint<(), (), (), NodeStatus> = at("GET /status");
 pub const EVENTS: Endpoint<(), EventsQuery, (), Vec<TimelineEvent>> = at("GET /v1/events");
 pub const DOCTOR: Endpoint<(), (), (), Vec<Diagnosis>> = at("GET /v1/doctor");
@@ -46,6 +46,7 @@ pub const OPERATION: Endpoint<Id, (), (), Operation> = at("GET /v1/operations/{i
 // Members and accounts
 pub const MEMBERS: Endpoint<(), (), (), Vec<MemberStatus>> = at("GET /members");
 pub const CHANGE_MEMBERS: Endpoint<(), (), Vec<Change>, Done> = at("POST /members");
+pub const CHECK_MEMBERS: Endpoint<(), (), Vec<Change>, Done> = at("POST /v1/members/check");
 pub const REJOIN: Endpoint<(), (), (), Done> = at("POST /v1/rejoin");
 pub const TRANSFER_LEADERSHIP: Endpoint<(), (), LeaderTransfer, NewLeader> =
     at("POST /v1/leader/transfer");

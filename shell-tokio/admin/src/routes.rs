@@ -165,7 +165,7 @@ fn v1_routes() -> Vec<Route> {
         route(
             "GET /v1/alerts",
             status::alerts,
-            "Lists the active alerts, most severe first",
+            "Lists the active alerts of all streams, most severe first",
         ),
         route(
             "GET /v1/source",
@@ -331,6 +331,11 @@ fn v1_routes() -> Vec<Route> {
             "POST /v1/members",
             members::begin_change,
             "Starts a membership change. Takes the same body as `POST /members`",
+        ),
+        declared(
+            endpoints::CHECK_MEMBERS,
+            members::check,
+            "Fails if a stream would prevent this membership change. Changes nothing",
         ),
         declared(
             endpoints::USERS,

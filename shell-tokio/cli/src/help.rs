@@ -46,6 +46,7 @@ kingbus status --watch
 kingbus status --check --admin kb2.example.com --token-file admin.token
 kingbus health
 kingbus doctor
+kingbus doctor --all-streams
 kingbus events --since '1 hour ago'
 kingbus events --kind operator,failover --follow
 kingbus replicas
@@ -68,6 +69,7 @@ kingbus members add 4 10.0.0.4:7307 --voter
 kingbus members replace 3 4 10.0.0.4:7307
 kingbus members remove 3 --dry-run
 kingbus members drain 3
+kingbus members ok-to-stop --wait 10min
 kingbus stream
 kingbus stream create shard7 --host db7 --user repl --password-file repl.password
 kingbus stream move shard7 --nodes 2,4,5

@@ -19,6 +19,7 @@ use clap::{Args, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use kingbus_daemon::logging;
 use kingbus_platform::config::{Config, Log, Record};
+use kingbus_store::node::identity::stored_uuid;
 use serde_json::json;
 
 use self::binlog::archive::{ArchiveCommand, LocationArgs};
@@ -34,6 +35,7 @@ use self::cdc::history::{HistoryArgs, RowIndexCommand};
 use self::cdc::query_server::QueryServerCommand;
 use self::cdc::sink::SinkCommand;
 use self::cdc::{top, undo};
+use self::client::fleet::ScopeArgs;
 use self::client::local_node;
 use self::client::node_args::{ClusterArgs, NodeArgs};
 use self::cluster::leader::LeaderCommand;
@@ -101,16 +103,18 @@ enum Command {
     /// Show the cluster's state and alerts
     Status(StatusArgs),
     /// Exit with an error unless the node serves replicas, for container probes
+    ///
+    /// After a start, it also fails until the node has caught up with all of its streams that have a leader.
     Health(NodeArgs),
     /// Check the cluster and its MySQL servers against the production checklist
     ///
     /// Exits with 0 if no check fails, 1 if one does, and 2 if the node does not answer. Warnings do not
     /// affect the exit code. Tokens, TLS and certificates are checked only on the node that is asked.
-    Doctor(NodeArgs),
+    Doctor(ScopeArgs),
     /// Show the timeline of elections, failovers, alerts and operators' actions
     Events(events::EventsArgs),
     /// List the replicas and other binlog clients, with their lag
-    Replicas(Resource<ReplicasCommand>),
+    Replicas(Resource<ReplicasCommand, ScopeArgs>),
     /// Manage the replication source
     Source(Resource<SourceCommand>),
     /// Manage the failover candidates
@@ -149,7 +153,7 @@ enum Command {
     /// Delete old binlog files on all nodes
     Purge(PurgeArgs),
     /// Manage how much binlog is retained
-    Retention(Resource<RetentionCommand>),
+    Retention(Resource<RetentionCommand, ScopeArgs>),
     /// List, download or verify archived binlog files
     Archive(Resource<ArchiveCommand, LocationArgs>),
     /// Load binlog files or an archive into a stopped node
@@ -292,6 +296,13 @@ fn check_config(file: &Path) -> Result<()> {
     let config = config?;
     let mistakes: Vec<String> = config.mistakes().iter().map(ToString::to_string).collect();
     ensure!(mistakes.is_empty(), mistakes.join("\n"));
+    if let Some((configured, stored)) = config.identity.server_uuid.zip(stored_uuid(&config)) {
+        ensure!(
+            configured == stored,
+            "identity.server_uuid is {configured}, but the data directory has {stored}, so the node would \
+             not start. Use that value, and not the UUID of a named stream"
+        );
+    }
     if let Some(archive) = &config.archive {
         kingbus_archive_storage::check_mounted(archive)?;
     }

@@ -36,6 +36,11 @@ pub async fn run(node: Arc<NodeHandle>, keys: Keys) {
     }
 }
 
+/// Whether a stored password can be decrypted only with the previous secret.
+pub fn is_pending(catalog: &Catalog, keys: &Keys) -> bool {
+    update(catalog, keys).is_some()
+}
+
 fn update(catalog: &Catalog, keys: &Keys) -> Option<SourceUpdate> {
     let mut cdc = catalog.cdc.clone();
     let all = catalog

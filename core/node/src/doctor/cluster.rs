@@ -6,7 +6,7 @@ use kingbus_api::alert::{Kind, Severity};
 use kingbus_api::states::MemberRole;
 use kingbus_api::status::Status;
 
-use super::{NodeSettings, Report};
+use super::{NodeSettings, Report, StreamKind};
 
 /// Reports carry whole seconds and are up to a second old, so a smaller skew cannot be measured.
 const CLOCK_SKEW_S_MAX: u64 = 5;
@@ -14,7 +14,12 @@ const CLOCK_SKEW_S_MAX: u64 = 5;
 const DAY_S: u64 = 86_400;
 const FULL_IN_DAYS_MIN: u64 = 7;
 
-pub(super) fn check_cluster(report: &mut Report, status: &Status, settings: &NodeSettings) {
+pub(super) fn check_cluster(
+    report: &mut Report,
+    status: &Status,
+    settings: &NodeSettings,
+    stream: StreamKind,
+) {
     for alert in &status.alerts {
         let text = format!("{}: {}", alert.name, alert.text);
         match alert.severity {
@@ -27,21 +32,12 @@ pub(super) fn check_cluster(report: &mut Report, status: &Status, settings: &Nod
         }
     }
     report.otherwise_ok("alerts", "No warning or critical alert is active.");
-    voters(report, status);
+    voters(report, status, stream);
     nodes(report, status);
 
-    let limits = status.retention;
-    if limits
-        .bytes
-        .or(limits.seconds)
-        .or(limits.free_bytes)
-        .is_none()
-    {
-        let text = "Retention is unlimited, so the disks will fill up and ingest will stop.";
-        let fix = "Set a limit, for example with `kingbus retention set --age 7d --free 10%`.";
-        report.fail("retention", text, fix);
+    if stream != StreamKind::UnusedDefault {
+        retention(report, status, stream);
     }
-    report.otherwise_ok("retention", format!("Retention: {limits}."));
 
     if !settings.has_archive {
         let text = "No archive is configured, so purged binlog cannot be used for recovery.";
@@ -58,7 +54,32 @@ pub(super) fn check_cluster(report: &mut Report, status: &Status, settings: &Nod
     report.otherwise_ok("archive", "This node can list the archive.");
 }
 
-fn voters(report: &mut Report, status: &Status) {
+fn retention(report: &mut Report, status: &Status, stream: StreamKind) {
+    let limits = status.retention;
+    if limits
+        .bytes
+        .or(limits.seconds)
+        .or(limits.free_bytes)
+        .is_none()
+    {
+        let text = "Retention is unlimited, so the disks will fill up and ingest will stop.";
+        let fix = "Set a limit, for example with `kingbus retention set --age 7d --free 10%`.";
+        report.fail("retention", text, fix);
+    }
+    report.otherwise_ok("retention", format!("Retention: {limits}."));
+
+    if let StreamKind::Named {
+        quota_bytes: Some(quota),
+    } = stream
+    {
+        if let Some(text) = limits.quota_conflict(quota) {
+            report.warn("quota", text, "");
+        }
+        report.otherwise_ok("quota", "The retention size is well below the quota.");
+    }
+}
+
+fn voters(report: &mut Report, status: &Status, stream: StreamKind) {
     let members = status.members.iter();
     let voters: Vec<_> = members
         .filter(|one| one.role == MemberRole::Voter)
@@ -66,7 +87,13 @@ fn voters(report: &mut Report, status: &Status) {
     let count = voters.len();
     if count < 3 {
         let text = "With fewer than 3 voters, the failure of one node loses quorum.";
-        report.fail("voters", text, "Add voters with `kingbus members add`.");
+        let fix = match stream {
+            StreamKind::Named { .. } => "Run `kingbus stream move STREAM --copies 3`.",
+            StreamKind::Default | StreamKind::UnusedDefault => {
+                "Add voters with `kingbus members add`."
+            }
+        };
+        report.fail("voters", text, fix);
         return;
     }
     if count.is_multiple_of(2) {

@@ -35,6 +35,20 @@ pub struct Evidence<'a> {
     pub sinks: Vec<(String, Vec<String>)>,
     /// Whether the cluster has other streams, although the operator has named none.
     pub skips_streams: bool,
+    pub stream: StreamKind,
+    /// Whether a stored password still needs the previous cluster secret, if one is configured.
+    pub needs_previous_secret: Option<bool>,
+}
+
+/// Which of a cluster's streams is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamKind {
+    Default,
+    /// The default stream of a cluster whose sources are all in other streams.
+    UnusedDefault,
+    Named {
+        quota_bytes: Option<u64>,
+    },
 }
 
 /// The relevant parts of one node's configuration.
@@ -66,9 +80,26 @@ pub struct SourceEvidence {
 pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
     let mut report = Report::default();
     report.subject("cluster");
-    cluster::check_cluster(&mut report, evidence.status, &evidence.settings);
+    cluster::check_cluster(
+        &mut report,
+        evidence.status,
+        &evidence.settings,
+        evidence.stream,
+    );
     if let Some(text) = &evidence.password_warning {
         report.warn("query-server", text, "");
+    }
+    if let Some(is_needed) = evidence.needs_previous_secret {
+        if is_needed {
+            let text =
+                "Stored passwords are still encrypted only with the previous cluster secret.";
+            let fix = "Keep cluster.previous_secret. They are encrypted again once the stream has a leader.";
+            report.fail("secret", text, fix);
+        }
+        report.otherwise_ok(
+            "secret",
+            "No stored password needs cluster.previous_secret.",
+        );
     }
     let seen = evidence
         .source
@@ -76,8 +107,7 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
         .and_then(|source| source.observed.as_ref().ok());
     binlog_files::check_names(&mut report, evidence, seen);
     if evidence.skips_streams {
-        let text = "Only the stream 'default' is checked. Run `kingbus doctor --stream NAME` for each of \
-                    the others.";
+        let text = "The named streams are not checked. Run `kingbus doctor --all-streams`.";
         report.skip("streams", text);
     }
     for (name, warnings) in &evidence.sinks {
@@ -93,6 +123,9 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
     report.subject(format!("node {}", evidence.status.node));
     cluster::check_node(&mut report, &evidence.settings);
     let Some(source) = &evidence.source else {
+        if evidence.stream == StreamKind::UnusedDefault {
+            return report.all;
+        }
         report.subject("source");
         let fix = "Run `kingbus source set`.";
         report.fail("connection", "No source is configured.", fix);

@@ -16,6 +16,7 @@ struct Setup {
     source: Observation,
     candidate: Observation,
     files: Vec<String>,
+    needs_previous_secret: bool,
 }
 
 impl Setup {
@@ -87,6 +88,7 @@ impl Setup {
             definition,
             source: server.clone(),
             candidate: server,
+            needs_previous_secret: false,
             files: vec!["db1-bin.000001".into(), "db1-bin.000002".into()],
         }
     }
@@ -126,6 +128,8 @@ impl Setup {
             password_warning: None,
             sinks: Vec::new(),
             skips_streams: false,
+            needs_previous_secret: Some(self.needs_previous_secret),
+            stream: StreamKind::Default,
         });
         all.retain(|one| one.verdict != Verdict::Ok);
         all
@@ -154,7 +158,7 @@ fn production_setup_passes() {
 #[test]
 fn each_deviation_fails_its_own_check() {
     type Deviation = fn(&mut Setup);
-    let cases: [(&str, Deviation); 29] = [
+    let cases: [(&str, Deviation); 30] = [
         ("alerts failed", |it| it.raise(Kind::NoLeader)),
         ("alerts warning", |it| it.raise(Kind::NoLease)),
         ("voters failed", |it| it.status.members.truncate(2)),
@@ -169,6 +173,7 @@ fn each_deviation_fails_its_own_check() {
             it.health().full_in_s = Some(3_600)
         }),
         ("retention failed", |it| it.status.retention.seconds = None),
+        ("secret failed", |it| it.needs_previous_secret = true),
         ("archive warning", |it| it.settings.has_archive = false),
         ("admin-token failed", |it| {
             it.settings.has_admin_token = false

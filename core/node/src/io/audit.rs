@@ -3,7 +3,8 @@
 use kingbus_api::alert::Severity;
 use kingbus_api::input::time;
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_api::timeline::{EventKind, NewEvent};
+use kingbus_api::timeline::{EventKind, NewEvent, TimelineEvent};
+use kingbus_base::types::StreamId;
 use kingbus_failover::Request;
 use kingbus_log::state::cdc::{CdcChange, QueryServer, SinkChange, SinkUpdate};
 use kingbus_log::state::consumers::ConsumerChange;
@@ -145,6 +146,14 @@ impl Action {
             ..NewEvent::new(EventKind::Operator, severity, text)
         }
     }
+}
+
+/// Whether an event of the timeline records that a stream with this name was deleted.
+pub fn is_stream_deletion(event: &TimelineEvent, name: &str) -> bool {
+    let change = RegistryChange::Stream(StreamId::DEFAULT, name.to_owned(), StreamChange::Delete);
+    registry_change(&change).is_some_and(|(verb, object)| {
+        Action { verb, object }.event("", Some(&Ok(()))).text == event.text
+    })
 }
 
 fn registry_change(change: &RegistryChange) -> Option<(Verb, String)> {

@@ -26,7 +26,7 @@ pub use kingbus_source::{Failure, StoredFile};
 use serde::{Deserialize, Serialize};
 
 pub use self::admin::{AdminEffect, AdminInput};
-pub use self::audit::Action;
+pub use self::audit::{Action, is_stream_deletion};
 use crate::consensus::envelope::Envelope;
 pub use crate::events::Event;
 use crate::links::LinkState;

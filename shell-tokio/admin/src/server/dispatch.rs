@@ -34,7 +34,9 @@ const UNVERSIONED: [&str; 7] = [
 const OF_CLUSTER: [&str; 4] = ["move", "rebuild", "streams", "nodes"];
 
 /// The routes that are useful even if the default stream has no source.
-const ABOUT_NODES: [&str; 8] = [
+const ABOUT_NODES: [&str; 10] = [
+    "/doctor",
+    "/rejoin",
     "/status",
     "/streams",
     "/nodes",

@@ -7,15 +7,29 @@ use kingbus_admin_api::endpoints;
 use kingbus_api::status::{DisconnectedReplica, Status};
 use kingbus_base::types::Coordinate;
 use kingbus_platform::config::units::span;
+use serde_json::json;
 
+use crate::client::fleet::{Fleet, OfStream, ScopeArgs};
 use crate::client::node_args::NodeArgs;
+use crate::client::note;
 use crate::status::text::table;
-use crate::terminal::output::{is_json, json_only, message, response};
+use crate::terminal::output::{is_json, json_only, message, response, show};
+
+const HEADS: [&str; 8] = [
+    "NODE",
+    "CLIENT",
+    "SERVER ID",
+    "STATE",
+    "SEND LAG",
+    "UNSENT",
+    "SENT",
+    "ACKNOWLEDGED",
+];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ReplicasCommand {
     /// List the clients that read binlog from any node, and the replicas that have disconnected
-    List(NodeArgs),
+    List(ScopeArgs),
     /// Forget a disconnected replica that will not return, which clears its alert
     Forget {
         #[command(flatten)]
@@ -29,13 +43,21 @@ impl ReplicasCommand {
     /// Runs the command. The error is a message for the user.
     pub(crate) fn run(self) -> Result<()> {
         match self {
-            ReplicasCommand::List(node) => {
+            ReplicasCommand::List(scope) if scope.all_streams => list_all(&scope),
+            ReplicasCommand::List(ScopeArgs { node, .. }) => {
                 let client = node.client()?;
                 if is_json() {
                     return json_only(&client.call(&endpoints::REPLICAS)?.value);
                 }
                 // The text form uses `/status`, which version 0.1 nodes also support.
-                response(client.call(&endpoints::STATUS)?, |node| text(&node.status))
+                response(client.call(&endpoints::STATUS)?, |node| {
+                    if node.overview.is_some() {
+                        note(
+                            "This is only the stream 'default'. Add --all-streams for the others.",
+                        );
+                    }
+                    table(HEADS, &rows(&node.status))
+                })
             }
             ReplicasCommand::Forget { node, server_id } => {
                 node.client()?
@@ -46,21 +68,39 @@ impl ReplicasCommand {
     }
 }
 
-fn text(status: &Status) -> String {
+fn list_all(scope: &ScopeArgs) -> Result<()> {
+    let responses =
+        Fleet::open(&scope.node.cluster)?.ask(|client| client.call(&endpoints::STATUS)?.parse());
+    let mut objects = Vec::new();
+    let mut lines = Vec::new();
+    for (stream, node) in &responses.received {
+        let connected = all_replicas(&node.status).into_iter();
+        objects.extend(connected.map(|item| OfStream {
+            stream: stream.clone(),
+            item,
+        }));
+        lines.extend(
+            rows(&node.status)
+                .iter()
+                .map(|row| prepend(stream.clone(), row)),
+        );
+    }
+    if is_json() {
+        json_only(&json!(objects))?;
+    } else {
+        show(&table(prepend("STREAM", &HEADS), &lines))?;
+    }
+    responses.require_all()
+}
+
+fn prepend<T: Clone>(first: T, row: &[T; 8]) -> [T; 9] {
+    std::array::from_fn(|column| row[..column].last().unwrap_or(&first).clone())
+}
+
+fn rows(status: &Status) -> Vec<[String; 8]> {
     let connected = all_replicas(status).into_iter().map(connected_row);
     let disconnected = status.disconnected_replicas.iter().map(disconnected_row);
-    let rows: Vec<_> = connected.chain(disconnected).collect();
-    let heads = [
-        "NODE",
-        "CLIENT",
-        "SERVER ID",
-        "STATE",
-        "SEND LAG",
-        "UNSENT",
-        "SENT",
-        "ACKNOWLEDGED",
-    ];
-    table(heads, &rows)
+    connected.chain(disconnected).collect()
 }
 
 fn connected_row(Replica { node, report }: Replica) -> [String; 8] {

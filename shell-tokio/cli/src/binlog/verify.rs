@@ -9,12 +9,15 @@ use kingbus_admin_api::endpoints;
 use kingbus_api::input::size;
 use kingbus_archive::FileScanner;
 use kingbus_archive_storage::Bucket;
+use kingbus_base::types::NodeId;
+use kingbus_log::members::configured;
 use kingbus_platform::config::Config;
 use sha2::{Digest, Sha256};
 
 use super::archive::{self, block_on};
 use super::remote_files::RemoteFile;
 use crate::client::Client;
+use crate::client::fleet::Fleet;
 use crate::client::node_args::NodeArgs;
 use crate::offline::inspect_log;
 use crate::terminal::output;
@@ -39,6 +42,9 @@ pub(crate) struct VerifyArgs {
     /// Skip the archive
     #[arg(long)]
     no_archive: bool,
+    /// Check all streams that this running node stores
+    #[arg(long, conflicts_with_all = ["stream", "offline"])]
+    all_streams: bool,
 }
 
 impl VerifyArgs {
@@ -52,7 +58,8 @@ impl VerifyArgs {
                 });
         let wrong = match (self.offline, rate.transpose()?) {
             (true, rate) => self.offline(rate)?,
-            (false, rate) => self.online(rate.unwrap_or(ONLINE_BYTES_S))?,
+            (false, rate) if self.all_streams => self.online_all(rate.unwrap_or(ONLINE_BYTES_S))?,
+            (false, rate) => self.online(&self.node.client()?, rate.unwrap_or(ONLINE_BYTES_S))?,
         };
         output::verified("No corruption or gaps found.", &wrong)
     }
@@ -70,13 +77,33 @@ impl VerifyArgs {
         Ok(wrong)
     }
 
+    fn online_all(&self, rate: u64) -> Result<Vec<String>> {
+        let fleet = Fleet::open(&self.node.cluster)?;
+        let Some(all) = &fleet.status().overview else {
+            return self.online(&self.node.client()?, rate);
+        };
+        let own = configured(NodeId(fleet.status().status.node)).0;
+        let stored = all
+            .streams
+            .iter()
+            .filter(|stream| stream.nodes.contains(&own) || stream.serving.contains(&own));
+        let mut problems = Vec::new();
+        for name in stored.map(|stream| &stream.name) {
+            output::detail(&format!("Stream '{name}':\n"))?;
+            let found = self
+                .online(&fleet.local(name), rate)
+                .unwrap_or_else(|error| vec![format!("{error:#}")]);
+            problems.extend(found.iter().map(|text| format!("stream '{name}': {text}")));
+        }
+        Ok(problems)
+    }
+
     /// Verifies through a running node, which locates each byte by its index and checks the
     /// enclosing record.
-    fn online(&self, rate: u64) -> Result<Vec<String>> {
-        let client = self.node.client()?;
-        let (own, mut archived, mut wrong) = (RemoteFile::own(&client)?, Vec::new(), Vec::new());
+    fn online(&self, client: &Client, rate: u64) -> Result<Vec<String>> {
+        let (own, mut archived, mut wrong) = (RemoteFile::own(client)?, Vec::new(), Vec::new());
         if !self.no_archive {
-            archived = RemoteFile::archived(&client)
+            archived = RemoteFile::archived(client)
                 .map_err(|error| wrong.push(format!("{error:#}")))
                 .unwrap_or_default();
             wrong.extend(client.get(&endpoints::ARCHIVE)?.flaws);
@@ -87,7 +114,7 @@ impl VerifyArgs {
         );
         let mut seen = BTreeMap::new();
         for (file, nth) in own.iter().chain(&archived).zip(1..) {
-            match check(&client, file, nth == own.len(), &mut progress) {
+            match check(client, file, nth == own.len(), &mut progress) {
                 Err(error) => wrong.push(format!("{error:#}")),
                 Ok(Some(sha256)) if *seen.entry(&file.name).or_insert(sha256.clone()) != sha256 => {
                     wrong.push(format!("{}: differs from the node's copy", file.label()));

@@ -2,13 +2,14 @@
 
 mod election;
 mod error;
+pub(crate) mod fleet;
 pub(crate) mod local_node;
 pub(crate) mod node_args;
 
 use std::error::Error as StdError;
 use std::io::{self, Write};
 use std::marker::PhantomData;
-use std::sync::Once;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
@@ -56,6 +57,7 @@ const ANY_NODE: &str = "localhost";
 const JSON: &str = "application/json";
 
 /// A blocking client for one node's admin port. It must not be used from async code.
+#[derive(Clone)]
 pub(crate) struct Client {
     stream: Option<String>,
     address: String,
@@ -68,7 +70,7 @@ pub(crate) struct Client {
     /// How long a request waits for an election.
     leader_timeout: Duration,
     http: reqwest::Client,
-    runtime: Runtime,
+    runtime: Arc<Runtime>,
 }
 
 /// Whether requests to a node use TLS.
@@ -165,7 +167,7 @@ impl Client {
                 false => address.clone(),
             },
             http,
-            runtime,
+            runtime: Arc::new(runtime),
             address,
             stream: None,
             encryption,

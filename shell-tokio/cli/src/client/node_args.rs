@@ -95,6 +95,33 @@ impl ClusterArgs {
             .collect()
     }
 
+    /// Builds a client for an address that the node has reported for another member. The token from the
+    /// configuration file is sent there only if that member has a certificate from a trusted CA.
+    pub(super) fn client_of_member(&self, first: &Client, address: &str) -> Result<Client> {
+        let scheme = if first.encryption == Encryption::Always {
+            "https://"
+        } else {
+            ""
+        };
+        let client = self.client_of(Some(&format!("{scheme}{address}")))?;
+        if client.token.is_some() || first.token.is_none() {
+            return Ok(client);
+        }
+        let own_ca = || Some(self.local_config()?.data.join("ca.pem"));
+        let file = self.ca.clone().or_else(own_ca);
+        let Some(ca) = file.and_then(|file| text_of(&file, "--ca").ok()) else {
+            return Ok(client);
+        };
+        Client::new(
+            address.to_owned(),
+            address.to_owned(),
+            Encryption::Always,
+            Some(&ca),
+            first.token.clone(),
+            None,
+        )
+    }
+
     fn client_of(&self, admin: Option<&str>) -> Result<Client> {
         let (scheme, named) = match admin.map(|named| named.split_once("://")) {
             Some(Some((scheme, named))) => (Some(scheme), Some(named)),

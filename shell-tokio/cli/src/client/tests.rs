@@ -152,7 +152,9 @@ async fn bodies_are_streamed_and_redirects_are_not_followed() {
         assert_eq!(refused, format!("{at} responded with HTTP status 307"));
         let client = Client::new(at.clone(), at, Encryption::Never, None, None, None);
         let stop = |chunk: &[u8]| bail!("{}", String::from_utf8_lossy(chunk));
-        let received = client.expect("a client").download(&endpoints::READYZ, stop);
+        let received = client
+            .expect("a client")
+            .download(&endpoints::READYZ.query(&Default::default()), stop);
         assert_eq!(received.unwrap_err().to_string(), "first");
     };
     tokio::task::spawn_blocking(asks)

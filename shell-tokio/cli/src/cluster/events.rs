@@ -1,6 +1,6 @@
 //! Implements `kingbus events`, which prints the cluster's timeline.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -15,11 +15,14 @@ use kingbus_api::timeline::{EVENTS_MAX, TimelineEvent};
 use kingbus_base::text::printable;
 use serde_json::json;
 
-use crate::client::node_args::NodeArgs;
+use crate::client::fleet::{Fleet, OfStream, ScopeArgs};
 use crate::client::{Client, note};
 use crate::terminal::output::{is_json, pretty, say, show};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// With `--all-streams`, a poll takes one request for each stream.
+const FLEET_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `--follow` looks for new events among this many. One from another node can arrive out of order.
 const FOLLOW_WINDOW: usize = 500;
@@ -30,7 +33,7 @@ const HEADER: &str = "TIME (UTC)           NODE  KIND      SEVERITY  EVENT\n";
 #[derive(Debug, Args)]
 pub(crate) struct EventsArgs {
     #[command(flatten)]
-    node: NodeArgs,
+    scope: ScopeArgs,
     /// Show the events since this time, such as "2 hours ago" or "2026-12-22 10:00" (UTC)
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
@@ -48,9 +51,12 @@ pub(crate) struct EventsArgs {
 impl EventsArgs {
     /// Runs the command. The error is a message for the user.
     pub(crate) fn run(self) -> Result<()> {
-        let client = self.node.client()?;
         let default = if self.since.is_some() { EVENTS_MAX } else { 50 };
         let limit = self.limit.unwrap_or(default);
+        if self.scope.all_streams {
+            return self.run_all(limit);
+        }
+        let client = self.scope.node.client()?;
         let all = client.get(&self.request(limit.max(FOLLOW_WINDOW)))?;
         let newest = &all[all.len().saturating_sub(limit)..];
         if is_json() && !self.follow {
@@ -86,6 +92,67 @@ impl EventsArgs {
         }
     }
 
+    fn run_all(&self, limit: usize) -> Result<()> {
+        let mut seen = BTreeMap::new();
+        let (all, completeness) = self.poll_all(limit.max(FOLLOW_WINDOW), &mut seen)?;
+        let newest = &all[all.len().saturating_sub(limit)..];
+        if is_json() && !self.follow {
+            show(&pretty(&json!(newest)))?;
+        } else {
+            let header = if is_json() { "" } else { HEADER };
+            show(&format!("{header}{}", lines_of_streams(newest)))?;
+        }
+        if !self.follow || seen.is_empty() {
+            return completeness;
+        }
+        let mut error = completeness.err();
+        let mut reported = None;
+        loop {
+            let text = error.map(|error| format!("{error:#}"));
+            if let Some(text) = text.as_ref().filter(|_| text != reported) {
+                note(text);
+            }
+            reported = text;
+            sleep(FLEET_POLL_INTERVAL);
+            error = match self.poll_all(FOLLOW_WINDOW, &mut seen) {
+                Ok((new, completeness)) => {
+                    say(&lines_of_streams(&new))?;
+                    completeness.err()
+                }
+                // The node may be restarting.
+                Err(error) => Some(error),
+            };
+        }
+    }
+
+    /// Returns the events that have not been `seen`, oldest first, and an error for the missing streams.
+    fn poll_all(
+        &self,
+        limit: usize,
+        seen: &mut BTreeMap<String, BTreeSet<(u64, u64)>>,
+    ) -> Result<(Vec<OfStream<TimelineEvent>>, Result<()>)> {
+        let fleet = Fleet::open(&self.scope.node.cluster)?;
+        let responses = fleet.ask(|client| client.call(&self.request(limit))?.parse());
+        let completeness = responses.require_all();
+        let names = fleet.names();
+        seen.retain(|name, _| names.contains(&name.as_str()));
+        let mut all = Vec::new();
+        for (stream, events) in responses.received {
+            let old = seen
+                .insert(stream.clone(), ids(&events))
+                .unwrap_or_default();
+            let new = events
+                .into_iter()
+                .filter(|event| !old.contains(&(event.node, event.id)));
+            all.extend(new.map(|item| OfStream {
+                stream: stream.clone(),
+                item,
+            }));
+        }
+        all.sort_by(|a, b| a.item.time.cmp(&b.item.time));
+        Ok((all, completeness))
+    }
+
     fn request(&self, limit: usize) -> Request<Vec<TimelineEvent>> {
         endpoints::EVENTS.query(&EventsQuery {
             since: self.since.clone(),
@@ -93,6 +160,20 @@ impl EventsArgs {
             limit: Some(limit),
         })
     }
+}
+
+fn lines_of_streams(events: &[OfStream<TimelineEvent>]) -> String {
+    let with_stream = |event: &OfStream<TimelineEvent>| {
+        if is_json() {
+            return format!("{}\n", json!(event));
+        }
+        let text = format!("[{}] {}", event.stream, event.item.text);
+        line(&TimelineEvent {
+            text,
+            ..event.item.clone()
+        })
+    };
+    events.iter().map(with_stream).collect()
 }
 
 fn line(event: &TimelineEvent) -> String {

@@ -13,7 +13,8 @@ use kingbus_api::status::{MemberStatus, Status};
 use kingbus_base::version::Version;
 use serde_json::{Value, json};
 
-use super::members_preview::removal;
+use super::members_preview::{removal, replacement};
+use super::stop_check::StopCheckArgs;
 use super::stream;
 use crate::client::node_args::{ClusterArgs, NodeArgs};
 use crate::client::{Client, ClientError, Json, note};
@@ -105,6 +106,10 @@ pub enum MembersCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
+    /// Check that every stream keeps a caught-up quorum if this node stops now
+    ///
+    /// Exits with 0 if so, and otherwise with 1. It reserves nothing, so stop only one node at a time.
+    OkToStop(StopCheckArgs),
     /// Move all streams off a node, and keep new ones away from it
     Drain {
         #[command(flatten)]
@@ -137,7 +142,7 @@ impl MembersCommand {
                         client.call(&endpoints::MEMBERS)?,
                         &fetch_status(&client)?.status,
                     )?),
-                    false => text::nodes(&fetch_status(&client)?.status),
+                    false => text::nodes(&fetch_status(&client)?),
                 });
             }
             MembersCommand::Replace {
@@ -147,6 +152,7 @@ impl MembersCommand {
                 address,
                 confirm,
             } => return replace(&node.client()?, old, new, address, &confirm),
+            MembersCommand::OkToStop(check) => return check.run(),
             MembersCommand::Drain { cluster, id } => {
                 stream::drain(&cluster.client()?, id)?;
                 return message(&format!("Node {id} is drained."));
@@ -182,7 +188,7 @@ impl MembersCommand {
                 remove,
                 confirm,
             } => {
-                let effect = || removal(&fetch_status(&node.client()?)?.status, &remove, &ids);
+                let effect = || removal(&node.client()?, &remove, &ids);
                 let is_harmless = remove.is_empty() && !confirm.is_dry_run();
                 if !is_harmless && !confirm.proceed("Change the membership?", effect)? {
                     return Ok(());
@@ -195,7 +201,7 @@ impl MembersCommand {
                 (node, ids.into_iter().map(Change::Demote).collect())
             }
             MembersCommand::Remove { node, ids, confirm } => {
-                let effect = || removal(&fetch_status(&node.client()?)?.status, &ids, &[]);
+                let effect = || removal(&node.client()?, &ids, &[]);
                 if !confirm.proceed("Remove from the cluster?", effect)? {
                     return Ok(());
                 }
@@ -283,7 +289,7 @@ fn replace(
     };
     let effect = || {
         let promoted = Vec::from_iter(is_to_vote(leaves).then_some(new));
-        let removal = removal(&fetch_status(client)?.status, &[old], &promoted)?;
+        let removal = replacement(client, old, &promoted)?;
         Ok(format!(
             "Adds node {new} ({address}), and waits until it has caught up.\n{removal}"
         ))

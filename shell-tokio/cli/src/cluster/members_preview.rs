@@ -3,12 +3,49 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use kingbus_admin_api::cluster::{Change, NodeStatus};
+use kingbus_admin_api::endpoints;
+use kingbus_api::refusal::ErrorCode;
 use kingbus_api::states::MemberRole;
-use kingbus_api::status::Status;
+use kingbus_api::streams::{DEFAULT, Overview};
+use kingbus_base::types::NodeId;
+use kingbus_log::members::configured;
+
+use crate::client::Client;
+use crate::status::fetch_status;
+
+/// Maximum number of streams that are named for a node.
+const NAMES_MAX: usize = 10;
 
 /// Describes a change that removes the nodes `removed` and makes the nodes `promoted` voters. Fails if
 /// the leader would refuse it.
-pub(crate) fn removal(status: &Status, removed: &[u64], promoted: &[u64]) -> Result<String> {
+pub(crate) fn removal(client: &Client, removed: &[u64], promoted: &[u64]) -> Result<String> {
+    let now = fetch_status(client)?;
+    let text = describe(&now, removed, promoted)?;
+    if now.overview.is_none() {
+        return Ok(text);
+    }
+    let changes = removed.iter().copied().map(Change::Remove).collect();
+    match client.call(&endpoints::CHECK_MEMBERS.body(&changes)) {
+        Ok(_) => Ok(text),
+        Err(error) if error.code() == ErrorCode::NotFound => {
+            Ok(text + "This node's version cannot check beforehand whether a stream needs them.\n")
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Like [`removal`], for a node that is drained first if it is running.
+pub(crate) fn replacement(client: &Client, old: u64, promoted: &[u64]) -> Result<String> {
+    let now = fetch_status(client)?;
+    if now.status.is_unreachable(old) {
+        return removal(client, &[old], promoted);
+    }
+    describe(&now, &[old], promoted)
+}
+
+fn describe(now: &NodeStatus, removed: &[u64], promoted: &[u64]) -> Result<String> {
+    let status = &now.status;
     let mut text = String::new();
     for id in removed {
         let member = status.members.iter().find(|member| member.node == *id);
@@ -33,6 +70,9 @@ pub(crate) fn removal(status: &Status, removed: &[u64], promoted: &[u64]) -> Res
             );
         }
         text.push('\n');
+        if let Some(all) = &now.overview {
+            text += &streams_on(all, configured(NodeId(*id)).0);
+        }
     }
     let voters = status
         .members
@@ -67,4 +107,30 @@ pub(crate) fn removal(status: &Status, removed: &[u64], promoted: &[u64]) -> Res
             "{text}{state}. Further failures tolerated: {spare}.\n"
         )),
     }
+}
+
+fn streams_on(all: &Overview, id: u64) -> String {
+    let streams = all
+        .streams
+        .iter()
+        .filter(|stream| stream.name != DEFAULT && stream.nodes.contains(&id));
+    let mut names: Vec<_> = streams.map(|stream| stream.name.clone()).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    if names.len() > NAMES_MAX {
+        let more = names.split_off(NAMES_MAX).len();
+        names.push(format!("and {more} more"));
+    }
+    let mut text = format!(
+        "Streams that need a new copy on another node: {}.\n",
+        names.join(", ")
+    );
+    let node = all.nodes.iter().find(|node| node.node == id);
+    if let Some(count @ 1..) = node.and_then(|node| node.replicas) {
+        text += &format!(
+            "Readers that are disconnected: {count}. See `kingbus replicas --all-streams`.\n"
+        );
+    }
+    text
 }

@@ -19,6 +19,7 @@ use kingbus_log::members::configured;
 use kingbus_platform::config::units;
 use serde_json::json;
 
+use super::stream_preview;
 use super::stream_text::{self, joined};
 use crate::client::node_args::ClusterArgs;
 use crate::client::{Client, note};
@@ -63,6 +64,8 @@ pub enum StreamCommand {
         stream: Target,
         #[command(flatten)]
         place: PlaceArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Discard one node's copy of a stream, and fetch it again from the other nodes
     Rebuild {
@@ -134,7 +137,13 @@ impl StreamCommand {
                 place,
                 settings,
                 source,
-            } => stream.create(&place, &settings, &source),
+            } => {
+                let client = stream.cluster.client()?;
+                stream_preview::warn_about_name(&client, &stream.name);
+                stream.create(&place, &settings, &source)?;
+                stream_preview::warn_about_quota(&client, &stream.name);
+                Ok(())
+            }
             StreamCommand::Set {
                 stream,
                 settings: SettingsArgs { listen_port, quota },
@@ -147,15 +156,24 @@ impl StreamCommand {
                     quota_bytes: quota,
                 };
                 let request = endpoints::CHANGE_STREAM.of(&stream.name).body(&settings);
-                stream.cluster.client()?.call(&request)?;
+                let client = stream.cluster.client()?;
+                client.call(&request)?;
+                stream_preview::warn_about_quota(&client, &stream.name);
                 message(&format!("Changed the stream '{}'.", stream.name))
             }
-            StreamCommand::Move { stream, place } => {
+            StreamCommand::Move {
+                stream,
+                place,
+                confirm,
+            } => {
                 let client = stream.cluster.client()?;
                 let body = StreamMove {
                     nodes: place.nodes,
                     copies: place.copies,
                 };
+                if !stream_preview::confirm_move(&client, &stream.name, &body, &confirm)? {
+                    return Ok(());
+                }
                 client.call(&endpoints::MOVE_STREAM.of(&stream.name).body(&body))?;
                 stream.await_placement(&client, place.no_wait)
             }
@@ -329,6 +347,8 @@ impl Target {
             effect +=
                 &format!("Commits on the source {source} will block if they wait for kingbus.\n");
         }
+        effect +=
+            "Stop its replicas, or they would replicate from a later stream with this name.\n";
         if all.streams.iter().any(|one| one.port.is_some()) {
             effect += "With both MySQL and MariaDB streams, the shared port then serves the oldest one's \
                 flavor.\n";

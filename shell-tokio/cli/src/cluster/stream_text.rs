@@ -30,11 +30,15 @@ pub(crate) fn overview(all: &Overview, colours: bool) -> String {
             or_dash(node.zone.as_ref()),
             node.streams.to_string(),
             node.leaders.to_string(),
+            or_dash(node.replicas),
+            or_dash(node.free_bytes.map(units::bytes)),
             or_dash(node.admin.as_ref()),
         ]
     });
     out += &table(
-        ["NODE", "STATE", "ZONE", "STREAMS", "LEADERS", "ADMIN"],
+        [
+            "NODE", "STATE", "ZONE", "STREAMS", "LEADERS", "REPLICAS", "FREE", "ADMIN",
+        ],
         &nodes.collect::<Vec<_>>(),
     );
     let mut shown = all.streams.clone();

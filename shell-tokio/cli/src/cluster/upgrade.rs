@@ -10,8 +10,10 @@ use kingbus_base::version::Version;
 use kingbus_platform::config::Config;
 use serde_json::json;
 
+use super::stop_check;
+use crate::client::fleet::Fleet;
 use crate::client::node_args::NodeArgs;
-use crate::status;
+use crate::client::note;
 use crate::terminal::output::{detail, done};
 
 #[derive(Debug, Subcommand)]
@@ -41,14 +43,40 @@ impl UpgradeCommand {
                 config.node()
             ))?;
         }
-        let status = status::fetch_status(&node.client()?)?.status;
+        let fleet = Fleet::open(&node.cluster)?;
+        let status = &fleet.status().status;
+        let text = verdict(status, Version::LAST)?;
+        if let Some(problem) = obstacle(&fleet)? {
+            bail!("do not upgrade yet: {problem}\n{text}");
+        }
         let fields = json!({
             "cluster_version": status.cluster_version.max(1),
             "supported_version": Version::LAST.0,
-            "order": upgrade_order(&status),
+            "order": upgrade_order(status),
         });
-        done(&verdict(&status, Version::LAST)?, fields)
+        done(&text, fields)
     }
+}
+
+/// Returns why the cluster cannot spare the node now.
+fn obstacle(fleet: &Fleet<'_>) -> Result<Option<String>> {
+    let status = &fleet.status().status;
+    // Version 1 has no health reports.
+    if status.cluster_version < Version::SECOND.0 {
+        return Ok((!status.serving).then(|| "this node is not serving replicas".to_owned()));
+    }
+    if status.leader.is_none() {
+        return Ok(Some("this node has no leader".to_owned()));
+    }
+    let blockers = stop_check::check(fleet)?;
+    let text = stop_check::describe(status.node, &blockers);
+    if blockers.values().any(|blocker| !blocker.is_unavoidable) {
+        return Ok(Some(text));
+    }
+    if !blockers.is_empty() && status.members.len() > 1 {
+        note(&format!("warning: {text}"));
+    }
+    Ok(None)
 }
 
 /// Returns the node IDs with the leader last.
@@ -59,7 +87,7 @@ fn upgrade_order(status: &Status) -> Vec<u64> {
 }
 
 /// Describes the effect of installing a binary that supports up to `supported_version`. Fails if it
-/// cannot join, or if the cluster cannot spare a node now.
+/// cannot join.
 fn verdict(status: &Status, supported_version: Version) -> Result<String> {
     let release = env!("CARGO_PKG_VERSION");
     // Version 1 binaries do not report the cluster version.
@@ -82,15 +110,6 @@ fn verdict(status: &Status, supported_version: Version) -> Result<String> {
             "The cluster version does not change, so you can roll back at any time.\n".to_owned()
         }
     };
-    let unreachable = status.nodes.iter().filter(|node| node.report.is_none());
-    let unreachable: Vec<String> = unreachable.map(|node| node.node.to_string()).collect();
-    if !status.serving || (status.cluster_version >= 2 && !unreachable.is_empty()) {
-        let problem = match unreachable.is_empty() {
-            true => "this node is not serving replicas".to_owned(),
-            false => format!("node {} is unreachable", unreachable.join(", ")),
-        };
-        bail!("do not upgrade yet: {problem}, so stopping a node could lose quorum\n{text}");
-    }
     let order: Vec<String> = upgrade_order(status).iter().map(u64::to_string).collect();
     if order.len() > 1 {
         text += &format!(

@@ -7,9 +7,9 @@ use std::io::IsTerminal as _;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use kingbus_admin_api::cluster::NodeStatus;
+use kingbus_admin_api::cluster::{NodeStatus, ReadinessQuery};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::{leaders_source, source_after};
 use kingbus_api::alert::Severity;
@@ -132,7 +132,7 @@ pub(crate) fn wait_until_streaming(client: &Client) -> String {
                 }
                 return "Replicating from the source.\n".to_owned();
             }
-            (Some(SourceState::Failed), Some(error)) => {
+            (Some(SourceState::Failed | SourceState::Stalled), Some(error)) => {
                 // The exit code is 0, so a script that discards the output would not notice.
                 note(
                     "warning: the settings are saved, but replication has stopped. That blocks semi-sync \
@@ -171,10 +171,24 @@ pub(crate) fn standby_warning(client: &Client) -> Option<String> {
 /// Checks that the node serves replicas. The error gives the reason if it does not.
 pub(crate) fn health(client: &Client) -> Result<()> {
     let NodeStatus {
-        status, overview, ..
+        status,
+        overview,
+        catching_up,
+        ..
     } = fetch_status(client)?;
+    if overview.is_some() && !catching_up.is_empty() {
+        let names = catching_up.join(", ");
+        bail!(
+            "these streams have not caught up since the node started: {names}. See `kingbus status`"
+        );
+    }
     if status.serving
-        || overview.is_some() && client.download(&endpoints::READYZ, |_| Ok(())).is_ok()
+        || overview.is_some()
+            && client
+                .download(&endpoints::READYZ.query(&ReadinessQuery::default()), |_| {
+                    Ok(())
+                })
+                .is_ok()
     {
         return json_only(&json!({ "serving": true }));
     }

@@ -10,6 +10,8 @@ use kingbus_api::report::Report;
 use kingbus_api::states::{Commits, DiskState, NodeRole, SourceState};
 use kingbus_api::status::{DiskStatus, ReplicaStatus, SourceStatus, Status};
 use kingbus_base::text::printable;
+use kingbus_base::types::NodeId;
+use kingbus_log::members::configured;
 use kingbus_platform::config::units::{bytes, span};
 
 /// A member is shown as unreachable after this long. Members report once a second.
@@ -115,6 +117,9 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     // Version 1 binaries do not report these.
     if status.cluster_version > 0 {
         line("retention", retention(status));
+        if let Some(quota) = answer.quota_bytes {
+            line("quota", bytes(quota));
+        }
         line("version", version(status));
     }
     for text in status
@@ -143,15 +148,18 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
             format!("{client} (server ID {id}), disconnected for {span}"),
         );
     }
-    out + "\n" + &nodes(status)
+    out + "\n" + &nodes(answer)
 }
 
-/// Formats the table of nodes from their latest health reports.
-pub(crate) fn nodes(status: &Status) -> String {
+/// Formats the table of nodes from their latest health reports, with the totals of all streams.
+pub(crate) fn nodes(answer: &NodeStatus) -> String {
+    let status = &answer.status;
     let rows = status.members.iter().map(|member| {
         let said = status.nodes.iter().find(|said| said.node == member.node);
         let report = said.and_then(|said| said.report.as_ref());
         let silent_ms = said.map_or(0, |said| said.silent_ms);
+        let mut totals = answer.overview.iter().flat_map(|all| &all.nodes);
+        let total = totals.find(|node| node.node == configured(NodeId(member.node)).0);
         let is_own = member.node == status.node;
         let is_silent = !is_own && silent_ms > UNREACHABLE_MS_SHOWN;
         let role = match report {
@@ -184,9 +192,14 @@ pub(crate) fn nodes(status: &Status) -> String {
                 Some(_) | None => "?".to_owned(),
             },
             text(|report| disk(report.disk).to_owned()),
-            text(|report| bytes(report.kept_bytes)),
+            total
+                .and_then(|node| node.retained_bytes)
+                .map_or_else(|| text(|report| bytes(report.kept_bytes)), bytes),
             text(|report| report.free_bytes.map_or_else(String::new, bytes)),
-            text(|report| report.replicas.len().to_string()),
+            total.and_then(|node| node.replicas).map_or_else(
+                || text(|report| report.replicas.len().to_string()),
+                |count| count.to_string(),
+            ),
         ]
     });
     let heads = [

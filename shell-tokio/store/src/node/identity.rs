@@ -132,6 +132,12 @@ impl Identity {
     }
 }
 
+/// Returns the server UUID in the data directory, if that can be read. The node may be running.
+pub fn stored_uuid(config: &Config) -> Option<Uuid> {
+    let text = std::fs::read_to_string(config.data.join("node.toml")).ok()?;
+    Some(toml::from_str::<Owner>(&text).ok()?.server_uuid)
+}
+
 fn owner(config: &Config, directory: &Directory) -> Result<Owner, IdentityError> {
     let note = directory.note("node.toml");
     let (node, configured) = (config.node(), config.identity.server_uuid);

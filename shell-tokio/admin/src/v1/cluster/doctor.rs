@@ -9,10 +9,10 @@ use kingbus_admin_api::headers::is_loopback;
 use kingbus_admin_api::source::leaders_source;
 use kingbus_api::doctor::Diagnosis;
 use kingbus_failover::mysql::Observation;
-use kingbus_ingest::{Identity, check, inspect};
+use kingbus_ingest::{Identity, check, inspect, reseal};
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_mysql_port::query::QuerySession;
-use kingbus_node::doctor::{Evidence, NodeSettings, SourceEvidence, diagnose};
+use kingbus_node::doctor::{Evidence, NodeSettings, SourceEvidence, StreamKind, diagnose};
 use kingbus_platform::config::Config;
 use kingbus_platform::os;
 use kingbus_platform::tls::Validity;
@@ -56,7 +56,19 @@ pub(crate) async fn doctor(
     };
     let candidates = join_all(candidates.collect::<Vec<_>>());
     let (source, candidates, password_warning) = tokio::join!(source, candidates, password_warning);
-    let status = port.status().await?;
+    let mut status = port.status_with_host_alerts(&named).await?;
+    if port.is_about_all(&named) {
+        status.alerts = port.all_alerts();
+    }
+    let stream = if config.stream.is_some() {
+        StreamKind::Named {
+            quota_bytes: port.quota_bytes(),
+        }
+    } else if source.is_some() || port.host.lock().view().is_default_used() {
+        StreamKind::Default
+    } else {
+        StreamKind::UnusedDefault
+    };
     let seen = source
         .as_ref()
         .and_then(|source| source.observed.as_ref().ok());
@@ -82,6 +94,11 @@ pub(crate) async fn doctor(
         files: file_names(&port).await,
         password_warning,
         sinks,
+        stream,
+        needs_previous_secret: port
+            .keys
+            .is_rotating()
+            .then(|| reseal::is_pending(&catalog, &port.keys)),
         skips_streams: port.is_about_all(&named),
     })))
 }

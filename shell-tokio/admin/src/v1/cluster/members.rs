@@ -11,6 +11,7 @@ use kingbus_api::status::{MemberStatus, Status};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::types::NodeId;
 use kingbus_log::members::MemberChange;
+use kingbus_node::members::check_registry;
 use kingbus_platform::config;
 use tokio::time::Instant;
 use tracing::info;
@@ -78,6 +79,24 @@ pub(crate) async fn post_members(
 ) -> Result<Json<Done>, Response> {
     let changes = port.changes(&body).map_err(bad_request)?;
     port.done(|_| port.change_members(changes)).await
+}
+
+pub(crate) async fn check(port: Port, body: JsonBody<Vec<Change>>) -> Result<Json<Done>, Response> {
+    let changes = body.parse().map_err(bad_request)?;
+    let changes: Vec<_> = changes.into_iter().map(MemberChange::from).collect();
+    let status = port.status().await?;
+    let members: Vec<_> = status
+        .members
+        .iter()
+        .map(|member| NodeId(member.node))
+        .collect();
+    let host = port.host.lock();
+    host.view().check_removal(&changes).map_err(node_refusal)?;
+    check_registry(host.view().registry(), &members, &changes, |id| {
+        !status.is_unreachable(id.0)
+    })
+    .map_err(node_refusal)?;
+    Ok(Json(Done { done: true }))
 }
 
 pub(crate) async fn rejoin(port: Port) -> Result<Json<Done>, Response> {

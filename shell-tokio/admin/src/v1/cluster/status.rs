@@ -2,18 +2,22 @@
 
 use std::time::Duration;
 
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use axum::{Extension, Json};
-use kingbus_admin_api::cluster::NodeStatus;
+use kingbus_admin_api::cluster::{NodeStatus, ReadinessQuery};
 use kingbus_api::alert::{AlertStatus, Kind};
+use kingbus_api::status::Status;
+use kingbus_api::streams::{DEFAULT, with_stream_option};
 use kingbus_platform::metrics::history::Sample;
 use tokio::time::timeout;
 
 use crate::monitoring::metrics;
 use crate::server::dispatch::Named;
 use crate::server::signature::Text;
-use crate::{Backend, Port, error};
+use crate::{Backend, Port, bad_request, error};
 
 /// Timeout of the liveness check.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,7 +38,17 @@ pub(crate) async fn livez(port: Port) -> Text {
     }
 }
 
-pub(crate) async fn healthz(port: Port, named: Option<Extension<Named>>) -> Result<Text, Response> {
+pub(crate) async fn healthz(
+    port: Port,
+    named: Option<Extension<Named>>,
+    query: Result<Query<ReadinessQuery>, QueryRejection>,
+) -> Result<Text, Response> {
+    let Query(query) = query.map_err(|rejection| bad_request(rejection.body_text()))?;
+    if query.caught_up == Some(true) && !port.host.lock().view().catching_up().is_empty() {
+        // A probe has no token, so it does not learn the names.
+        let text = "not all streams have caught up since the start; see `kingbus health`\n";
+        return Ok(Text::new((StatusCode::SERVICE_UNAVAILABLE, text)));
+    }
     if named.is_none() && port.host.lock().view().is_ready_without_default() {
         return Ok(Text::new("ok\n"));
     }
@@ -51,24 +65,21 @@ pub(crate) async fn status(
     port: Port,
     named: Option<Extension<Named>>,
 ) -> Result<Json<NodeStatus>, Response> {
-    let mut status = *port.status().await?;
-    if let Some(Extension(Named(name))) = &named {
-        let host = port.host.lock();
-        let of_host = [
-            Kind::StreamFailed,
-            Kind::QuorumInOneZone,
-            Kind::SourceShared,
-        ]
-        .map(Kind::name);
-        let alerts = host
-            .view()
-            .alerts()
-            .into_iter()
-            .filter(|(stream, alert)| *stream == Some(name) && of_host.contains(&&*alert.name));
-        status.alerts.extend(alerts.map(|(_, alert)| alert));
-    }
+    let status = port.status_with_host_alerts(&named).await?;
+    let is_default = port.config.borrow().stream.is_none();
+    let catching_up = port
+        .host
+        .lock()
+        .view()
+        .catching_up()
+        .into_iter()
+        .map(str::to_owned)
+        .collect();
     Ok(Json(NodeStatus {
         status,
+        cluster_uuid: is_default.then(|| port.own.server_uuid.to_string()),
+        quota_bytes: port.quota_bytes(),
+        catching_up,
         admin_open: port.admission.open(),
         overview: port
             .is_about_all(&named)
@@ -93,12 +104,68 @@ pub(crate) async fn metrics(port: Port, named: Option<Extension<Named>>) -> Resu
 }
 
 impl Port {
+    /// Returns the status, with the alerts about the named stream that no copy of it can raise.
+    pub(crate) async fn status_with_host_alerts(
+        &self,
+        named: &Option<Extension<Named>>,
+    ) -> Result<Status, Response> {
+        let mut status = *self.status().await?;
+        if let Some(Extension(Named(name))) = named {
+            let host = self.host.lock();
+            let of_host = [
+                Kind::StreamFailed,
+                Kind::QuorumInOneZone,
+                Kind::SourceShared,
+                Kind::SingleCopy,
+            ]
+            .map(Kind::name);
+            let alerts =
+                host.view().alerts().into_iter().filter(|(stream, alert)| {
+                    *stream == Some(name) && of_host.contains(&&*alert.name)
+                });
+            status.alerts.extend(alerts.map(|(_, alert)| alert));
+        }
+        Ok(status)
+    }
+
+    /// Returns the alerts of all streams. The text of a named stream's alert starts with that name.
+    pub(crate) fn all_alerts(&self) -> Vec<AlertStatus> {
+        let mut all = Vec::new();
+        for (stream, mut alert) in self.host.lock().view().alerts() {
+            if let Some(name) = stream.filter(|name| *name != DEFAULT) {
+                alert.text = format!("[{name}] {}", with_stream_option(&alert.text, name));
+                alert.todo = with_stream_option(&alert.todo, name);
+            }
+            all.push(alert);
+        }
+        all
+    }
+
+    pub(crate) fn quota_bytes(&self) -> Option<u64> {
+        let id = self.config.borrow().stream.as_ref()?.id.stream;
+        self.host
+            .lock()
+            .view()
+            .registry()
+            .streams
+            .get(&id)?
+            .placement
+            .quota_bytes
+    }
+
     /// Whether a request is about all of several streams, because it names none.
     pub(crate) fn is_about_all(&self, named: &Option<Extension<Named>>) -> bool {
         named.is_none() && self.host.lock().view().has_streams()
     }
 }
 
-pub(crate) async fn alerts(port: Port) -> Result<Json<Vec<AlertStatus>>, Response> {
-    Ok(Json(port.status().await?.alerts))
+pub(crate) async fn alerts(
+    port: Port,
+    named: Option<Extension<Named>>,
+) -> Result<Json<Vec<AlertStatus>>, Response> {
+    let status = port.status_with_host_alerts(&named).await?;
+    if port.is_about_all(&named) {
+        return Ok(Json(port.all_alerts()));
+    }
+    Ok(Json(status.alerts))
 }

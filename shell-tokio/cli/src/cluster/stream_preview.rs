@@ -1,0 +1,83 @@
+//! Warns about changes to a stream that can lose or mix data, or stall its ingest.
+
+use anyhow::{Context as _, Result};
+use kingbus_admin_api::cluster::EventsQuery;
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::streams::StreamMove;
+use kingbus_api::streams::{DEFAULT, with_stream_option};
+use kingbus_api::timeline::{EVENTS_MAX, EventKind};
+use kingbus_node::io::is_stream_deletion;
+use kingbus_platform::config::units;
+
+use super::stream_text::joined;
+use crate::client::{Client, note};
+use crate::terminal::confirm::ConfirmArgs;
+
+/// Warns if the timeline has a deleted stream with this name.
+pub(super) fn warn_about_name(client: &Client, name: &str) {
+    let request = endpoints::EVENTS.query(&EventsQuery {
+        since: None,
+        kind: Some(EventKind::Operator.to_string()),
+        limit: Some(EVENTS_MAX),
+    });
+    let default = client.clone().in_stream(Some(DEFAULT.to_owned()));
+    // If the node cannot respond, the creation reports why.
+    let events = default
+        .call_once(&request)
+        .and_then(|json| json.parse())
+        .unwrap_or_default();
+    if let Some(event) = events.iter().rfind(|event| is_stream_deletion(event, name)) {
+        note(&format!(
+            "warning: a stream named '{name}' was deleted on {:.10}. Replicas that still log in as \
+             USER@{name} will apply the new stream's transactions. If its source is unrelated, stop \
+             them now",
+            event.time
+        ));
+    }
+}
+
+/// Returns whether to go ahead with a move. Only one that gives up all redundancy needs confirmation.
+pub(super) fn confirm_move(
+    client: &Client,
+    name: &str,
+    to: &StreamMove,
+    confirm: &ConfirmArgs,
+) -> Result<bool> {
+    let is_single = to.nodes.as_ref().map(Vec::len).or(to.copies) == Some(1);
+    if !is_single && !confirm.is_dry_run() {
+        return Ok(true);
+    }
+    confirm.proceed("Keep only one copy?", || {
+        let all = client.get(&endpoints::STREAMS)?;
+        let stream = all
+            .stream(name)
+            .with_context(|| format!("There is no stream '{name}'. See `kingbus stream list`."))?;
+        let mut text = format!(
+            "Current nodes: {}. New nodes: {}. Each new one copies {} of binlog.\n",
+            joined(&stream.nodes),
+            to.nodes
+                .as_deref()
+                .map_or("chosen by zone and load".to_owned(), joined),
+            units::bytes(stream.retained_bytes)
+        );
+        if is_single {
+            text +=
+                "All other copies are deleted. The stream then stops whenever that node does.\n";
+        }
+        Ok(text)
+    })
+}
+
+/// Warns if the retention of a stream on this node would let it reach its quota.
+pub(super) fn warn_about_quota(client: &Client, name: &str) {
+    let client = client.clone().in_stream(Some(name.to_owned()));
+    if let Ok(now) = client
+        .call_once(&endpoints::STATUS)
+        .and_then(|json| json.parse())
+        && let Some(text) = now
+            .quota_bytes
+            .and_then(|quota| now.status.retention.quota_conflict(quota))
+    {
+        note(&format!("warning: {}", with_stream_option(&text, name)));
+    }
+}
