@@ -339,4 +339,16 @@ async function streams(ui, { admin }) {
   await ui.region('Members').waitFor();
 }
 
-module.exports = { hostileNames, healthy, readOnly, actions, failover, noQuorum, streams };
+/** The stream `a` has reached its quota. */
+async function stalledStream(ui) {
+  await ui.sees(ui.row('commits-blocked'), 'Stalled', /Blocked/, 'No candidate', '0 B');
+  await ui.sees(ui.region('Streams'), '0 replicating');
+  const top = async (name) => (await ui.region(name).boundingBox()).y;
+  assert.ok(await top('All streams') < await top('Alerts'));
+  await ui.look('stalled-stream');
+  await ui.row('Stalled').getByRole('link').click();
+  await ui.open('Retention');
+  await ui.sees(ui.region('Limits'), 'Quota', 'ingest stalls at the quota');
+}
+
+module.exports = { hostileNames, healthy, readOnly, actions, failover, noQuorum, streams, stalledStream };

@@ -28,6 +28,7 @@ const COMMITS = {
 /** @type {Record<string, State>} */
 const SOURCE_STATES = {
   streaming: ['ok', 'Streaming'],
+  stalled: ['critical', 'Stalled'],
   connecting: ['warning', 'Connecting'],
   paused: ['warning', 'Paused'],
   failed: ['critical', 'Failed'],
@@ -40,6 +41,14 @@ const FENCES = {
   'semi-sync': ['ok', 'Fenced by semi-sync'],
   hook: ['ok', 'Fenced by hook'],
   'read-only': ['ok', 'Fenced by read-only'],
+};
+
+/** @type {Record<string, State>} */
+const FAILOVER_READINESS = {
+  ready: ['ok', 'Ready'],
+  manual: ['notice', 'Manual'],
+  blocked: ['warning', 'Blocked'],
+  none: ['notice', 'No candidate'],
 };
 
 /**
@@ -119,6 +128,23 @@ export function streamSourceState({ source, source_state: state }) {
  */
 export function commitState(status) {
   return COMMITS[sourceOf(status).commits] ?? ['notice', 'Unknown', 'No current information'];
+}
+
+/**
+ * @param {Schema<'StreamOverview'>} stream
+ * @returns {State}
+ */
+export function streamCommitState({ commits }) {
+  const [tone, label] = COMMITS[commits ?? ''] ?? ['notice', 'Unknown'];
+  return [tone, label];
+}
+
+/**
+ * @param {Schema<'StreamOverview'>} stream
+ * @returns {State}
+ */
+export function streamFailoverState({ failover }) {
+  return FAILOVER_READINESS[failover ?? ''] ?? ['notice', 'Unknown'];
 }
 
 /**

@@ -7,7 +7,7 @@ export const DEFAULT_STREAM = 'default';
 export const STREAM = new URLSearchParams(location.search).get('stream');
 
 /** The commands that apply to a node or to the cluster, or already name their stream. */
-const UNSCOPED = /^kingbus (check-config|init|members \w+|serve|stream|upgrade)\b| --stream\b/;
+const UNSCOPED = /^kingbus (check-config|init|members \w+|serve|stream|upgrade)\b| --(stream|all-streams)\b/;
 
 /** @param {string} name */
 export function isStreamName(name) {

@@ -51,6 +51,9 @@ export function moveStream(stream, nodes) {
   const text = `Each new node copies ${bytes(stream.retained_bytes)} of binlog while the stream keeps ` +
     'running. Replicas of a node that it leaves must reconnect to one of its other nodes.';
   confirm(`Move stream ${stream.name}?`, 'Move', [h('p', {}, text), ...placement.labels], async () => {
+    if (placement.values().nodes?.length === 1 && stream.nodes.length > 1) {
+      throw new ApiError(400, 'One copy has no redundancy. Select 3 or 5 nodes, or use the command line.');
+    }
     await post(`/v1/streams/${encodeURIComponent(stream.name)}/move`, placement.values());
     return 'The move has started.';
   });

@@ -105,12 +105,14 @@ function rate(counter) {
 }
 
 /**
- * The lag is measured by transactions, so it is unknown while none arrives.
+ * The lag is measured by transactions, and by the leader's queries while none arrives.
  * @param {Sample[]} history
  */
 function sourceLag(history) {
-  return history.map(({ at_ms: at, source_lag_ms: ms, transactions }, index) =>
-    ({ at, value: ms === null || transactions === history[index - 1]?.transactions ? null : ms / 1000 }));
+  return history.map(({ at_ms: at, source_lag_ms: delay, cluster_lag_ms: lag, transactions }, index) => {
+    const ms = delay === null || transactions === history[index - 1]?.transactions ? lag : delay;
+    return { at, value: ms === null ? null : ms / 1000 };
+  });
 }
 
 /** @param {Sample[]} history */

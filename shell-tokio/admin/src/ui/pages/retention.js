@@ -25,9 +25,14 @@ function limitsPanel(status) {
     status.retention;
   const isUnlimited = seconds === null && size === null && free === null;
   const origin = status.retention_agreed ? 'Set for the whole cluster' : "From this node's configuration";
-  const blocked = status.findings.filter((alert) => alert.name === 'purge-hindered');
+  const names = ['purge-hindered', 'quota-nearly-full', 'over-quota'];
+  const blocked = status.findings.filter((alert) => names.includes(alert.name));
+  const quota = status.quota_bytes;
+  const used = status.nodes.find((node) => node.node === status.node)?.report?.kept_bytes ?? 0;
+  const outcome = quota === null ? 'the disks will fill up' : 'ingest stalls at the quota';
   return panel('Limits', muted(origin),
     facts([
+      ['Quota', quota !== null && `${bytes(used)} of ${limit(quota)} used`],
       ['Age', seconds === null ? muted('No limit') : duration(seconds)],
       ['Size', size === null ? muted('No limit') : limit(size)],
       ['Free disk space', free === null ? muted('No limit') : `At least ${limit(free)}`],
@@ -35,7 +40,7 @@ function limitsPanel(status) {
       ['Oldest file', status.first_file && mono(status.first_file)],
       ['To change them', h('code', {}, command('kingbus retention set'))],
     ]),
-    isUnlimited && banner('warning', 'Nothing is purged automatically, so the disks will fill up.'),
+    isUnlimited && banner('warning', `Nothing is purged automatically, so ${outcome}.`),
     blocked.map((alert) => banner(alert.urgency, alert.text)));
 }
 

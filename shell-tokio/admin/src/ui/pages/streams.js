@@ -1,6 +1,6 @@
-// Shows all streams of the cluster: the merged alerts, the nodes, and a table with problems first.
+// Shows all streams of the cluster: a table with problems first, then the merged alerts and the nodes.
 
-import { streamSourceState } from '../cluster.js';
+import { streamCommitState, streamFailoverState, streamSourceState } from '../cluster.js';
 import { badge, button, h, muted, panel, render, table, textInput, toolbar } from '../dom.js';
 import { bytes, capitalize, count, duration, limit, number } from '../format.js';
 import { DEFAULT_STREAM, streamUrl } from '../scope.js';
@@ -41,7 +41,7 @@ export function streamsPage({ isAdmin }) {
       rowsMax = Infinity;
       showList();
     });
-    render(list, streamTable(rows.slice(0, rowsMax), actions),
+    render(list, streamTable(rows.slice(0, rowsMax), all.alerts, actions),
       rows.length > rowsMax && h('p', { class: 'empty' }, more));
   }
   /** @param {string} text */
@@ -52,9 +52,10 @@ export function streamsPage({ isAdmin }) {
   }
   filter.addEventListener('input', showList);
   return {
-    element: h('div', { class: 'stack' }, alerts, tiles, panel('Nodes', members, nodes),
+    element: h('div', { class: 'stack' }, tiles,
       panel('All streams', isAdmin && button('Create a stream', () => createStream(all.nodes)),
-        toolbar(showList, h('label', { class: 'grow' }, 'Filter', filter)), list)),
+        toolbar(showList, h('label', { class: 'grow' }, 'Filter', filter)), list),
+      alerts, panel('Nodes', members, nodes)),
     show(status) {
       all = status.overview ?? EMPTY;
       render(alerts, all.alerts.map((one) => mergedAlert(one, setFilter)));
@@ -87,7 +88,8 @@ function matching({ streams, alerts }, filter) {
   const rank = (/** @type {Stream} */ stream) => TONE_ORDER.indexOf(health(stream)[0]);
   return streams.filter((stream) => {
     const names = alerts.filter((one) => one.streams.includes(stream.name)).map((one) => one.alert.name);
-    const states = [stream.state, health(stream)[1], streamSourceState(stream)[1]];
+    const badges = [health, streamSourceState, streamCommitState, streamFailoverState];
+    const states = [stream.state, ...badges.map((state) => state(stream)[1])];
     const text = [stream.name, stream.source, ...states, ...names].join(' ').toLowerCase();
     return words.every((word) => text.includes(word));
   }).sort((a, b) => rank(a) - rank(b) || NAME_ORDER.compare(a.name, b.name));
@@ -142,25 +144,43 @@ function nodeTable(nodes) {
     ['Admin address', ({ admin }) => admin],
     ['Streams', ({ streams }) => streams, 'number'],
     ['Leaders', ({ leaders }) => leaders, 'number'],
+    ['Replicas', ({ replicas }) => replicas, 'number'],
+    ['Binlog', ({ retained_bytes: size }) => size !== null && bytes(size), 'number'],
+    ['Free', ({ free_bytes: free }) => free !== null && bytes(free), 'number'],
   ], 'No node has reported yet.');
 }
 
 /**
  * @param {Stream[]} streams
+ * @param {Schema<'MergedAlert'>[]} alerts
  * @param {(stream: Stream) => import('../dom.js').Child} actions
  */
-function streamTable(streams, actions) {
+function streamTable(streams, alerts, actions) {
+  /** @param {Stream} stream */
+  const worstAlert = ({ name }) => alerts.find((one) => one.streams.includes(name))?.alert.name;
+  const below = (/** @type {string | null | undefined} */ text) => text && h('div', {}, muted(text));
   return table(streams, [
-    ['Name', ({ name, port }) => [link(name), port !== null && muted(` port ${port}`)]],
-    ['State', (stream) => badge(...health(stream))],
-    ['Source', ({ source }) => source],
+    ['Name', ({ name, port, source }) =>
+      [link(name), port !== null && muted(` port ${port}`), below(source)]],
+    ['State', (stream) => [badge(...health(stream)), below(worstAlert(stream))], 'nowrap'],
     ['Replication', (stream) => badge(...streamSourceState(stream))],
+    ['Commits', (stream) => stream.source !== null && badge(...streamCommitState(stream))],
+    ['Failover', (stream) => stream.source !== null && badge(...streamFailoverState(stream))],
     ['Lag', ({ lag_ms: ms }) => ms !== null && duration(ms / 1000), 'number'],
-    ['Nodes', ({ nodes }) => nodes.join(', '), 'nowrap'],
-    ['Leader', ({ leader }) => leader, 'number'],
+    ['Nodes', ({ nodes, leader }) =>
+      [nodes.join(', '), leader !== null && below(`leader ${leader}`)], 'nowrap'],
     ['Replicas', ({ replicas }) => replicas, 'number'],
     ['Binlog', ({ retained_bytes: size, quota_bytes: quota }) =>
-      [bytes(size), quota !== null && muted(` of ${limit(quota)}`)], 'number'],
+      [bytes(size), quota !== null && below(`of ${limit(quota)}`)], 'number'],
+    ['Free', freeSpace, 'number'],
     ['', actions, 'action'],
   ], 'No stream matches the filter.');
+}
+
+/**
+ * Returns what the stream can still store, within its quota and on its fullest node.
+ * @param {Stream} stream
+ */
+function freeSpace({ free_bytes: free, retained_bytes: size, quota_bytes: quota }) {
+  return free !== null && bytes(Math.max(0, Math.min(free, (quota ?? Infinity) - size)));
 }
