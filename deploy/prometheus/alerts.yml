@@ -54,6 +54,19 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}"
           description: "Reduce the retention with `kingbus retention set`, or add disk space."
+      # The nodes warn at 80%. This rule catches fast growth earlier. Purges make the usage fall, so it ignores
+      # streams that had one within the hour.
+      - alert: KingbusQuotaFullSoon
+        expr: >-
+          max by (job, stream) (
+          predict_linear(kingbus_quota_used_ratio[1h], 4 * 3600) > 1
+          and kingbus_quota_used_ratio > 0.5 and resets(kingbus_quota_used_ratio[1h]) == 0)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Stream {{ $labels.stream }} will reach its quota within 4 hours unless binlog is purged"
+          description: "Check `kingbus retention --stream {{ $labels.stream }}`, or raise the quota."
       # Server ID 0 is a one-shot reader, such as mysqlbinlog.
       - alert: KingbusReplicaSendLag
         expr: max by (job, stream, server_id) (kingbus_replica_behind_seconds{server_id!="0"}) > 300

@@ -96,3 +96,19 @@ tests:
         values: "1x15"
     promql_expr_test:
       - { expr: ALERTS, eval_time: 12m, exp_samples: [] }
+  - interval: 1m
+    input_series:
+      - series: 'kingbus_quota_used_ratio{instance="n1", stream="growing"}'
+        values: "0.5+0.002x60"
+      - series: 'kingbus_quota_used_ratio{instance="n1", stream="steady"}'
+        values: "0.7x60"
+      - series: 'kingbus_quota_used_ratio{instance="n1", stream="purged"}'
+        values: "0.6x5 0.5+0.003x55"
+    alert_rule_test:
+      - eval_time: 60m
+        alertname: KingbusQuotaFullSoon
+        exp_alerts:
+          - exp_labels: { severity: warning, stream: growing }
+            exp_annotations:
+              summary: "Stream growing will reach its quota within 4 hours unless binlog is purged"
+              description: "Check `kingbus retention --stream growing`, or raise the quota."
