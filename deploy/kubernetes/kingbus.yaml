@@ -32,7 +32,8 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       # On SIGTERM a node transfers leadership and its replicas fail over, which takes two seconds.
-      terminationGracePeriodSeconds: 30
+      # Before that, the preStop hook waits until every stream can spare the node.
+      terminationGracePeriodSeconds: 150
       containers:
         - name: kingbus
           image: kingbus
@@ -50,8 +51,13 @@ spec:
             - {name: replicas, containerPort: 3307}
             - {name: nodes, containerPort: 7307}
             - {name: admin, containerPort: 9306}
+          lifecycle:
+            preStop:
+              exec:
+                command: [kingbus, members, ok-to-stop, --best-effort, --wait, 120s]
+          # A restarted pod halts a rollout until its streams have caught up. Other pods stay ready meanwhile.
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet: {path: "/readyz?caught_up=true", port: admin}
             periodSeconds: 2
             timeoutSeconds: 3
           # Fails only if the process hangs. A node that is catching up or has no leader is not restarted.

@@ -11,6 +11,9 @@ image:
 # The number of nodes, all of them voters: 1, 3, 5 or 7. It cannot change after the installation.
 nodes: 3
 
+# How long a terminating pod waits until every stream has a caught-up quorum without it. 0 disables the check.
+stopWaitSeconds: 120
+
 # The contents of kingbus.toml, with the same sections and keys. The chart sets the data directory, the listen
 # addresses, the list of nodes and the paths of the secrets. A change triggers a rolling restart.
 config:

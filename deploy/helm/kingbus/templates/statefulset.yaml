@@ -27,6 +27,8 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      {{- $wait := hasKey .Values "stopWaitSeconds" | ternary .Values.stopWaitSeconds 120 | int }}
+      terminationGracePeriodSeconds: {{ add $wait 30 }}
       affinity:
         podAntiAffinity:
           {{- if eq .Values.antiAffinity "required" }}
@@ -62,8 +64,16 @@ spec:
             - {name: nodes, containerPort: 7307}
             - {name: admin, containerPort: 9306}
           {{- $scheme := dig "admin" "require_tls" false .Values.config | ternary "HTTPS" "HTTP" }}
+          {{- if $wait }}
+          # Waits until every stream can spare this node.
+          lifecycle:
+            preStop:
+              exec:
+                command: [kingbus, members, ok-to-stop, --best-effort, --wait, "{{ $wait }}s"]
+          {{- end }}
+          # A restarted pod halts a rollout until its streams have caught up. Other pods stay ready meanwhile.
           readinessProbe:
-            httpGet: {path: /readyz, port: admin, scheme: {{ $scheme }}}
+            httpGet: {path: "/readyz?caught_up=true", port: admin, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 3
           # Fails only if the process hangs. A node that is catching up or has no leader is not restarted.
