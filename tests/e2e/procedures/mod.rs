@@ -97,6 +97,7 @@ impl Production {
 
     fn restart(&mut self, at: usize, edit: impl Fn(&str) -> String) {
         let node = &mut self.set.cluster.nodes[at];
+        node.eventually(&["members", "ok-to-stop", "--best-effort"]);
         node.stop();
         edit_config(node, edit);
         node.start();

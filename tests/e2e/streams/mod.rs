@@ -2,9 +2,12 @@
 
 mod addresses;
 mod disasters;
+mod flavors;
 mod isolation;
+mod operations;
 mod placement;
 mod query_server;
+mod quotas;
 mod real_sources;
 mod sinks;
 mod threads;

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use kingbus_api::streams::FailoverReadiness;
 use kingbus_harness::check::{assert_same_data, follow, move_to, wait_same_executed};
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::mysqld::{Server, Version};
@@ -103,7 +104,15 @@ fn three_versions_beside_a_hundred_scripted_sources() {
             candidate.port()
         ),
     );
+    let wait_readiness = |readiness: FailoverReadiness| {
+        node.wait_overview(readiness.as_str(), |all| {
+            all.stream("db0")
+                .is_some_and(|stream| stream.failover == Some(readiness))
+        })
+    };
+    wait_readiness(FailoverReadiness::Manual);
     run(node, "failover enable --after 2s --promote --stream db0");
+    wait_readiness(FailoverReadiness::Ready);
     run(node, "switchover --dry-run --stream db0");
     std::mem::replace(source, candidate).kill();
     wait::until("the candidate is the writer", || {
