@@ -266,8 +266,8 @@ impl Target {
     fn abandon(&self, client: &Client, stream: &StreamOverview) -> String {
         let name = &self.name;
         // A stream is served as soon as it has binlog.
-        let is_empty =
-            stream.serving.is_empty() && stream.source_state != Some(SourceState::Streaming);
+        let is_empty = stream.serving.is_empty()
+            && !stream.source_state.is_some_and(SourceState::is_connected);
         if is_empty && client.call(&endpoints::DELETE_STREAM.of(name)).is_ok() {
             return format!(
                 "The stream '{name}' was not created. Run the command again once that is fixed, or add \
