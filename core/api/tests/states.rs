@@ -36,7 +36,7 @@ fn states_are_encoded_as_their_released_strings() {
     assert_names(MemberRole::ALL, "voter, learner, leaving");
     assert_names(
         SourceState::ALL,
-        "none, connecting, streaming, failed, paused, followed by the leader",
+        "none, connecting, streaming, stalled, failed, paused, followed by the leader",
     );
     assert_names(DiskState::ALL, "ok, nearly full, full, damaged");
     assert_names(ReplicaState::ALL, "locating, streaming, waiting");

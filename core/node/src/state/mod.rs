@@ -132,8 +132,10 @@ impl NodeState {
     pub(crate) fn stall_reason(&self) -> Option<&'static str> {
         if self.exceeded_quota().is_some() {
             Some("ingest has stalled because the stream has reached its quota")
-        } else if self.disk.full || self.is_short_of_space() {
-            Some("ingest has stalled for lack of disk space")
+        } else if self.disk.full {
+            Some("ingest has stalled because the leader's disk is full")
+        } else if self.is_short_of_space() {
+            Some("ingest has stalled because too many disks are nearly full or corrupt")
         } else {
             None
         }

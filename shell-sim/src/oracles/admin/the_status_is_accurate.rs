@@ -67,9 +67,11 @@ fn source_is_true(status: &Status, seen: &Observed<'_>, all: &Oracles) -> bool {
             let semi_sync = link.facts.as_ref().map(|facts| facts.semi_sync);
             let must_stall =
                 seen.is_full || all.commands.behind(Index(status.applied)).is_over_quota;
+            let mut reports = status.nodes.iter().flat_map(|node| &node.report);
+            let has_corrupt = reports.any(|report| report.disk == DiskState::Corrupt);
             let is_right = match source.state {
                 SourceState::Streaming => !must_stall,
-                SourceState::Stalled => must_stall || seen.was_short_of_space,
+                SourceState::Stalled => must_stall || seen.was_short_of_space || has_corrupt,
                 _ => false,
             };
             is_right && Some(source.semi_sync) == semi_sync
