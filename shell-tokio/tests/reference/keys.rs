@@ -141,5 +141,7 @@ fn read(all: &Table) -> (Result<Config, String>, BTreeSet<String>) {
 fn is_reloadable(name: &str) -> bool {
     let section = name.split('.').next().unwrap_or_default();
     let is = |fixed: &str| fixed == name || fixed == format!("[{section}]");
-    name.starts_with("cluster.ssl_") || !reload::RESTART_REQUIRED.iter().any(|(fixed, _)| is(fixed))
+    name.starts_with("cluster.ssl_")
+        || name == "cluster.compression"
+        || !reload::RESTART_REQUIRED.iter().any(|(fixed, _)| is(fixed))
 }

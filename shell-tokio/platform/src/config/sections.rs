@@ -410,7 +410,7 @@ pub(super) struct ClusterSection {
     /// Default: none
     pub(super) zone: Option<String>,
     /// When this node [compresses](../operations/sizing.md#links-between-regions) the binlog that it
-    /// sends to other nodes: `"never"`, `"cross-zone"` or `"always"`. A reload applies it.
+    /// sends to other nodes: `"never"`, `"cross-zone"` or `"always"`.
     /// Default: `"never"`
     pub(super) compression: Option<String>,
     /// Join an existing cluster. `nodes` then needs only this node's own entry.

@@ -147,6 +147,10 @@ fn errors_name_the_key_and_the_remedy() {
         &["segment_mib", "8 to 4096"],
     );
     refused(
+        &format!("stream_threads = 0\n{ALONE}"),
+        &["stream_threads", "1 to 64"],
+    );
+    refused(
         &format!("scrub_within = \"0d\"\n{ALONE}"),
         &["scrub_within", "at least 1s"],
     );
@@ -291,6 +295,12 @@ fn cluster_errors_name_the_key_and_the_remedy() {
     );
     refused(&with("id = 1,", "id = 2,"), &["cluster.nodes", "ID 2"]);
     refused(&with("a:7307", "b:7307"), &["cluster.nodes", "b:7307"]);
+    for (value, remedy) in [("zstd", "always"), ("Cross_Zone", "cluster.zone")] {
+        refused(
+            &with("secret =", &format!("compression = '{value}'\nsecret =")),
+            &["cluster.compression", remedy],
+        );
+    }
 }
 
 #[test]
