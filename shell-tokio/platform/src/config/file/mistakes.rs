@@ -13,7 +13,7 @@ pub(super) fn remedy(line: &str, error: &str) -> Option<&'static str> {
         let is_top_level =
             is_toml && alone.is_none_or(|error| !error.message().starts_with("unknown field"));
         is_top_level.then_some("this is a top-level key. Move it above the first [section]")
-    } else if is_switch && (!is_toml || error.contains("boolean")) {
+    } else if is_switch && (!is_toml || error.contains("expected a boolean")) {
         Some("write true or false, without quotes")
     } else {
         let is_bare = value.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '/');
@@ -28,6 +28,7 @@ mod tests {
     #[test]
     fn common_mistakes_name_their_fix() {
         for (text, fix) in [
+            ("[cluster]\ncompression = true", None),
             ("[source]\nhost = 127.0.0.1", Some("in quotes")),
             ("[admin]\nrequire_tls = ON", Some("true or false")),
             ("[admin]\nrequire_tls = \"ON\"", Some("true or false")),
