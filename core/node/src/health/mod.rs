@@ -417,12 +417,21 @@ impl Health {
     }
 
     /// Returns all alerts in the cluster: blocked commits first, and then by severity.
-    pub(crate) fn alerts(&self, node: &NodeState) -> Vec<Alert> {
+    pub(crate) fn alerts(&self, node: &NodeState, consensus: &Consensus) -> Vec<Alert> {
         let mut all = self.own_alerts(node);
+        let has_leader = consensus.leader().is_some()
+            && node.disk.corrupt.is_none()
+            && all.iter().all(|alert| alert.kind != Kind::NoLeader);
         for (id, (at, report)) in &self.reports {
             let for_ms = node.ms_since(*at);
             if for_ms <= UNREACHABLE_AFTER_MS {
-                all.extend(report.iter().flat_map(|report| report.alerts.clone()));
+                let mut alerts = report
+                    .as_ref()
+                    .map_or_else(Vec::new, |report| report.alerts.clone());
+                if has_leader {
+                    narrow_to_member(*id, &mut alerts);
+                }
+                all.append(&mut alerts);
                 continue;
             }
             let address = node.members().get(*id).map(|member| &member.address);
@@ -457,6 +466,17 @@ impl Health {
     /// Returns the number of members whose reports are tracked.
     pub(crate) fn reports_tracked(&self) -> usize {
         self.reports.len()
+    }
+}
+
+/// Rewrites the alerts of a member that has no leader although there is one. Only that member is affected:
+/// quorum is not lost, and commits are not blocked.
+fn narrow_to_member(id: NodeId, alerts: &mut Vec<Alert>) {
+    if let Some(alert) = alerts.iter_mut().find(|alert| alert.kind == Kind::NoLeader) {
+        alert.kind = Kind::NotServing;
+        alert.node = id.0;
+        alert.text = format!("Node {id} has no contact with the leader, and receives no binlog");
+        alerts.retain(|alert| alert.kind != Kind::CommitsBlocked);
     }
 }
 

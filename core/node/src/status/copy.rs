@@ -26,7 +26,7 @@ impl Reporter<'_> {
                 lag_ms: status.behind_ms,
             }
         });
-        let alerts = self.health.alerts(node);
+        let alerts = self.health.alerts(node, consensus);
         let ingests = is_leader && source.is_some();
         let details = CopyDetails {
             free_bytes: node.disk.free_bytes,

@@ -97,7 +97,7 @@ impl Reporter<'_> {
             retention_agreed: self.node.applied.catalog.limits.is_some(),
             alerts: self
                 .health
-                .alerts(self.node)
+                .alerts(self.node, self.consensus)
                 .into_iter()
                 .map(Into::into)
                 .collect(),
