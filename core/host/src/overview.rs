@@ -84,10 +84,10 @@ impl View {
             all.extend(
                 alerts
                     .into_iter()
-                    .map(|one| ((!OF_NODES.contains(&one.kind)).then_some(name), one)),
+                    .map(|one| ((!OF_NODES.contains(&one.kind)).then_some(name), one, id)),
             );
         }
-        all.sort_by_key(|(stream, Alert { kind, node, .. })| {
+        all.sort_by_key(|(stream, Alert { kind, node, .. }, _)| {
             (
                 *kind != Kind::CommitsBlocked,
                 kind.severity(),
@@ -96,12 +96,12 @@ impl View {
                 *stream,
             )
         });
-        all.dedup_by(|(stream, a), (_, b)| {
+        all.dedup_by(|(stream, a, _), (_, b, _)| {
             stream.is_none() && (a.kind, a.node) == (b.kind, b.node)
         });
-        for (_, one) in all
+        for (_, one, _) in all
             .iter_mut()
-            .filter(|(_, one)| one.kind == Kind::NodeUnreachable && self.has_streams())
+            .filter(|(_, one, _)| one.kind == Kind::NodeUnreachable && self.has_streams())
         {
             // The rest counts the voters of one stream.
             let node = one.text.split(". ").next().unwrap_or_default();
@@ -112,7 +112,11 @@ impl View {
             );
         }
         all.into_iter()
-            .map(|(stream, one)| (stream, one.into()))
+            .map(|(stream, one, id)| {
+                let mut alert = one.into();
+                self.adapt_advice(id, &mut alert);
+                (stream, alert)
+            })
             .collect()
     }
 
@@ -218,6 +222,16 @@ impl View {
         let (_, version) = self.source(id)?.identity.as_ref()?;
         let is_other = Flavor::of(version) != Flavor::of(self.usual_version()?);
         self.registry().streams.get(&id)?.port.filter(|_| is_other)
+    }
+
+    /// Whether a stream is known to have a source from which it has never stored anything.
+    pub fn has_never_replicated(&self, name: &str) -> bool {
+        self.registry().named(name).is_some_and(|(id, _)| {
+            let mut sources = self.copies(id).filter_map(|(_, copy)| copy.source.as_ref());
+            self.leader(id).is_some()
+                && self.source(id).is_some()
+                && sources.all(|source| source.identity.is_none())
+        })
     }
 
     fn source(&self, id: StreamId) -> Option<&SourceSummary> {

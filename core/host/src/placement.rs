@@ -91,8 +91,26 @@ impl View {
             Some(_) if voters.len() == 1 || self.leader(id).is_none() => Err(Refusal::rejected(
                 format!("Stream '{name}' has no quorum of other copies to rebuild from."),
             )),
+            Some(_) if self.needs_lost_voter(id, stream, node) => Err(Refusal::rejected(format!(
+                "Stream '{name}' has no quorum without its copy on node {node}, because another of its nodes \
+                 is no longer a member. Add a node with `kingbus members add` first."
+            ))),
             Some(member) => self.plan_change(name, StreamChange::Rebuild(*member)),
         }
+    }
+
+    /// Whether a quorum without `node` needs a voter that has left the cluster and has no replacement.
+    fn needs_lost_voter(&self, id: StreamId, stream: &Stream, node: NodeId) -> bool {
+        let (cluster, placed) = (self.nodes(), stream.nodes());
+        let voters = self
+            .best_copy(id)
+            .into_iter()
+            .flat_map(|(_, copy)| &copy.voters);
+        let (lost, left): (Vec<_>, Vec<_>) = voters
+            .map(|voter| configured(*voter))
+            .filter(|voter| *voter != node)
+            .partition(|voter| placed.contains(voter) && !cluster.contains_key(voter));
+        !lost.is_empty() && left.len() <= lost.len()
     }
 
     pub fn plan_change(&self, name: &str, change: StreamChange) -> Result<RegistryChange, Refusal> {

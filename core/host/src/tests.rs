@@ -334,3 +334,24 @@ fn stream_takes_a_new_address_and_keeps_its_copies() {
     assert_eq!(stream.placement.voters, *view.members());
     assert!(stream.leaving.is_empty());
 }
+
+#[test]
+fn advice_for_a_corrupt_copy_keeps_the_other_streams() {
+    let mut view = cluster("abc", 1);
+    report(&mut view, &[Kind::DiskCorrupt]);
+    let (_, mut alert) = view.alerts().remove(0);
+    assert!(alert.todo.contains("`kingbus stream rebuild s0 --node 3`"));
+    view.adapt_advice(StreamId::DEFAULT, &mut alert);
+    assert!(alert.todo.contains("Keep streams/"));
+}
+
+#[test]
+fn former_member_can_neither_be_replaced_nor_vote_during_a_rebuild() {
+    let mut view = cluster("abc", 1);
+    report(&mut view, &[Kind::NodeUnreachable]);
+    assert!(view.alerts()[0].1.todo.contains("members replace"));
+    assert!(view.plan_rebuild("s0", NodeId(2)).is_ok());
+    view.saved.members.remove(&NodeId(3));
+    assert!(view.alerts()[0].1.todo.contains("members add 3"));
+    assert!(view.plan_rebuild("s0", NodeId(2)).is_err());
+}

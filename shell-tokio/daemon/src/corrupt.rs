@@ -34,7 +34,7 @@ pub(crate) async fn report(
         "{corruption}. This node neither votes nor serves; the cluster keeps running if the other \
          nodes have quorum. Restore an intact copy of that file and restart. If the others have \
          quorum, you can instead move the data directory aside, start the node, and run `kingbus \
-         members rejoin`"
+         members rejoin`. With several streams, move only log/ and index/, and keep streams/"
     );
     error!("{text}");
     let status = corrupt_status(config.node(), corruption, &text);

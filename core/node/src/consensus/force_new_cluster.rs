@@ -128,7 +128,7 @@ impl Consensus {
         match conflict {
             None => Ok(()),
             Some((index, _)) => Err(Rejection::Corrupt(format!(
-                "this copy has diverged from the cluster that `kingbus recover` started: it has committed \
+                "this copy has diverged from the recovered cluster: it has committed \
                  a different entry {index}. Its data is unchanged. See \"A survivor has diverged\" in the \
                  disaster recovery guide"
             ))),

@@ -34,7 +34,8 @@ impl MembershipHandler<'_> {
         if self.node.applied.index > Index(0) {
             let text = "only a node with an empty data directory can rejoin. If this node's disk is \
                         corrupt and the other nodes have quorum, stop it, move its data directory aside, \
-                        and start it again first";
+                        and start it again first. With several streams, move only log/ and index/, and keep \
+                        streams/";
             return self
                 .request_handler()
                 .refuse(token, ErrorCode::Rejected, text);

@@ -11,11 +11,20 @@ use super::journal::Journal;
 
 tokio::task_local! {
     static ACTOR: Option<String>;
+    static REMARK: Option<&'static str>;
 }
 
 /// Attributes the changes that `work` requests to `actor`.
 pub fn on_behalf_of<F: Future>(actor: Option<String>, work: F) -> impl Future<Output = F::Output> {
     ACTOR.scope(actor, work)
+}
+
+/// Adds a sentence to the events of the changes that `work` completes.
+pub fn with_remark<F: Future>(
+    remark: Option<&'static str>,
+    work: F,
+) -> impl Future<Output = F::Output> {
+    REMARK.scope(remark, work)
 }
 
 /// Returns the actor of the current task.
@@ -48,6 +57,10 @@ impl<'a> PendingAction<'a> {
 impl Drop for PendingAction<'_> {
     fn drop(&mut self) {
         let mut event = self.action.event(&self.actor, self.result.as_ref());
+        if let (Some(Ok(())), Ok(Some(remark))) = (&self.result, REMARK.try_with(|remark| *remark))
+        {
+            event.text = format!("{} {remark}", event.text);
+        }
         // A request precedes its effects in the timeline.
         event.age_us = self.began.elapsed().as_micros() as u64;
         self.journal.record(event);

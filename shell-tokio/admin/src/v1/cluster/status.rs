@@ -110,6 +110,10 @@ impl Port {
         named: &Option<Extension<Named>>,
     ) -> Result<Status, Response> {
         let mut status = *self.status().await?;
+        let id = self.config.borrow().stream_id();
+        for alert in &mut status.alerts {
+            self.host.lock().view().adapt_advice(id, alert);
+        }
         if let Some(Extension(Named(name))) = named {
             let host = self.host.lock();
             let of_host = [

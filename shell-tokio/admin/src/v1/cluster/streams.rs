@@ -15,7 +15,7 @@ use kingbus_host::{ArchiveId, NodeChoice, View};
 use kingbus_log::members::configured;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::streams::{RegistryChange, Stream, StreamChange};
-use kingbus_store::node::source_settings;
+use kingbus_store::node::{audit, source_settings};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -123,8 +123,10 @@ async fn patch(
 }
 
 async fn delete(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Failure> {
-    port.change_registry(|view| view.plan_change(&name, StreamChange::Delete))
-        .await
+    // Such a stream has had no replicas. With the remark, reusing its name causes no warning.
+    let is_unused = port.host.lock().view().has_never_replicated(&name);
+    let deletion = port.change_registry(|view| view.plan_change(&name, StreamChange::Delete));
+    audit::with_remark(is_unused.then_some("It had never stored binlog."), deletion).await
 }
 
 async fn relocate(

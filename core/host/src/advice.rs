@@ -1,0 +1,52 @@
+//! Adapts the recommended action of an alert to a cluster with several streams.
+
+use kingbus_api::alert::{AlertStatus, Kind};
+use kingbus_base::types::{NodeId, StreamId};
+use kingbus_log::members::configured;
+
+use crate::view::View;
+
+const REBUILD_DEFAULT: &str = "Check the disk and the kernel log. If the other nodes have quorum, stop the \
+    node, move only log/ and index/ out of its data directory, start it, and run `kingbus members rejoin` \
+    on it. Keep streams/, which may hold the last copies of other streams. For a copy that has \
+    diverged, follow the disaster recovery guide instead.";
+
+const KEEP_STREAMS: &str = " Before you empty a data directory, see \"Several streams\" in the disaster \
+    recovery guide: streams/ may hold the last copies of other streams.";
+
+impl View {
+    /// Replaces advice that assumes one stream for each data directory, or only members in a stream.
+    pub fn adapt_advice(&self, id: StreamId, alert: &mut AlertStatus) {
+        if !self.has_streams() {
+            return;
+        }
+        let is = |kind: Kind| alert.name == kind.name();
+        let node = alert.node.map(|node| configured(NodeId(node)));
+        match (self.registry().streams.get(&id), node) {
+            (Some(stream), Some(node)) if is(Kind::DiskCorrupt) => {
+                alert.means = "This copy neither votes nor serves replicas.".to_owned();
+                alert.todo = format!(
+                    "If the stream has a leader, run `kingbus stream rebuild {} --node {node}`. Keep the \
+                     data directory, which may hold the last copies of streams. Unless the copy has \
+                     diverged, check the disk and the kernel log.",
+                    stream.name
+                );
+            }
+            (None, _) if is(Kind::DiskCorrupt) => alert.todo = REBUILD_DEFAULT.to_owned(),
+            (Some(_), Some(node))
+                if (is(Kind::NodeUnreachable) || is(Kind::NotServing))
+                    && !self.nodes().contains_key(&node) =>
+            {
+                alert.todo = format!(
+                    "Node {node} is no longer a member of the cluster. If it has survived, add it with its \
+                     data: `kingbus members add {node} ADDRESS`. Otherwise add other nodes, and its streams \
+                     get new copies there."
+                );
+            }
+            _ if is(Kind::StoodDown) || is(Kind::ClusterMismatch) => {
+                alert.todo += KEEP_STREAMS;
+            }
+            _ => {}
+        }
+    }
+}
