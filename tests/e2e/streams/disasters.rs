@@ -14,7 +14,7 @@ use serde_json::json;
 use super::{attempt, refused, run, wait_copies};
 
 /// Runs a command on a node's files, and checks whether it succeeds and what it prints.
-fn offline(node: &Node, line: &str, succeeds: bool, expected: &[&str]) -> String {
+pub(super) fn offline(node: &Node, line: &str, succeeds: bool, expected: &[&str]) -> String {
     let (text, is_done) = attempt(
         node,
         &format!("{line} --config {}", node.config().display()),
@@ -27,7 +27,7 @@ fn offline(node: &Node, line: &str, succeeds: bool, expected: &[&str]) -> String
     text
 }
 
-fn archiving(scratch: &Scratch, count: usize, archive: &Path) -> Cluster {
+pub(super) fn archiving(scratch: &Scratch, count: usize, archive: &Path) -> Cluster {
     let mut cluster = Cluster::prepare(scratch, count, false);
     cluster
         .nodes
@@ -53,7 +53,7 @@ fn wait_archived(node: &Node, directory: &str, executed: &str) {
 }
 
 /// Adds a learner, and returns its address.
-fn add_node(cluster: &mut Cluster, scratch: &Scratch) -> String {
+pub(super) fn add_node(cluster: &mut Cluster, scratch: &Scratch) -> String {
     let address = cluster.join(scratch);
     run(
         &cluster.nodes[0],
@@ -63,7 +63,7 @@ fn add_node(cluster: &mut Cluster, scratch: &Scratch) -> String {
 }
 
 /// Kills all nodes at a moment when node 1 has the whole log of the default stream.
-fn kill_all(cluster: &mut Cluster) {
+pub(super) fn kill_all(cluster: &mut Cluster) {
     wait::until("node 1 leads", || {
         attempt(&cluster.nodes[0], "leader transfer 1");
         cluster.nodes[0]

@@ -9,6 +9,7 @@ mod placement;
 mod query_server;
 mod quotas;
 mod real_sources;
+mod recovery_mistakes;
 mod sinks;
 mod threads;
 

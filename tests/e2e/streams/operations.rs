@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{attempt, configure, log_in, refused, run};
 
-fn wait_text(node: &Node, line: &str, part: &str) {
+pub(super) fn wait_text(node: &Node, line: &str, part: &str) {
     wait::until(&format!("{line} says {part}"), || {
         attempt(node, line).0.contains(part).then_some(())
     });

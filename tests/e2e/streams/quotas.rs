@@ -9,6 +9,7 @@ use mysql::Row;
 use mysql::prelude::Queryable;
 use serde_json::json;
 
+use super::operations::wait_text;
 use super::{log_in, run};
 
 #[test]
@@ -41,7 +42,10 @@ fn quota_warns_first_and_then_shows_the_stall_on_every_node() {
             .contains("too large for the quota")
     );
 
+    let set_quota = "stream set a --quota 1MB";
+    assert!(!run(first, set_quota).contains("ingest pauses now"));
     source.write(100);
+    wait_text(first, set_quota, "ingest pauses now");
     for node in &cluster.nodes {
         node.wait_output(&["stream", "list"], "stalled");
         node.wait_output(&["status", "--stream", "a"], "has reached its quota");

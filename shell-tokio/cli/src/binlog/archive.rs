@@ -98,6 +98,13 @@ impl LocationArgs {
         }
     }
 
+    async fn describe_empty(&self) -> Result<&'static str> {
+        if self.stream.other().is_some() || self.root()?.streams().await?.is_empty() {
+            return Ok(EMPTY);
+        }
+        Ok("The archive of the stream 'default' is empty. Add --all-streams for the others.")
+    }
+
     fn root(&self) -> Result<Bucket> {
         let given = match &self.url {
             Some(url) => config::Archive::at(url).context("--url")?,
@@ -192,7 +199,9 @@ impl ArchiveCommand {
                 } => archived_streams::verify_all(&location.root()?).await,
                 ArchiveCommand::Verify { location, .. } => {
                     match verify(&location.open().await?, None, None).await? {
-                        (0, problems) if problems.is_empty() => Err(anyhow!(EMPTY)),
+                        (0, problems) if problems.is_empty() => {
+                            Err(anyhow!(location.describe_empty().await?))
+                        }
                         (files, problems) => verified(
                             &format!("Verified {files} files; no problems found."),
                             &problems,

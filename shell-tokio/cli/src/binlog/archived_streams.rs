@@ -99,8 +99,7 @@ pub(super) async fn verify_all(root: &Bucket) -> Result<()> {
     let mut problems = Vec::new();
     for id in directories(root).await? {
         let label = id.as_ref().map_or(DEFAULT.to_owned(), ArchiveId::to_string);
-        detail(&format!("Verifying {label}\n"))?;
-        let result = async { verify(&bucket_of(root, id.as_ref())?, None, None).await }.await;
+        let result = verify_directory(root, id.as_ref(), &label).await;
         let (files, found) = result.unwrap_or_else(|error| (0, vec![format!("{error:#}")]));
         counts.extend((files > 0).then_some(files));
         problems.extend(found.iter().map(|text| format!("{label}: {text}")));
@@ -114,6 +113,21 @@ pub(super) async fn verify_all(root: &Bucket) -> Result<()> {
         counts.len()
     );
     verified(&text, &problems)
+}
+
+/// Says nothing about an empty directory, which a stream that never connected leaves behind.
+async fn verify_directory(
+    root: &Bucket,
+    id: Option<&ArchiveId>,
+    label: &str,
+) -> Result<(usize, Vec<String>)> {
+    let bucket = bucket_of(root, id)?;
+    let (inventory, problems) = listed(&bucket, None).await?;
+    if inventory.files().is_empty() {
+        return Ok((0, problems));
+    }
+    detail(&format!("Verifying {label}\n"))?;
+    verify(&bucket, None, None).await
 }
 
 async fn directories(root: &Bucket) -> Result<Vec<Option<ArchiveId>>> {

@@ -13,8 +13,8 @@ use kingbus_platform::os;
 use serde_json::json;
 
 use super::purge;
-use crate::client::Client;
 use crate::client::fleet::{Fleet, OfStream, ScopeArgs};
+use crate::client::{Client, note};
 use crate::status::{fetch_status, text};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{done, in_own_stream, is_json, message, pretty, say};
@@ -73,7 +73,11 @@ impl RetentionCommand {
                 if is_json() {
                     return say(&pretty(&client.call(&endpoints::RETENTION)?.value));
                 }
-                say(&(text::retention(&fetch_status(&client)?.status) + "\n"))
+                let now = fetch_status(&client)?;
+                if now.overview.is_some() {
+                    note("This is only the stream 'default'. Add --all-streams for the others.");
+                }
+                say(&(text::retention(&now.status) + "\n"))
             }
             RetentionCommand::Set {
                 scope,

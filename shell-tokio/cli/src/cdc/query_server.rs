@@ -119,9 +119,14 @@ pub(crate) fn describe(server: &QueryServerStatus) -> String {
             ..
         }) => "healthy, no lag".to_owned(),
         Some(health) => format!(
-            "lag {} ({} transactions)",
+            "lag {} ({} transaction{})",
             span(health.lag_ms / 1_000),
-            health.lag_transactions
+            health.lag_transactions,
+            if health.lag_transactions == 1 {
+                ""
+            } else {
+                "s"
+            }
         ),
     };
     let role = if server.follows_source {

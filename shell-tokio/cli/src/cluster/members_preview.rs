@@ -7,7 +7,7 @@ use kingbus_admin_api::cluster::{Change, NodeStatus};
 use kingbus_admin_api::endpoints;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::states::MemberRole;
-use kingbus_api::streams::{DEFAULT, Overview};
+use kingbus_api::streams::{DEFAULT, Overview, StreamOverview};
 use kingbus_base::types::NodeId;
 use kingbus_log::members::configured;
 
@@ -98,9 +98,17 @@ fn describe(now: &NodeStatus, removed: &[u64], promoted: &[u64]) -> Result<Strin
         ids.join(", "),
         voters.len()
     );
+    let streams = now.overview.iter().flat_map(|all| &all.streams);
+    let leaderless = Vec::from_iter(streams.filter(|stream| stream.leader.is_none()));
     match up.checked_sub(voters.len() / 2 + 1) {
         None => Err(anyhow!(
             "this would lose quorum. {state}. Start or remove the unreachable ones first"
+        )),
+        // The margin of the default stream would be misleading.
+        Some(_) if !leaderless.is_empty() => Ok(format!(
+            "{text}{state}.\nStreams without quorum: {}. A removed node cannot help them regain it, so start \
+             their nodes first if you can, and keep its data directory.\n",
+            names(&leaderless)
         )),
         Some(0) => Ok(format!("{text}{state}. One more failure loses quorum.\n")),
         Some(spare) => Ok(format!(
@@ -114,17 +122,13 @@ fn streams_on(all: &Overview, id: u64) -> String {
         .streams
         .iter()
         .filter(|stream| stream.name != DEFAULT && stream.nodes.contains(&id));
-    let mut names: Vec<_> = streams.map(|stream| stream.name.clone()).collect();
-    if names.is_empty() {
+    let streams = Vec::from_iter(streams);
+    if streams.is_empty() {
         return String::new();
-    }
-    if names.len() > NAMES_MAX {
-        let more = names.split_off(NAMES_MAX).len();
-        names.push(format!("and {more} more"));
     }
     let mut text = format!(
         "Streams that need a new copy on another node: {}.\n",
-        names.join(", ")
+        names(&streams)
     );
     let node = all.nodes.iter().find(|node| node.node == id);
     if let Some(count @ 1..) = node.and_then(|node| node.replicas) {
@@ -133,4 +137,13 @@ fn streams_on(all: &Overview, id: u64) -> String {
         );
     }
     text
+}
+
+fn names(streams: &[&StreamOverview]) -> String {
+    let mut names: Vec<_> = streams.iter().map(|stream| stream.name.clone()).collect();
+    if names.len() > NAMES_MAX {
+        let more = names.split_off(NAMES_MAX).len();
+        names.push(format!("and {more} more"));
+    }
+    names.join(", ")
 }

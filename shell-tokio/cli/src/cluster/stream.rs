@@ -158,6 +158,9 @@ impl StreamCommand {
                 let request = endpoints::CHANGE_STREAM.of(&stream.name).body(&settings);
                 let client = stream.cluster.client()?;
                 client.call(&request)?;
+                if let Some(quota @ 1..) = quota {
+                    stream_preview::warn_if_over_quota(&client, &stream.name, quota);
+                }
                 stream_preview::warn_about_quota(&client, &stream.name);
                 message(&format!("Changed the stream '{}'.", stream.name))
             }
@@ -181,7 +184,7 @@ impl StreamCommand {
                 let client = stream.cluster.client()?;
                 let body = StreamRebuild { node };
                 client.call(&endpoints::REBUILD_STREAM.of(&stream.name).body(&body))?;
-                stream.await_placement(&client, false)
+                stream.await_rebuild(&client, node)
             }
             StreamCommand::Delete { stream, confirm } => stream.delete(&confirm),
         }
@@ -238,7 +241,13 @@ impl Target {
                     format!("Configure its source with `kingbus source set --stream {name}`.")
                 }
                 (Some(_), Some(failure)) if failure.streams[0] == *name => {
-                    bail!("{}\n{}", failure.alert.text, self.abandon(&client, stream));
+                    // The next line says how to correct it, which depends on whether the stream is kept.
+                    let cause = failure.alert.text.replace(" with `kingbus source set`", "");
+                    bail!(
+                        "{}\n{}",
+                        with_stream_option(&cause, name),
+                        self.abandon(&client, stream)
+                    );
                 }
                 _ if Instant::now() >= deadline => {
                     note(
@@ -278,6 +287,22 @@ impl Target {
             "The stream '{name}' exists and keeps trying. Correct it with `kingbus source set --stream \
              {name}`, or run `kingbus stream delete {name}`."
         )
+    }
+
+    /// A stream that lists a lost node never reaches its placement, so that is not waited for.
+    fn await_rebuild(&self, client: &Client, node: u64) -> Result<()> {
+        let all = client.get(&endpoints::STREAMS)?;
+        let (name, stream) = (&self.name, self.find(&all)?);
+        let is_lost = |id: &&u64| all.nodes.iter().all(|member| member.node != **id);
+        let Some(lost) = stream.nodes.iter().find(is_lost) else {
+            return self.await_placement(client, false);
+        };
+        let text = format!(
+            "Started rebuilding the copy on node {node}. Watch it with `kingbus status --stream {name}`.\n\
+             Node {lost} is no longer a member, so the stream is listed as moving until you add a node with \
+             `kingbus members add`."
+        );
+        done(&text, json!(stream))
     }
 
     fn await_placement(&self, client: &Client, no_wait: bool) -> Result<()> {

@@ -81,3 +81,17 @@ pub(super) fn warn_about_quota(client: &Client, name: &str) {
         note(&format!("warning: {}", with_stream_option(&text, name)));
     }
 }
+
+/// Warns if a stream already retains as much as its new quota.
+pub(super) fn warn_if_over_quota(client: &Client, name: &str, quota: u64) {
+    if let Ok(all) = client.get(&endpoints::STREAMS)
+        && let Some(stream) = all.stream(name)
+        && stream.retained_bytes >= quota
+    {
+        note(&format!(
+            "warning: the stream already retains {}, so ingest pauses now and semi-sync commits on its \
+             source block. Raise the quota, or run `kingbus purge --stream {name}`",
+            units::bytes(stream.retained_bytes)
+        ));
+    }
+}

@@ -19,7 +19,8 @@ fn describe(status: ArchiveStatus) -> Option<String> {
         (Some(_), None) => "no transactions yet".to_owned(),
     };
     let lag = match status.lag_transactions {
-        Some(count @ 1..) => format!(", lag {count} transactions ({} s)", status.lag_seconds),
+        Some(1) => format!(", lag 1 transaction ({} s)", status.lag_seconds),
+        Some(count @ 2..) => format!(", lag {count} transactions ({} s)", status.lag_seconds),
         Some(0) | None => String::new(),
     };
     Some(format!("\narchive   {}, {state}{lag}\n", status.url?))

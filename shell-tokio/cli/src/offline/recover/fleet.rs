@@ -17,7 +17,7 @@ use kingbus_store::disk::open::{self, OpenError};
 use kingbus_store::node::identity::Identity;
 use serde_json::{Value, json};
 
-use super::{RecoverArgs, force};
+use super::{ONE_NODE_ONLY, RecoverArgs, force};
 use crate::client::note;
 use crate::offline::stopped_node::{StoppedNode, config_of};
 use crate::status::text::table;
@@ -78,10 +78,11 @@ impl RecoverArgs {
         fields["streams"] = plan.streams.iter().map(to_json).collect();
         fields["lost_nodes"] = json!(plan.lost_nodes);
         if !self.force_new_cluster {
-            return done(
-                "Nothing was changed. To recover, add --force-new-cluster.",
-                fields,
-            );
+            let mut text = "Nothing was changed. To recover, add --force-new-cluster.".to_owned();
+            if plan.cluster.is_some() {
+                text += ONE_NODE_ONLY;
+            }
+            return done(&text, fields);
         }
         let Some(cluster) = &plan.cluster else {
             return self.recover_own_copies(node, plan, fields);
@@ -89,8 +90,9 @@ impl RecoverArgs {
         let own = NodeId(node.config.node());
         let members = cluster.learners.iter().map(|member| member.id);
         let members = nodes([own].into_iter().chain(members));
-        let effect =
-            format!("Starts a new cluster on {members}, with the streams as listed above.\n");
+        let effect = format!(
+            "Starts a new cluster on {members}, with the streams as listed above.{ONE_NODE_ONLY}\n"
+        );
         if !self
             .confirm
             .proceed("Force a new cluster?", || Ok(effect))?
@@ -100,7 +102,7 @@ impl RecoverArgs {
         force(&node.config, &node.identity, cluster)?;
         let text = format!(
             "Recovered. Start {members} with the existing data, and watch `kingbus stream list`. Then get \
-             back to three voters with `kingbus members promote` or `kingbus members add`."
+             back to three voters with `kingbus members promote` or `kingbus members add`.{ONE_NODE_ONLY}"
         );
         done(&text, fields)
     }
@@ -168,6 +170,7 @@ fn row(stream: &StreamPlan) -> [String; 3] {
     let copies = stream.copies.iter().map(|(member, condition)| {
         let node = configured(*member);
         match condition {
+            CopyCondition::Present { transactions: 1 } => format!("{node}: 1 transaction"),
             CopyCondition::Present { transactions } => {
                 format!("{node}: {transactions} transactions")
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
+use kingbus_api::streams::DEFAULT;
 use kingbus_base::types::NodeId;
 use kingbus_daemon::logging;
 use kingbus_daemon::recovery::{self, open_log};
@@ -29,6 +30,19 @@ use crate::terminal::output::{detail, done};
 
 /// Timeout for writing the records.
 const WRITTEN_TIMEOUT: Duration = Duration::from_secs(60);
+
+const ONE_NODE_ONLY: &str =
+    "\nForce a new cluster on one node only. Doing so on a second one splits the cluster.";
+
+const DIVERGED: &str = "These Raft logs have different histories, probably since an earlier recovery. Give \
+    only the directories of the history to keep";
+
+/// Omitting a directory would also omit its copies of the other streams.
+const DEFAULT_DIVERGED: &str = "The Raft logs of the stream 'default' have different histories, probably \
+    since an earlier recovery. To keep this node's history and the other nodes' streams, name the nodes \
+    that differ with --survivors instead of their directories. Before you start them, move log/ and index/ \
+    out of their data directories, keep streams/, and set cluster.join = true. See \"The survivors have \
+    different histories\" in the disaster recovery guide";
 
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
@@ -96,7 +110,7 @@ impl RecoverArgs {
         }
         let plan = survivors.plan()?;
         if plan.cluster.is_some() {
-            self.check_most_complete(&node, &logs)?;
+            self.check_most_complete(&node, &logs, DEFAULT_DIVERGED)?;
         }
         self.recover_fleet(&node, &plan, fields)
     }
@@ -128,6 +142,10 @@ impl RecoverArgs {
             ]
         });
         let heads = ["DIRECTORY", "LAST ENTRY", "TRANSACTIONS", "BINLOG POSITION"];
+        if copies::load(node.lock.path()).is_ok_and(|saved| !saved.registry.streams.is_empty()) {
+            let name = self.stream.other().unwrap_or(DEFAULT);
+            detail(&format!("Raft logs of the stream '{name}':\n"))?;
+        }
         detail(&table(heads, &Vec::from_iter(rows)))?;
         Ok(logs)
     }
@@ -136,11 +154,14 @@ impl RecoverArgs {
         [&node.config.data].into_iter().chain(&self.others)
     }
 
-    fn check_most_complete(&self, node: &StoppedNode, logs: &[LogSummary]) -> Result<()> {
-        let (best, _) = LogSummary::most_complete(self.paths(node).zip(logs)).context(
-            "These Raft logs have different histories, probably since an earlier recovery. Give only the \
-             directories of the history to keep",
-        )?;
+    fn check_most_complete(
+        &self,
+        node: &StoppedNode,
+        logs: &[LogSummary],
+        if_diverged: &'static str,
+    ) -> Result<()> {
+        let (best, _) =
+            LogSummary::most_complete(self.paths(node).zip(logs)).context(if_diverged)?;
         ensure!(
             *best == node.config.data,
             "{} has a newer Raft log. Recover that node instead",
@@ -151,14 +172,15 @@ impl RecoverArgs {
 
     /// Makes this node the only member of one stream.
     fn recover_one(&self, node: &StoppedNode, logs: &[LogSummary], fields: Value) -> Result<()> {
-        self.check_most_complete(node, logs)?;
+        self.check_most_complete(node, logs, DIVERGED)?;
         if !self.force_new_cluster {
             let text =
                 "Nothing was changed. To make this node a new cluster, add --force-new-cluster.";
-            return done(text, fields);
+            return done(&format!("{text}{ONE_NODE_ONLY}"), fields);
         }
         let effect = format!(
-            "Makes node {} the only member of a new cluster. What only the other nodes have is left out.\n",
+            "Makes node {} the only member of a new cluster. Transactions that are stored only on other \
+             nodes are not recovered.{ONE_NODE_ONLY}\n",
             node.config.node()
         );
         if !self

@@ -1,0 +1,189 @@
+//! Tests the advice and the documented remedies after an operator's mistakes.
+
+use std::fs;
+
+use kingbus_harness::kingbus::{Cluster, Node};
+use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::scratch::Scratch;
+use serde_json::json;
+
+use super::disasters::{add_node, archiving, kill_all, offline};
+use super::operations::wait_text;
+use super::{attempt, configure, refused, run, wait_copies};
+
+fn force(node: &Node, options: &str) {
+    let line = format!("recover --force-new-cluster{options}");
+    offline(
+        node,
+        &line,
+        true,
+        &["of the stream 'default'", "on one node only"],
+    );
+}
+
+fn discard_default(node: &Node) {
+    for name in ["log", "index"] {
+        fs::remove_dir_all(node.data().join(name)).expect("it exists");
+    }
+    configure(node, "[cluster]", "join = true");
+}
+
+#[test]
+fn forgotten_survivor_with_a_newer_log_keeps_its_stream() {
+    let scratch = Scratch::new("fleet-forgotten-newer");
+    let mut cluster = Cluster::start(&scratch, 3);
+    let [first, second, third] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
+    let source = first.add_scripted("a", json!({ "nodes": [2] }));
+    first.wait_streams();
+    first.stop();
+    run(second, "stream set a --quota 1GB");
+    run(second, "stream set a --quota 2GB");
+    second.stop();
+    third.kill();
+    force(first, "");
+    let line = format!("recover --force-new-cluster {}", second.data().display());
+    offline(first, &line, false, &["with --survivors", "keep streams/"]);
+    force(first, " --survivors 2");
+    discard_default(second);
+    first.start();
+    second.start();
+    run(second, "stream create b --nodes 2");
+    source.write(1);
+    second.wait_stream_executed("a", &source.executed());
+}
+
+/// Forces a new cluster on nodes 1 and 2, which may name each other as survivors, and merges the two.
+fn split_and_merge(name: &str, are_named: bool) {
+    let scratch = Scratch::new(name);
+    let mut cluster = Cluster::start(&scratch, 3);
+    let first = &cluster.nodes[0];
+    let sources = [("a", json!({})), ("b", json!({ "nodes": [2] }))]
+        .map(|(name, settings)| (name, first.add_scripted(name, settings)));
+    first.wait_streams();
+    let address = first.text("/members/1/address").expect("a member");
+    kill_all(&mut cluster);
+    let [first, second, _] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
+    force(first, if are_named { " --survivors 2" } else { "" });
+    force(second, if are_named { " --survivors 1" } else { "" });
+    first.start();
+    second.start();
+    for node in [&*first, &*second] {
+        node.wait_overview("it has a leader", |all| {
+            all.stream("a")
+                .is_some_and(|stream| stream.leader.is_some())
+        });
+    }
+    first.stop();
+    second.stop();
+
+    discard_default(second);
+    force(first, if are_named { " --survivors 2" } else { "" });
+    first.start();
+    second.start();
+    if !are_named {
+        run(first, &format!("members add 2 {address}"));
+        assert!(run(first, "stream rebuild a --node 2").contains("Node 3 is no longer a member"));
+        wait_copies(second, &["a.1.1002", "b.2.2"]);
+        run(first, "source resume --stream a");
+    }
+    run(second, "stream create c --nodes 2");
+    wait_text(first, "stream list", "\nc ");
+    for (name, source) in &sources {
+        source.write(1);
+        second.wait_stream_executed(name, &source.executed());
+    }
+}
+
+#[test]
+fn split_of_default_is_merged() {
+    split_and_merge("fleet-split-default", true);
+}
+
+#[test]
+fn split_of_all_streams_is_merged() {
+    split_and_merge("fleet-split-all", false);
+}
+
+#[test]
+fn lost_node_that_runs_raises_no_critical_alert() {
+    let scratch = Scratch::new("fleet-lost-runs");
+    let mut cluster = Cluster::start(&scratch, 3);
+    let _source = cluster.nodes[0].add_scripted("a", json!({}));
+    cluster.nodes[0].wait_streams();
+    kill_all(&mut cluster);
+    force(&cluster.nodes[0], " --survivors 2");
+    let [first, second, third] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
+    first.start();
+    second.start();
+    wait_text(first, "status", "members add 3");
+    third.start();
+    for line in ["status", "status --stream a"] {
+        wait_text(first, line, "Node 3 has no contact with the leader");
+        let (text, _) = attempt(first, line);
+        assert!(
+            text.contains("members add 3") && !text.contains("CRITICAL"),
+            "{text}"
+        );
+    }
+    refused(first, "stream rebuild a --node 2", "no longer a member");
+}
+
+#[test]
+fn removal_names_a_stream_without_quorum_and_leaves_it_enough_nodes() {
+    let scratch = Scratch::new("fleet-removal");
+    let mut cluster = Cluster::start(&scratch, 3);
+    add_node(&mut cluster, &scratch);
+    let [first, _, third, fourth] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
+    let source = first.add_scripted("b", json!({ "nodes": [1, 3, 4] }));
+    first.wait_streams();
+    third.kill();
+    fourth.kill();
+    wait_text(
+        first,
+        "members remove 4 --dry-run",
+        "Streams without quorum: b.",
+    );
+    run(first, "members remove 4");
+    refused(first, "members remove 3", "Stream 'b'");
+    third.start();
+    source.write(1);
+    first.wait_stream_executed("b", &source.executed());
+}
+
+#[test]
+fn failed_creation_leaves_no_misleading_advice() {
+    let scratch = Scratch::new("fleet-failed-creation");
+    let mut cluster = archiving(&scratch, 1, &scratch.directory("archive"));
+    cluster.bootstrap();
+    let node = &cluster.nodes[0];
+    run(node, "stream create a");
+    let source = Server::start_version(&scratch, "source", Version::V8_4, &[]);
+    let line = format!(
+        "stream create b --host 127.0.0.1 --port {} --user root",
+        source.port()
+    );
+    for _ in 0..2 {
+        let (text, _) = attempt(node, &line);
+        assert!(
+            text.contains("was not created") && text.contains("correct the user"),
+            "{text}"
+        );
+        assert!(
+            !text.contains("was deleted") && !text.contains("source set"),
+            "{text}"
+        );
+    }
+    assert!(
+        !offline(node, "archive verify --all-streams", false, &["empty"]).contains("Verifying")
+    );
+    offline(node, "archive verify", false, &["--all-streams"]);
+    assert!(run(node, "retention show").contains("--all-streams"));
+}
