@@ -99,8 +99,13 @@ fn streams_with_failing_sinks_move_and_become_idle_deterministically() {
     plan.streams = vec![stream(2, 0, "http"), stream(3, 2_000, "https")];
     let outcome = play(plan.clone());
     holds(plan.seed, &outcome);
-    for idle in outcome.lines.iter().rev().take(2) {
-        assert!(idle.contains("sink error: Some"), "{idle}");
+    for stream in ["shard2", "shard3"] {
+        let mut lines = outcome.lines.iter();
+        let idle = lines.rfind(|line| line.contains(stream) && line.contains("sink error: "));
+        assert!(
+            idle.is_some_and(|line| line.contains("sink error: Some")),
+            "{idle:?}"
+        );
     }
     assert_eq!(play(plan).hash, outcome.hash);
 }
