@@ -307,7 +307,7 @@ fn incomplete_table_is_refused_and_a_lagging_server_is_awaited() {
     refuses("k.*", "replicate_ignore_table=k.bytes");
     replica.run(&["CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (other.keyless)"]);
     stage.run(&["UPDATE k.bytes SET v = 0"]);
-    node.wait_output(&["query-server"], "(1 transactions)");
+    node.wait_output(&["query-server"], "(1 transaction)");
     let file = stage.scratch.path().join("changes");
     let mut consumer = node.spawn(&[&SNAPSHOT[..], &["k.*"]].concat(), &file);
     let printed = || fs::read_to_string(&file).expect("the output");
