@@ -53,7 +53,7 @@ fn three_versions_beside_a_hundred_scripted_sources() {
         })
         .collect();
     let doctor = |line| attempt(&cluster.nodes[0], line).0;
-    assert!(doctor("doctor").contains("Only the stream 'default' is checked"));
+    assert!(doctor("doctor").contains("The named streams are not checked"));
     let named = doctor("doctor --stream db0");
     assert!(named.contains("--stream db0`"), "{named}");
     let others: Vec<_> = (0..100)
