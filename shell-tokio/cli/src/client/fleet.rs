@@ -133,7 +133,8 @@ impl<'a> Fleet<'a> {
         responses
     }
 
-    fn ask_one<T>(
+    /// Like [`ask`](Self::ask), for one stream.
+    pub(crate) fn ask_one<T>(
         &self,
         name: &str,
         request: impl Fn(&Client) -> Result<T, ClientError>,

@@ -8,6 +8,7 @@ mod members_preview;
 mod stop_check;
 pub(crate) mod stream;
 mod stream_preview;
+mod stream_rollback;
 pub(crate) mod stream_text;
 pub(crate) mod upgrade;
 pub(crate) mod users;

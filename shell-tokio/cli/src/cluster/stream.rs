@@ -20,6 +20,7 @@ use kingbus_platform::config::units;
 use serde_json::json;
 
 use super::stream_preview;
+use super::stream_rollback::roll_back;
 use super::stream_text::{self, joined};
 use crate::client::node_args::ClusterArgs;
 use crate::client::{Client, note};
@@ -246,7 +247,7 @@ impl Target {
                     bail!(
                         "{}\n{}",
                         with_stream_option(&cause, name),
-                        self.abandon(&client, stream)
+                        roll_back(&self.cluster, stream)
                     );
                 }
                 _ if Instant::now() >= deadline => {
@@ -269,24 +270,6 @@ impl Target {
                 json!(stream),
             );
         }
-    }
-
-    /// Deletes a new stream if it has failed without storing any binlog, and says what became of it.
-    fn abandon(&self, client: &Client, stream: &StreamOverview) -> String {
-        let name = &self.name;
-        // A stream is served as soon as it has binlog.
-        let is_empty = stream.serving.is_empty()
-            && !stream.source_state.is_some_and(SourceState::is_connected);
-        if is_empty && client.call(&endpoints::DELETE_STREAM.of(name)).is_ok() {
-            return format!(
-                "The stream '{name}' was not created. Run the command again once that is fixed, or add \
-                 --no-wait for a stream that keeps trying."
-            );
-        }
-        format!(
-            "The stream '{name}' exists and keeps trying. Correct it with `kingbus source set --stream \
-             {name}`, or run `kingbus stream delete {name}`."
-        )
     }
 
     /// A stream that lists a lost node never reaches its placement, so that is not waited for.
