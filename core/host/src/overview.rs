@@ -200,6 +200,11 @@ impl View {
         }
     }
 
+    /// Whether that check takes this address for the stream's source, or has no other stream to protect.
+    pub fn knows_source(&self, id: StreamId, address: Option<&str>) -> bool {
+        !self.has_streams() || self.source_address(id).as_deref() == address
+    }
+
     /// Returns the most common version among the sources with the flavor of the oldest stream.
     pub fn usual_version(&self) -> Option<&str> {
         let mut counts = BTreeMap::<&str, usize>::new();

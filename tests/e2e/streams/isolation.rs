@@ -20,6 +20,26 @@ fn has_alert(all: &Overview, name: &str, stream: &str) -> bool {
 }
 
 #[test]
+fn next_request_knows_which_stream_has_a_source() {
+    let scratch = Scratch::new("streams-source-owner");
+    let mut cluster = Cluster::prepare(&scratch, 3, false);
+    cluster.bootstrap();
+    let node = &cluster.nodes[0];
+    run(node, "stream create a");
+    run(node, "stream create b");
+    let source = json!({"host": "127.0.0.1", "port": ports::free(), "user": "u", "password": "p"});
+    let set = |name: &str| {
+        let path = format!("/v1/streams/{name}/unversioned/source?force=true");
+        node.call("PUT", &path, &source.to_string())
+    };
+    for [owner, other] in [["a", "b"], ["b", "a"]] {
+        assert_eq!(set(owner).code, 200);
+        assert!(set(other).body.contains("already the source"));
+        run(node, &format!("source unset --stream {owner}"));
+    }
+}
+
+#[test]
 fn no_byte_account_or_token_crosses_streams() {
     let scratch = Scratch::new("streams-access");
     let mut cluster = Cluster::prepare(&scratch, 1, false);

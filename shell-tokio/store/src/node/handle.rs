@@ -248,8 +248,11 @@ impl NodeHandle {
 
     /// Configures or removes the source.
     pub async fn set_source(&self, definition: Option<SourceDefinition>) -> Result<(), Refusal> {
+        let address = definition.as_ref().map(|new| new.server().to_string());
         self.request(|token| AdminInput::SetSource { token, definition })
-            .await
+            .await?;
+        self.wait_until_reported(address.as_deref()).await;
+        Ok(())
     }
 
     /// Changes connection settings of the source and the candidates.

@@ -1,5 +1,7 @@
 //! Changes the source's settings on behalf of HTTP, SQL and the configuration file.
 
+use std::time::Duration;
+
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::Uuid;
@@ -8,9 +10,14 @@ use kingbus_platform::config::new_source::{NewSource, describe};
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls;
 use kingbus_source::settings::{NamedSettings, SourceChange};
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::handle::NodeHandle;
+
+/// How long a change waits for the leader's next report, and how often it checks.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const REPORT_POLL: Duration = Duration::from_millis(50);
 
 /// Validates a request to change the source. The error is a message for the user.
 pub fn plan(new: NewSource, catalog: &Catalog, keys: &Keys) -> Result<SourceChange, InvalidValue> {
@@ -40,6 +47,18 @@ impl NodeHandle {
             .lock()
             .view()
             .check_source(Some(self.stream), &source.server().to_string(), uuid)
+    }
+
+    /// Waits until [`check_source`](Self::check_source) knows this stream's new source, so that a script's
+    /// next request is not checked against the old one.
+    pub(super) async fn wait_until_reported(&self, address: Option<&str>) {
+        let reported = async {
+            while !self.host.lock().view().knows_source(self.stream, address) {
+                sleep(REPORT_POLL).await;
+            }
+        };
+        // The change is committed in any case.
+        let _ = timeout(REPORT_TIMEOUT, reported).await;
     }
 
     /// Returns the stream's own port, if its replicas cannot use the shared one.
