@@ -112,8 +112,9 @@ impl Kind {
                 Warning,
                 "A client wrote to the replica, or the source lost these transactions. The replica cannot \
                  safely be promoted.",
-                "The replica may have the only copy, so first read these transactions from its \
-                 binlog, and apply those that you need on the source. For the others, commit \
+                "Ignore the GTIDs of a multi-source replica's other channels. Of the rest, the replica may \
+                 have the only copy, so first read them from its binlog, \
+                 and apply those that you need on the source. For the others, commit \
                  empty transactions with their GTIDs on the source, or reload the replica from a \
                  backup.",
             ),

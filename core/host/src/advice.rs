@@ -14,6 +14,15 @@ const REBUILD_DEFAULT: &str = "Check the disk and the kernel log. If the other n
 const KEEP_STREAMS: &str = " Before you empty a data directory, see \"Several streams\" in the disaster \
     recovery guide: streams/ may hold the last copies of other streams.";
 
+const RECOVER_ALL: &str = "Start the voters that are down. If they are running, the server log says why they \
+    cannot connect. Only if a quorum is permanently lost, follow \"Several streams\" in the disaster \
+    recovery guide, which recovers all streams in one run. If another node has already been recovered, \
+    run `kingbus members add` there instead, to add this node with its data.";
+
+const ADD_SURVIVOR: &str = "Keep that node's data directory: streams/ may hold the last copies of streams. \
+    If a recovery has left the node out, add it with `kingbus members add`. If the alert stays, see \"The \
+    survivors have different histories\" in the disaster recovery guide.";
+
 impl View {
     /// Replaces advice that assumes one stream for each data directory, or only members in a stream.
     pub fn adapt_advice(&self, id: StreamId, alert: &mut AlertStatus) {
@@ -43,9 +52,9 @@ impl View {
                      get new copies there."
                 );
             }
-            _ if is(Kind::StoodDown) || is(Kind::ClusterMismatch) => {
-                alert.todo += KEEP_STREAMS;
-            }
+            _ if is(Kind::NoLeader) => alert.todo = RECOVER_ALL.to_owned(),
+            _ if is(Kind::ClusterMismatch) => alert.todo = ADD_SURVIVOR.to_owned(),
+            _ if is(Kind::StoodDown) || is(Kind::NotAMember) => alert.todo += KEEP_STREAMS,
             _ => {}
         }
     }

@@ -72,20 +72,13 @@ impl View {
     /// Returns all alerts with their streams, most severe first. One about a whole node appears once,
     /// without a stream.
     pub fn alerts(&self) -> Vec<(Option<&str>, AlertStatus)> {
-        let (mut all, mut owners) = (Vec::new(), BTreeMap::new());
-        for (id, name) in self.names() {
-            let mut alerts = self.stream_alerts(id);
-            if let Some(uuid) = self.source_uuid(id)
-                && let Some(other) = owners.insert(uuid, name)
+        let mut all = self.unmerged_alerts();
+        for (_, alert, id) in &mut all {
+            if let Some(raised_ms) = self.raised_ms.get(&(*id, alert.kind, alert.node))
+                && alert.for_ms == 0
             {
-                let text = format!("The streams '{other}' and '{name}' have the same source");
-                alerts.push(alert(Kind::SourceShared, NodeId(0), text));
+                alert.for_ms = self.now_ms - raised_ms;
             }
-            all.extend(
-                alerts
-                    .into_iter()
-                    .map(|one| ((!OF_NODES.contains(&one.kind)).then_some(name), one, id)),
-            );
         }
         all.sort_by_key(|(stream, Alert { kind, node, .. }, _)| {
             (
@@ -118,6 +111,35 @@ impl View {
                 (stream, alert)
             })
             .collect()
+    }
+
+    /// Records when the alerts without a duration were raised, and forgets those that have cleared.
+    pub(crate) fn track_alerts(&mut self) {
+        let alerts = self.unmerged_alerts().into_iter();
+        self.raised_ms = alerts
+            .filter(|(_, alert, _)| alert.for_ms == 0)
+            .map(|(_, alert, id)| (id, alert.kind, alert.node))
+            .map(|key| (key, *self.raised_ms.get(&key).unwrap_or(&self.now_ms)))
+            .collect();
+    }
+
+    fn unmerged_alerts(&self) -> Vec<(Option<&str>, Alert, StreamId)> {
+        let (mut all, mut owners) = (Vec::new(), BTreeMap::new());
+        for (id, name) in self.names() {
+            let mut alerts = self.stream_alerts(id);
+            if let Some(server) = self.source_key(id)
+                && let Some(other) = owners.insert(server, name)
+            {
+                let text = format!("The streams '{other}' and '{name}' have the same source");
+                alerts.push(alert(Kind::SourceShared, NodeId(0), text));
+            }
+            all.extend(
+                alerts
+                    .into_iter()
+                    .map(|one| ((!OF_NODES.contains(&one.kind)).then_some(name), one, id)),
+            );
+        }
+        all
     }
 
     /// Whether the default stream is more than the home of the registry.
@@ -262,6 +284,14 @@ impl View {
 
     fn source_uuid(&self, id: StreamId) -> Option<Uuid> {
         Some(self.source(id)?.identity.as_ref()?.0).filter(is_unique)
+    }
+
+    /// Identifies a source that the stream has connected to. A MariaDB server has only its address.
+    fn source_key(&self, id: StreamId) -> Option<(Uuid, Option<String>)> {
+        let source = self.source(id)?;
+        let (uuid, _) = source.identity.as_ref()?;
+        let address = (!is_unique(uuid)).then(|| source.address.to_ascii_lowercase());
+        Some((*uuid, address))
     }
 
     fn stream_alerts(&self, id: StreamId) -> Vec<Alert> {
@@ -441,7 +471,7 @@ impl View {
             }
         }
         if sentences.is_empty() {
-            return "No stream depends on its vote, even after another failure".to_owned();
+            return "Its streams can tolerate another failure".to_owned();
         }
         sentences.join(". ")
     }

@@ -28,6 +28,9 @@ const REOPEN_MS: u64 = 30_000;
 /// Maximum number of registry changes in flight, which leaves room for operators' requests.
 const CHANGES_MAX: usize = 32;
 
+/// The precision of the durations of the alerts that a host raises.
+const TRACK_ALERTS_MS: u64 = 5_000;
+
 /// A recovery has disk threads of its own, so it starts only while fewer copies than this are busy.
 const RECOVERIES_MAX: usize = 8;
 
@@ -74,6 +77,7 @@ enum Paced {
     Change(StreamId),
     Share,
     Report,
+    TrackAlerts,
 }
 
 /// The state machine of a node's process, above its Raft nodes.
@@ -89,7 +93,7 @@ pub struct Host {
     due_ms: BTreeMap<Paced, u64>,
     /// Whether the default stream has lost its registry. `None` until it has offered one.
     is_lost: Option<bool>,
-    /// Whether the cluster was recovered from a node that had not heard of this node's newest streams.
+    /// Whether the cluster was recovered from a node that did not have this node's newest streams.
     has_newer_streams: bool,
 }
 
@@ -223,7 +227,12 @@ impl Host {
         for action in &round.actions {
             assert_action(&self.view, now, action);
         }
-        round.actions
+        let tracks_alerts = round.is_due(Paced::TrackAlerts, TRACK_ALERTS_MS);
+        let actions = round.actions;
+        if tracks_alerts {
+            self.view.track_alerts();
+        }
+        actions
     }
 }
 

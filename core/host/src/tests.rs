@@ -1,8 +1,10 @@
 //! Tests placement, alerts and shares. The simulator covers crashes and Raft.
 
 use kingbus_api::alert::{Alert, Kind};
-use kingbus_api::streams::{CopyStatus, CopySummary, STREAMS_MAX};
+use kingbus_api::states::SourceState;
+use kingbus_api::streams::{CopyStatus, CopySummary, STREAMS_MAX, SourceSummary};
 use kingbus_base::types::{NodeId, StreamId};
+use kingbus_binlog::gtid::Uuid;
 use kingbus_log::state::streams::{Registry, RegistryChange, Rejection, Stream};
 
 use crate::shares::Shares;
@@ -99,6 +101,31 @@ fn two_hundred_streams_have_one_alert_per_cause() {
             ("quorum-in-one-zone", None, 200)
         ]
     );
+}
+
+#[test]
+fn alert_of_a_host_has_a_duration_that_restarts_after_it_clears() {
+    let mut host = Host::new(NodeId(1), cluster("a", 1).saved);
+    let mut duration_s = |now_s: u64, error: Option<&str>| {
+        let now = Observation {
+            now_ms: now_s * 1_000,
+            port_errors: error
+                .map(|text| (StreamId(1), text.to_owned()))
+                .into_iter()
+                .collect(),
+            ..Observation::default()
+        };
+        host.round(&now, []);
+        let alerts = host.view().alerts();
+        let found = alerts
+            .iter()
+            .find(|(_, alert)| alert.name == "stream-failed");
+        found.map(|(_, alert)| alert.for_s)
+    };
+    assert_eq!(duration_s(10, Some("in use")), Some(0));
+    assert_eq!(duration_s(70, Some("in use")), Some(60));
+    assert_eq!(duration_s(80, None), None);
+    assert_eq!(duration_s(90, Some("in use")), Some(0));
 }
 
 #[test]
@@ -343,6 +370,36 @@ fn advice_for_a_corrupt_copy_keeps_the_other_streams() {
     assert!(alert.todo.contains("`kingbus stream rebuild s0 --node 3`"));
     view.adapt_advice(StreamId::DEFAULT, &mut alert);
     assert!(alert.todo.contains("Keep streams/"));
+}
+
+#[test]
+fn advice_after_a_disaster_neither_erases_a_node_nor_recovers_one_stream() {
+    let mut view = cluster("abc", 1);
+    for kind in [Kind::NoLeader, Kind::ClusterMismatch] {
+        report(&mut view, &[kind]);
+        let advice = view.alerts().remove(0).1.todo;
+        assert!(advice.contains("members add"), "{advice}");
+        assert!(!advice.contains("empty") && !advice.contains("`kingbus recover"));
+    }
+}
+
+#[test]
+fn mariadb_source_is_shared_if_two_streams_have_its_address() {
+    for (addresses, alerts) in [(["db:1", "DB:1"], 1), (["db:1", "db:2"], 0)] {
+        let mut view = cluster("abc", 2);
+        report(&mut view, &[]);
+        let own = view.reports.get_mut(&NodeId(1)).expect("it has reported");
+        for (copy, address) in own.report.copies.values_mut().zip(addresses) {
+            copy.source = Some(SourceSummary {
+                address: address.to_owned(),
+                identity: Some((Uuid::of_mariadb_server(1), "11.8.2-MariaDB".to_owned())),
+                state: SourceState::Streaming,
+                lag_ms: None,
+            });
+        }
+        let names = Vec::from_iter(view.alerts().into_iter().map(|(_, alert)| alert.name));
+        assert_eq!(names, vec!["source-shared"; alerts]);
+    }
 }
 
 #[test]

@@ -58,6 +58,8 @@ pub struct View {
     pub(crate) reports: BTreeMap<NodeId, Received>,
     /// Whether all of this node's copies have been caught up at some time since it started.
     pub(crate) has_caught_up: bool,
+    /// When each alert that no copy keeps track of was first seen, by stream and node.
+    pub(crate) raised_ms: BTreeMap<(StreamId, Kind, u64), u64>,
 }
 
 impl Saved {
