@@ -134,13 +134,20 @@ fn one_run_recovers_the_streams_on_all_survivors() {
 
     let first = &cluster.nodes[0];
     offline(first, "recover --survivors 9", false, &["not a member"]);
+    let own = format!("recover {}", first.data().display());
+    offline(first, &own, false, &["this node's data directory"]);
     // The operator forgets node 4 at first.
-    let expected = ["Cannot recover 'remote', 'gone'", "do not erase"];
+    let expected = [
+        "Cannot recover 'remote', 'gone'",
+        "do not erase",
+        "except for 'remote', 'gone'",
+    ];
     let text = offline(first, "recover --force-new-cluster", true, &expected);
     assert!(!text.contains("empty data directory"), "{text}");
     let expected = [
         "intact has quorum",
         "remote no quorum; recover from node 4",
+        "node 4 are assumed to be intact",
         "Start nodes 1, 4",
     ];
     offline(

@@ -103,7 +103,7 @@ impl ImportArgs {
 }
 
 /// Adds the streams to the registry, and reserves the IDs of all directories. A node that has other
-/// members cannot change the registry by itself, and returns it as it is.
+/// members cannot change the registry without them, and returns it as it is.
 async fn register(
     node: &StoppedNode,
     archives: &[ArchiveId],

@@ -23,6 +23,8 @@ use crate::offline::stopped_node::{StoppedNode, config_of};
 use crate::status::text::table;
 use crate::terminal::output::{detail, done};
 
+const UNRECOVERED: [Outcome; 3] = [Outcome::NoCopy, Outcome::Undecided, Outcome::Diverged];
+
 /// Reads the registry and all copies in a data directory.
 pub(super) fn inspect(
     directory: &Directory,
@@ -100,9 +102,19 @@ impl RecoverArgs {
             return Ok(());
         }
         force(&node.config, &node.identity, cluster)?;
+        let is_left_out = |stream: &&StreamPlan| UNRECOVERED.contains(&stream.outcome);
+        let mut except = names(
+            plan.streams
+                .iter()
+                .filter(is_left_out)
+                .map(|stream| &stream.name),
+        );
+        if !except.is_empty() {
+            except.insert_str(0, ", except for ");
+        }
         let text = format!(
-            "Recovered. Start {members} with the existing data, and watch `kingbus stream list`. Then get \
-             back to three voters with `kingbus members promote` or `kingbus members add`.{ONE_NODE_ONLY}"
+            "Recovered{except}. Start {members} with the existing data, and watch `kingbus stream list`. \
+             Then get back to three voters with `kingbus members promote` or `kingbus members add`."
         );
         done(&text, fields)
     }
@@ -230,10 +242,19 @@ fn warnings(plan: &RecoveryPlan) -> String {
             nodes(plan.lost_nodes.iter().copied())
         );
     }
+    let copies = plan.streams.iter().flat_map(|stream| &stream.copies);
+    let uninspected = copies.filter(|(_, condition)| **condition == CopyCondition::Uninspected);
+    let uninspected = Vec::from_iter(uninspected.map(|(member, _)| *member));
+    if !uninspected.is_empty() {
+        text += &format!(
+            "The copies on {} are assumed to be intact. Give the data directories to check that.\n",
+            nodes(uninspected.into_iter())
+        );
+    }
     if plan.cluster.is_none() {
         text += "The stream 'default' has a quorum without this node, and is left as it is.\n";
     }
-    for outcome in [Outcome::NoCopy, Outcome::Undecided, Outcome::Diverged] {
+    for outcome in UNRECOVERED {
         let streams = plan
             .streams
             .iter()

@@ -84,6 +84,11 @@ impl RecoverArgs {
                 "{} is not a kingbus data directory",
                 other.display()
             );
+            ensure!(
+                other.canonicalize()? != config.data.canonicalize()?,
+                "{} is this node's data directory. List only those of the other survivors",
+                other.display()
+            );
             others.push(Directory::open(other)?);
         }
         let logs = self.compare(&node)?;
@@ -178,8 +183,12 @@ impl RecoverArgs {
                 "Nothing was changed. To make this node a new cluster, add --force-new-cluster.";
             return done(&format!("{text}{ONE_NODE_ONLY}"), fields);
         }
+        let group = match self.stream.other() {
+            Some(name) => format!("the stream '{name}'"),
+            None => "a new cluster".to_owned(),
+        };
         let effect = format!(
-            "Makes node {} the only member of a new cluster. Transactions that are stored only on other \
+            "Makes node {} the only member of {group}. Transactions that are stored only on other \
              nodes are not recovered.{ONE_NODE_ONLY}\n",
             node.config.node()
         );
@@ -192,7 +201,7 @@ impl RecoverArgs {
         force(&node.config, &node.identity, &NewCluster::default())?;
         let saved = copies::load(node.lock.path());
         let advice = if self.stream.other().is_some() {
-            "run `kingbus stream rebuild` for every other copy."
+            "run `kingbus stream rebuild` for every other surviving copy."
         } else if saved.is_ok_and(|saved| saved.registry.streams.is_empty()) {
             "then add others with `kingbus members add`, each with a new node ID and an empty data directory."
         } else {
