@@ -51,7 +51,7 @@ impl Limits {
                 "The retention size of {} is too large for",
                 size::exact(bytes)
             ),
-            None => "No retention size keeps the binlog below".to_owned(),
+            None => "No retention size is set, so the binlog can reach".to_owned(),
         };
         Some(format!(
             "{problem} the quota of {}, at which ingest stalls. Keep it below {QUOTA_WARNING_PERCENT}% of \

@@ -229,7 +229,8 @@ pub struct MergedAlert {
 
 /// Adds `--stream` to the commands that a message suggests, so that they do not act on the default stream.
 pub fn with_stream_option(text: &str, stream: &str) -> String {
-    const OF_CLUSTER: [&str; 6] = [
+    const OF_CLUSTER: [&str; 7] = [
+        "archive streams",
         "check-config",
         "init",
         "members",

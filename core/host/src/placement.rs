@@ -286,7 +286,12 @@ impl View {
     fn resolve(&self, stream: &Stream, choice: &NodeChoice) -> Result<(Addresses, usize), Refusal> {
         let listed = choice.nodes.as_ref().map(Vec::len);
         let copies = choice.copies.or(listed).unwrap_or(stream.copies);
-        if ![1, 3, 5].contains(&copies) || listed.is_some_and(|listed| listed != copies) {
+        if listed.is_some_and(|listed| listed != copies) {
+            return Err(invalid(
+                "The number of copies differs from the number of listed nodes.",
+            ));
+        }
+        if ![1, 3, 5].contains(&copies) {
             return Err(invalid(
                 "A stream has 3 or 5 copies on different nodes, or 1 without redundancy.",
             ));

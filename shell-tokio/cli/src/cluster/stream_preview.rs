@@ -90,7 +90,7 @@ pub(super) fn warn_if_over_quota(client: &Client, name: &str, quota: u64) {
     {
         note(&format!(
             "warning: the stream already retains {}, so ingest pauses now and semi-sync commits on its \
-             source block. Raise the quota, or run `kingbus purge --stream {name}`",
+             source block. Raise the quota, or run `kingbus purge --stream {name} --before TIME`",
             units::bytes(stream.retained_bytes)
         ));
     }

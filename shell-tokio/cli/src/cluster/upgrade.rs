@@ -107,7 +107,10 @@ fn verdict(status: &Status, supported_version: Version) -> Result<String> {
              until then, but not afterwards.\n"
         ),
         false => {
-            "The cluster version does not change, so you can roll back at any time.\n".to_owned()
+            format!(
+                "The cluster version does not change. You can roll back only to a release that \
+                 supports version {cluster_version}.\n"
+            )
         }
     };
     let order: Vec<String> = upgrade_order(status).iter().map(u64::to_string).collect();

@@ -157,7 +157,11 @@ impl RestoreArgs {
 impl PointArgs {
     /// Returns the point for a server that has `executed`.
     fn resolve(&self, client: &Client, executed: &GtidSet) -> Result<RestorePoint> {
-        if fetch_status(client)?.status.executed.is_empty() {
+        let node = fetch_status(client)?;
+        if node.status.executed.is_empty() {
+            if node.overview.is_some() {
+                bail!("the stream 'default' has no binlog. Choose another one with --stream");
+            }
             bail!(
                 "this node has no binlog. To restore from an archive, stop the node and run \
                         `kingbus import --archive` first"
