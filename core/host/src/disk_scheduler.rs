@@ -20,7 +20,8 @@ const LIVE_US: u64 = 2_000_000;
 /// Backlogs are slowed until half of the live writes take less than this many times as long as usual.
 const SLOWDOWN_MAX: u64 = 2;
 
-/// The pause after a backlog's write is at most as long as the write, and changes in steps.
+/// The pause after a backlog's write is at most this many times as long as the write, and changes in steps.
+const PAUSE_FACTOR_MAX: u64 = 2;
 const PAUSE_STEPS: u64 = 8;
 
 /// Timers are coarse, so a pause that was too long shortens the next ones by up to this much.
@@ -97,7 +98,8 @@ impl DiskScheduler {
             history.burst_bytes = history.burst_bytes.saturating_add(bytes);
             history.long_us = end_us;
             self.backlog_until_us = end_us + BURST_GAP_US;
-            let pause_us = took_us.min(TURN_WAIT_US_MAX) * self.pause_steps / PAUSE_STEPS;
+            let pause_us_max = (PAUSE_FACTOR_MAX * took_us).min(TURN_WAIT_US_MAX);
+            let pause_us = pause_us_max * self.pause_steps / PAUSE_STEPS;
             let credit_us = start_us
                 .saturating_sub(self.next_turn_us)
                 .min(CREDIT_US_MAX);
@@ -171,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn backlog_that_slows_commits_gets_half_of_the_time() {
+    fn backlog_that_slows_commits_gets_a_third_of_the_time() {
         let mut disk = Disk::new();
         assert_eq!(
             disk.turns(1, 5, 2_000),
@@ -181,7 +183,7 @@ mod tests {
         disk.turns(1, 10, 2_000);
         let start_us = disk.now_us;
         assert_eq!(disk.turns(1, 100, 2_000), 100);
-        assert_eq!(disk.now_us - start_us, 2 * 100 * LONG_WRITE_US);
+        assert_eq!(disk.now_us - start_us, 3 * 100 * LONG_WRITE_US);
     }
 
     #[test]
@@ -197,6 +199,6 @@ mod tests {
         assert!(disk.turns(1, 100, LIVE_WRITE_US) < 10);
         disk.turns(1, 20, 2_000);
         let turns = (0..1_000).filter(|_| disk.write(1, TURN_BYTES, LONG_WRITE_US));
-        assert_eq!(turns.count() as u64, LIVE_US / (2 * LONG_WRITE_US));
+        assert_eq!(turns.count() as u64, LIVE_US / (3 * LONG_WRITE_US));
     }
 }

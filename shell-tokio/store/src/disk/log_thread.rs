@@ -312,6 +312,7 @@ mod tests {
     use tokio::sync::mpsc::{channel, unbounded_channel};
 
     use super::*;
+    use crate::disk::turns::tests::congested_disk;
 
     /// Returns channels with no threads behind them.
     fn nobody() -> (UnboundedSender<SegmentId>, Sender<u64>) {
@@ -320,6 +321,14 @@ mod tests {
 
     /// Queues all `jobs` at once, runs them and returns the responses.
     async fn run(directory: &std::path::Path, jobs: Vec<LogJob>) -> UnboundedReceiver<DiskInput> {
+        run_in_turns(directory, jobs, Turns::default()).await
+    }
+
+    async fn run_in_turns(
+        directory: &std::path::Path,
+        jobs: Vec<LogJob>,
+        turns: Turns,
+    ) -> UnboundedReceiver<DiskInput> {
         let files = Arc::new(Files::open(directory).expect("opened"));
         let (answers, answered) = unbounded_channel();
         let shared = (
@@ -332,7 +341,7 @@ mod tests {
             to.send(job).expect("queued");
         }
         drop(to);
-        thread.run(queue, Turns::default()).await;
+        thread.run(queue, turns).await;
         answered
     }
 
@@ -345,6 +354,30 @@ mod tests {
             offset,
             parts,
             sync,
+        }
+    }
+
+    #[tokio::test]
+    async fn backlog_is_written_in_turns_while_it_slows_another_stream() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let segment = SegmentId(1);
+        let mut jobs = vec![LogJob::Create {
+            segment,
+            len: 8 << 20,
+        }];
+        jobs.extend((1..=2).map(|seq| LogJob::Write {
+            seq,
+            segment,
+            offset: seq * TURN_BYTES as u64,
+            parts: vec![Bytes::from(vec![1; TURN_BYTES])],
+            sync: true,
+        }));
+        let [_, backlog, _] = congested_disk();
+        let mut answers = run_in_turns(directory.path(), jobs, backlog).await;
+        for expected in 1..=2 {
+            assert!(
+                matches!(answers.try_recv(), Ok(DiskInput::Written { seq }) if seq == expected)
+            );
         }
     }
 

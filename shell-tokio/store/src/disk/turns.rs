@@ -85,13 +85,13 @@ impl Turns {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use kingbus_host::disk_scheduler::TURN_BYTES;
 
     use super::*;
 
-    #[tokio::test]
-    async fn backlogs_take_turns_and_a_hung_one_blocks_no_other() {
+    /// Returns a live log, and two with backlogs that slow its commits.
+    pub(in crate::disk) fn congested_disk() -> [Turns; 3] {
         let device = Arc::<Device>::default();
         let mut logs = [0, 1, 2].map(|id| Turns::new(device.clone(), StreamId(id)));
         // The last three writes end in the future, so none of them expires during the test.
@@ -110,7 +110,12 @@ mod tests {
         device
             .scheduler()
             .written(&mut WriteHistory::default(), TURN_BYTES, 0, 0);
+        logs
+    }
 
+    #[tokio::test]
+    async fn backlogs_take_turns_and_a_hung_one_blocks_no_other() {
+        let mut logs = congested_disk();
         let hung = logs[1].wait(TURN_BYTES).await.expect("a turn");
         let start = Instant::now();
         assert!(logs[2].wait(TURN_BYTES).await.is_none());
