@@ -36,7 +36,7 @@ const COUNTS_LEN: usize = 8;
 const PART_LEN: usize = 8;
 
 /// Read size, small enough for the data to still be in the CPU cache when it is checksummed.
-const READ_BYTES_MAX: usize = 256 << 10;
+const READ_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum slices per vectored write.
 const SLICES_MAX: usize = 64;

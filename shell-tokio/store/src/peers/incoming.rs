@@ -37,7 +37,8 @@ const LOBBY_MAX: usize = 32;
 /// could otherwise flood it.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 
-const BUFFER_BYTES: usize = 64 << 10;
+/// Longer reads bypass the buffer, so a small one saves a copy of most of a long frame.
+const BUFFER_BYTES: usize = 8 << 10;
 
 /// State shared by all incoming connections.
 struct ListenerState {
