@@ -54,6 +54,11 @@ fn from_254a4b1d() {
     upgrade_under_load("254a4b1d", 4);
 }
 
+#[test]
+fn from_f804291e() {
+    upgrade_under_load("f804291e", 4);
+}
+
 /// Upgrades a cluster from the release of this commit, whose highest cluster version is `version`.
 fn upgrade_under_load(commit: &str, version: u64) {
     let old = binaries::released(commit);

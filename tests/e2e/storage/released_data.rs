@@ -13,6 +13,8 @@ use serde_json::{Map, Value, json};
 /// The request whose responses are in the corpus.
 const CHANGES: &str = "/v1/changes?tables=g.t&after=earliest&until=latest";
 
+const SHARD7_EXECUTED: &str = "e8856676-03b3-11f2-bccc-02fc00000001:1-3";
+
 #[test]
 fn data_of_db0419e_opens_and_is_served_unchanged() {
     for (directories, server_id) in [(&["alone"][..], 900), (&["n1", "n2", "n3"][..], 901)] {
@@ -66,14 +68,7 @@ fn data_and_archive_of_03723650_open_and_are_served_unchanged() {
 #[test]
 fn archive_of_03723650_restores_the_open_file_and_the_schema_history() {
     let (release, scratch) = unpack("03723650");
-    let mut cluster = Cluster::prepare(&scratch, 1, false);
-    let node = &mut cluster.nodes[0];
-    node.archive(&archive_section(&scratch));
-    let (output, succeeded) = node.command(
-        &["import", "--archive", "--config", text(&node.config())],
-        None,
-    );
-    assert!(succeeded, "{output}");
+    let mut cluster = import_archive(&scratch);
     start_twice(&mut cluster, &release, |node, directory| {
         binlog::fetch(node.port(), "binlog.000001", directory);
         let expected =
@@ -108,6 +103,50 @@ fn data_of_254a4b1d_opens_with_its_mariadb_stream_sink_and_row_index() {
             node.wait_output(&["row-index", "--json"], r#""transactions": 3"#);
         },
     );
+}
+
+#[test]
+fn data_of_f804291e_opens_with_its_second_stream_and_sink() {
+    let identity = ("85fa728e-32e2-81a0-b832-2c04bda81582", 1_635_687_587);
+    open_archived(
+        "f804291e",
+        identity,
+        "secret of the cluster in /tmp/kb.w1Jxnv",
+        |node| {
+            node.wait_streams();
+            node.wait_stream_executed("shard7", SHARD7_EXECUTED);
+            node.wait_output(&["users", "list", "--stream", "shard7"], "shardreader");
+            let status = node.status().expect("a status");
+            assert_eq!(status["sinks"][0]["state"], "paused", "{status}");
+        },
+    );
+}
+
+#[test]
+fn archive_of_f804291e_restores_both_streams() {
+    let (release, scratch) = unpack("f804291e");
+    start_twice(
+        &mut import_archive(&scratch),
+        &release,
+        |node, directory| {
+            binlog::fetch(node.port(), "binlog.000001", directory);
+            node.wait_streams();
+            node.wait_stream_executed("shard7", SHARD7_EXECUTED);
+        },
+    );
+}
+
+/// Returns a stopped node that has imported a release's archive.
+fn import_archive(scratch: &Scratch) -> Cluster {
+    let mut cluster = Cluster::prepare(scratch, 1, false);
+    let node = &mut cluster.nodes[0];
+    node.archive(&archive_section(scratch));
+    let (output, succeeded) = node.command(
+        &["import", "--archive", "--config", text(&node.config())],
+        None,
+    );
+    assert!(succeeded, "{output}");
+    cluster
 }
 
 /// Opens a release's cluster of three nodes with its archive, and checks each node.
