@@ -5,5 +5,6 @@ mod members;
 mod recovery;
 mod reindexing;
 mod released_format_4;
+mod released_format_5;
 mod released_formats;
 mod repair;

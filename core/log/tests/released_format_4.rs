@@ -163,7 +163,7 @@ fn registry_changes() -> Vec<(&'static str, RegistryChange)> {
 }
 
 /// Returns a state in which every field of version 4 is set, also in its base.
-fn state() -> Applied {
+pub(crate) fn state() -> Applied {
     let raise = |applied: &mut Applied, tracking| {
         applied.cluster_version = Version::FOURTH;
         applied.schema_tracking = tracking;
@@ -239,7 +239,7 @@ fn progress() -> Progress {
     }
 }
 
-fn job() -> Job {
+pub(crate) fn job() -> Job {
     Job {
         tables: "shop.orders".to_owned(),
         from: Some("1".to_owned()),
@@ -247,7 +247,7 @@ fn job() -> Job {
     }
 }
 
-fn registry() -> Registry {
+pub(crate) fn registry() -> Registry {
     Registry {
         version: 9,
         last_id: StreamId(5),
@@ -281,27 +281,6 @@ fn placement() -> Placement {
     }
 }
 
-fn addresses() -> Addresses {
+pub(crate) fn addresses() -> Addresses {
     [(NodeId(1), "a:1".to_owned()), (NodeId(3), "c:1".to_owned())].into()
-}
-
-#[test]
-fn version_5_adds_deliveries_to_this_state_and_to_its_base() {
-    let raise = |applied: &mut Applied, scn| {
-        applied.cluster_version = Version::FIFTH;
-        applied.catalog.cdc.note_gap(Scn(scn), Index(40));
-    };
-    let mut applied = state();
-    raise(&mut applied, 1);
-    let base = applied.base.as_mut().expect("it has one");
-    raise(&mut base.applied, 2);
-    let purge = Command::Purge {
-        by: 2,
-        number: 300,
-        base: base.clone(),
-    };
-    assert!(Command::decode(&purge.encode(), Version::FOURTH).is_err_and(|error| error.is_later()));
-    assert_eq!(Command::decode(&purge.encode(), Version::FIFTH), Ok(purge));
-    let checkpoint = checkpoint(applied);
-    assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
 }
