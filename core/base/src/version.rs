@@ -6,7 +6,7 @@
 //! | 2 | 0.2 | the version itself; persistent refusals; skipped GTIDs; compression; future voters |
 //! | 3 | later builds of 0.2 | the intents of the failover reconciler |
 //! | 4 | 1.0 | the query server, snapshots, sinks, streams, MariaDB; column types in the schema history |
-//! | 5 | unreleased | stale tables; recovery of streams; foreign keys and former column names |
+//! | 5 | 1.1 | stale tables; recovery of streams; foreign keys and former column names |
 //!
 //! The Raft log records the cluster version, and each message carries the sender's highest
 //! supported version. The leader raises the cluster version to the highest that all members
