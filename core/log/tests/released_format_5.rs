@@ -20,7 +20,7 @@ use kingbus_log::state::streams::{RegistryChange, StreamChange};
 use crate::released_format_4::{self, addresses, job, registry};
 use crate::released_formats::{checkpoint, released};
 
-const FIFTH: &str = include_str!("released/1.1.0.txt");
+const FIFTH: &str = include_str!("released/4e67da23.txt");
 
 #[test]
 fn commands_are_read_and_written_to_the_byte() {

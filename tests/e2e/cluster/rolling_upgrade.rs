@@ -59,6 +59,11 @@ fn from_f804291e() {
     upgrade_under_load("f804291e", 4);
 }
 
+#[test]
+fn from_4e67da23() {
+    upgrade_under_load("4e67da23", 5);
+}
+
 /// Upgrades a cluster from the release of this commit, whose highest cluster version is `version`.
 fn upgrade_under_load(commit: &str, version: u64) {
     let old = binaries::released(commit);

@@ -136,6 +136,26 @@ fn archive_of_f804291e_restores_both_streams() {
     );
 }
 
+#[test]
+fn data_of_4e67da23_opens_with_its_stale_tables_and_foreign_key() {
+    let identity = ("21a5098c-707e-8c1c-874d-61225ca6d119", 1_214_857_827);
+    open_archived(
+        "4e67da23",
+        identity,
+        "secret of the released cluster",
+        |node| {
+            node.wait_streams();
+            node.wait_stream_executed("shard7", "dfbe7671-051d-11f2-b5e6-02fc00000001:1-3");
+            let status = node.status().expect("a status");
+            let tables = &status["sinks"][0]["tables"];
+            assert_eq!(tables[0]["reason"], "cascade", "{status}");
+            assert_eq!(tables[1]["reason"], "altered", "{status}");
+            node.wait_output(&["schema", "--json"], r#""unlogged_cascades": true"#);
+            node.wait_output(&["row-index", "--json"], r#""transactions": 3"#);
+        },
+    );
+}
+
 /// Returns a stopped node that has imported a release's archive.
 fn import_archive(scratch: &Scratch) -> Cluster {
     let mut cluster = Cluster::prepare(scratch, 1, false);
