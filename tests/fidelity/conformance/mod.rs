@@ -20,7 +20,7 @@ use kingbus_harness::{binaries, report};
 use self::model::Model;
 use self::player::Player;
 use self::real::Real;
-use self::sequence::{GATE_SEED, sequence};
+use self::sequence::{GATE_SEED, Step, sequence};
 use self::view::{View, differences};
 
 const SEEDS: &str = "KINGBUS_CONFORMANCE_SEEDS";
@@ -137,6 +137,10 @@ fn play(version: Version, seed: u64) -> Vec<View> {
         check(&name, expected, real.take(step, patience));
 
         let (expected, start) = (model.observe(seconds(2)), Instant::now());
+        // A stale `innodb_trx` would agree with a model in which the transaction is still open.
+        if matches!(step, Step::Send(_, sql) if sql.contains("COMMIT")) {
+            sleep(PAUSE);
+        }
         // A real server does some things in the background, such as ending a killed session.
         let mut seen = real.observe(wait::timeout());
         while seen != expected && start.elapsed() < wait::timeout() {

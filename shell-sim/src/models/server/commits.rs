@@ -137,6 +137,14 @@ impl Server {
             || self.channels.iter().any(|one| one.commit.is_some())
     }
 
+    /// Returns when a session's open transaction first wrote. With `AFTER_COMMIT`, a transaction that waits
+    /// for its acknowledgement has already ended in InnoDB.
+    pub(super) fn uncommitted_since(&self, session: &super::Session) -> Option<u64> {
+        let is_committed = session.xa.is_none()
+            && matches!(session.work, Some(Work::Committing(commit)) if self.executed.contains(&commit.gtid));
+        session.wrote_ms.filter(|_| !is_committed)
+    }
+
     /// Whether new writes have to wait for the global read lock.
     pub(super) fn blocks_writes(&self) -> bool {
         self.is_locked(Lock::Commits)

@@ -217,9 +217,9 @@ impl Server {
         all.sort_by_key(|(_, one)| {
             (
                 one.is_killed,
-                one.wrote_ms.is_none(),
+                self.uncommitted_since(one).is_none(),
                 one.work.is_none(),
-                one.wrote_ms,
+                self.uncommitted_since(one),
                 one.since_ms,
             )
         });
@@ -240,8 +240,10 @@ impl Server {
                     .as_ref()
                     .map(|_: &Work| one.statement.clone())
                     .unwrap_or_default(),
-                one.wrote_ms.map(|_| "1".to_owned()).unwrap_or_default(),
-                one.wrote_ms.map(seconds).unwrap_or_default(),
+                self.uncommitted_since(one)
+                    .map(|_| "1".to_owned())
+                    .unwrap_or_default(),
+                self.uncommitted_since(one).map(seconds).unwrap_or_default(),
             ]
         };
         let columns = [
