@@ -189,6 +189,12 @@ impl Definition {
         let rebuild = is_mariadb.then(|| self.rebuild(alteration, &origins, &new, scope));
         new.indexes
             .alter(alteration, &origins, &mut new.columns, rebuild)?;
+        if !is_mariadb
+            && scope.statement.is_before(80_000)
+            && scope.statement.author != Author::Server
+        {
+            new.indexes.doubt_whole_blobs(&new.columns);
+        }
         // Other engines parse foreign keys and ignore them. But the server may have substituted InnoDB,
         // now or earlier, and only a read can tell.
         let is_engine_certain =

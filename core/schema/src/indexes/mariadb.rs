@@ -9,7 +9,7 @@
 //! * Hashes sort last, after nullable indexes, which follow those with a prefix. A prefix that
 //!   covers a whole BLOB does not count as one.
 
-use super::{Index, IndexKind, Indexes, KEY_BYTES_MAX, KeyPart};
+use super::{Index, IndexKind, Indexes, KEY_BYTES_MAX};
 use crate::column::{Column, Family, StringType, text_bytes_max};
 use crate::grammar::Alteration;
 
@@ -177,14 +177,11 @@ impl Index {
         if self.kind == IndexKind::Hashed {
             return [true; 4];
         }
-        let has_prefix = self
-            .parts_in(columns)
-            .any(|(part, column)| part.is_partial(column));
         [
             false,
             was_nullable || self.is_nullable(columns),
             self.kind != IndexKind::Primary,
-            has_prefix,
+            self.is_partial(columns),
         ]
     }
 
@@ -224,16 +221,5 @@ impl Index {
             KEY_BYTES_MAX.into()
         };
         (bytes_max <= limit).then_some(false)
-    }
-}
-
-impl KeyPart {
-    fn is_partial(&self, column: &Column) -> bool {
-        self.prefix.is_some_and(|chars| match column.string_type {
-            Some(StringType::Text(size)) => {
-                chars.saturating_mul(column.char_bytes_max().unwrap_or(1)) != text_bytes_max(size)
-            }
-            Some(StringType::Char(_) | StringType::Varchar(_)) | None => true,
-        })
     }
 }

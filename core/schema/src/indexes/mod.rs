@@ -111,11 +111,10 @@ impl Indexes {
                 self.forget_hashes();
                 // MySQL sorts after each statement, so the order depends on the table's past.
                 self.0.sort_by_cached_key(|index| {
-                    let has_prefix = index.parts.iter().any(|part| part.prefix.is_some());
                     (
                         index.is_nullable(columns),
                         index.kind != IndexKind::Primary,
-                        has_prefix,
+                        index.is_partial(columns),
                     )
                 });
             }
@@ -254,6 +253,22 @@ impl Indexes {
         }
     }
 
+    /// Marks the unique indexes on a whole BLOB that compete with a later index. MySQL 5.7 ranks them as
+    /// prefixes or not, depending on how and when the column was last declared.
+    pub(crate) fn doubt_whole_blobs(&mut self, columns: &[Column]) {
+        let candidates = self.0.iter_mut().filter(|index| {
+            index.kind != IndexKind::Other
+                && !index.is_nullable(columns)
+                && !index.is_partial(columns)
+        });
+        for index in candidates.rev().skip(1) {
+            let has_prefix = index.parts.iter().any(|part| part.prefix.is_some());
+            if index.kind == IndexKind::Unique && has_prefix {
+                index.kind = IndexKind::Doubtful;
+            }
+        }
+    }
+
     /// Marks the unique indexes on a column.
     pub(crate) fn doubt_column(&mut self, name: &str) {
         for index in &mut self.0 {
@@ -331,6 +346,11 @@ impl Index {
             .any(|(_, column)| column.nullable == Some(true))
     }
 
+    fn is_partial(&self, columns: &[Column]) -> bool {
+        self.parts_in(columns)
+            .any(|(part, column)| part.is_partial(column))
+    }
+
     fn parts_in<'a>(
         &'a self,
         columns: &'a [Column],
@@ -354,6 +374,16 @@ impl KeyPart {
             column: column.to_owned(),
             prefix: None,
         }
+    }
+
+    /// Whether it covers less than its column. A prefix can cover a whole TINYBLOB or TINYTEXT.
+    fn is_partial(&self, column: &Column) -> bool {
+        self.prefix.is_some_and(|chars| match column.string_type {
+            Some(StringType::Text(size)) => {
+                chars.saturating_mul(column.char_bytes_max().unwrap_or(1)) != text_bytes_max(size)
+            }
+            Some(StringType::Char(_) | StringType::Varchar(_)) | None => true,
+        })
     }
 
     /// Whether an index with this part can take the place of the primary key, if that is known.

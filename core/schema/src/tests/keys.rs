@@ -76,6 +76,29 @@ fn first_unique_index_on_whole_non_null_columns_is_the_key() {
 }
 
 #[test]
+fn prefix_that_covers_a_whole_blob_keeps_its_rank() {
+    for (version, author, indexes, expected) in [
+        (80_033, Author::Client, "(a(255)), UNIQUE (b)", "a b (a)"),
+        (80_033, Author::Client, "(a(254)), UNIQUE (b)", "a b (b)"),
+        (0, Author::Client, "(a(255)), UNIQUE (b)", "unknown"),
+        (0, Author::Client, "(b), UNIQUE (a(255))", "a b (b)"),
+        (0, Author::Client, "(a(255))", "a b (a)"),
+        (0, Author::Server, "(a(255)), UNIQUE (b)", "a b (a)"),
+    ] {
+        let text =
+            format!("CREATE TABLE t (a TINYBLOB NOT NULL, b INT NOT NULL, UNIQUE {indexes})");
+        let statement = Statement {
+            server_version: Some(version),
+            author,
+            ..statement(&text)
+        };
+        let mut history = History::default();
+        history.follow(1, &statement);
+        assert_eq!(outline(table(&history)), expected, "{version}: {text}");
+    }
+}
+
+#[test]
 fn mariadb_promotes_other_unique_indexes_than_mysql() {
     let (ints, blob) = (
         "a INT, b INT NOT NULL",
