@@ -35,6 +35,11 @@ fn checksums_are_restored_on_8_4() {
     checksums_are_restored(Version::V8_4);
 }
 
+#[test]
+fn checksums_are_restored_on_9_7() {
+    checksums_are_restored(Version::V9_7);
+}
+
 fn checksums_are_restored(version: Version) {
     let mut stage = Stage::start(
         "undo-random",

@@ -131,7 +131,11 @@ impl<'a> Change<'a> {
             )
         };
         if literal == "NULL" {
-            return put!(out, name, " <=> NULL");
+            // A VECTOR rejects `<=>`. For other types, `IS NULL` can match a zero date or the last insert ID.
+            return match (value_type, class) {
+                (Type::Other, Class::Bytes) => put!(out, name, " IS NULL"),
+                _ => put!(out, name, " <=> NULL"),
+            };
         }
         if let Some(document) = literal.strip_prefix('~') {
             return put!(out, "CAST(CAST(", name, " AS CHAR) AS JSON) <=> ", document);
