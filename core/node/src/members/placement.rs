@@ -160,8 +160,9 @@ impl MembershipHandler<'_> {
             ));
         }
         let members: Vec<_> = self.node.members().iter().map(|member| member.id).collect();
+        // A node that has just come back replicates before it sends its first health report.
         check_registry(&catalog.registry, &members, changes, |id| {
-            self.health.is_reachable(self.node, id)
+            self.health.is_reachable(self.node, id) || self.consensus.is_active(id)
         })
     }
 }
