@@ -128,8 +128,10 @@ fn schemas_follow_ddl_and_a_refused_one_loses_nothing() {
 
 fn assert_tables_and_markers_share_a_topic(stage: &Stage, registry: &FakeRegistry, options: &str) {
     stage.run(&[
-        "CREATE TABLE d.a (id INT PRIMARY KEY) SELECT 1 AS id",
-        "CREATE TABLE d.`ä` (name CHAR(1) PRIMARY KEY) SELECT 'x' AS name",
+        "CREATE TABLE d.a (id INT PRIMARY KEY)",
+        "INSERT INTO d.a VALUES (1)",
+        "CREATE TABLE d.`ä` (name CHAR(1) PRIMARY KEY)",
+        "INSERT INTO d.`ä` VALUES ('x')",
     ]);
     let sink = unique("avro");
     let topic = format!("{sink}.all");

@@ -91,7 +91,8 @@ fn bad_settings_are_refused_and_a_dead_broker_stalls_only_its_sink() {
         ),
     );
     stage.run(&[
-        "CREATE TABLE d.keyless AS SELECT -1.50 AS n, 'kept' AS v",
+        "CREATE TABLE d.keyless (n DECIMAL(3, 2) NOT NULL, v VARCHAR(4) NOT NULL)",
+        "INSERT INTO d.keyless VALUES (-1.50, 'kept')",
         "INSERT INTO d.t VALUES (1, REPEAT('x', 2000000))",
         "UPDATE d.t SET id = 2, v = 'moved'",
     ]);

@@ -15,6 +15,9 @@ use serde_json::Value;
 
 use super::{wait_delivered, words};
 
+/// MySQL 9.6 and later log cascades by default.
+const UNLOGGED_CASCADES: &str = "--loose-innodb-native-foreign-keys=ON";
+
 const GUIDE: &str = include_str!("../../../docs/guides/copies.md");
 
 struct Consumer {
@@ -84,7 +87,12 @@ fn stale(node: &Node) -> String {
 
 #[test]
 fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
-    let mut stage = Stage::start("copy", 1, Versions::all(Version::V8_4), &[]);
+    let mut stage = Stage::start(
+        "copy",
+        1,
+        Versions::all(Version::V8_4),
+        &[UNLOGGED_CASCADES],
+    );
     stage.run(&[
         "CREATE DATABASE d",
         "CREATE DATABASE other",
@@ -251,8 +259,8 @@ fn cascade_that_passed_without_a_schema_history_is_reported_once_there_is_one() 
     let stage = Stage::start(
         "missed-cascade",
         1,
-        Versions::all(Version::V8_0),
-        &["--binlog-row-metadata=FULL"],
+        Versions::all(Version::V8_0).source_min(Version::V8_0),
+        &["--binlog-row-metadata=FULL", UNLOGGED_CASCADES],
     );
     let node = stage.node();
     let consumer = Consumer::start(&stage);

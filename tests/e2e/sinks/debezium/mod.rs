@@ -28,7 +28,8 @@ struct Workload {
 impl Workload {
     fn start(version: Version, flags: &[&str]) -> Workload {
         let flags = [&["--sql-mode=", "--default-time-zone=+00:00"], flags].concat();
-        let stage = Stage::start("debezium-sink", 1, Versions::all(version), &flags);
+        let versions = Versions::all(version).source_min(Version::V8_0);
+        let stage = Stage::start("debezium-sink", 1, versions, &flags);
         let workload = Workload {
             broker: Broker::shared(),
             stage,
