@@ -21,7 +21,8 @@ const RECOVER_ALL: &str = "Start the voters that are down. If they are running, 
 
 const ADD_SURVIVOR: &str = "Keep that node's data directory: streams/ may hold the last copies of streams. \
     If a recovery has left the node out, add it with `kingbus members add`. If the alert stays, see \"The \
-    survivors have different histories\" in the disaster recovery guide.";
+    survivors have different histories\" in the disaster recovery guide. If the node belongs to an \
+    unrelated cluster, correct the peer address that points to the wrong node.";
 
 impl View {
     /// Replaces advice that assumes one stream for each data directory, or only members in a stream.

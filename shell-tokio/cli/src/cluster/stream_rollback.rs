@@ -31,7 +31,8 @@ pub(super) fn roll_back(args: &ClusterArgs, stream: &StreamOverview) -> String {
         ),
         Err(error) => format!(
             "Cannot confirm that the stream '{name}' was removed: {error}\nIf `kingbus stream list` still \
-             shows it, delete it, or run `kingbus source resume --stream {name}`."
+             shows it, it may be paused, which blocks semi-sync commits. Run `kingbus source resume --stream \
+             {name}`, and check `kingbus status --stream {name}` for binlog before you delete it."
         ),
     }
 }
