@@ -159,6 +159,19 @@ fn with_learner() -> (Cluster, u64) {
 }
 
 #[test]
+fn learner_removed_while_offline_is_notified() {
+    let (mut cluster, leader) = with_learner();
+    let away = cluster.machines.remove(&4).expect("it runs");
+    assert_eq!(
+        cluster.change(leader, MemberChange::Remove(NodeId(4))),
+        Ok(())
+    );
+    cluster.machines.insert(4, away);
+    cluster.wait(3_000);
+    assert_eq!(cluster.status(4).role, NodeRole::Outside);
+}
+
+#[test]
 fn unreachable_learner_is_not_promoted() {
     let (mut cluster, leader) = with_learner();
     let away = cluster.machines.remove(&4).expect("it runs");

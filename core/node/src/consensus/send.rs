@@ -58,9 +58,9 @@ impl Consensus {
         }
     }
 
-    /// Tells a node that was removed while it was offline that it is no longer a member. Such a
-    /// node keeps requesting votes, which Raft ignores, so the leader responds itself. Returns
-    /// whether it did.
+    /// Tells a node that was removed while it was offline that it is no longer a member. A former
+    /// voter keeps requesting votes, which Raft ignores, and a former learner sends only health reports.
+    /// Returns whether the sender was told.
     pub(crate) fn reject_removed_node(
         &self,
         node: &NodeState,
@@ -68,7 +68,8 @@ impl Consensus {
         out: &mut Effects,
         envelope: &Envelope,
     ) -> bool {
-        let asks = envelope.message.msg_type == MessageType::MsgRequestPreVote;
+        let asks = envelope.message.msg_type == MessageType::MsgRequestPreVote
+            || envelope.is_control_message();
         let outside = node.members().get(envelope.from).is_none();
         if !asks || !outside || !self.leads_with_all_applied() {
             return false;

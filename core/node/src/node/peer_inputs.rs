@@ -1,6 +1,6 @@
 //! Routes Raft messages and control messages from other nodes.
 
-use kingbus_api::states::DiskState;
+use kingbus_api::states::{DiskState, NodeRole};
 use kingbus_api::timeline::TimelineMessage;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
@@ -67,17 +67,21 @@ impl Node {
             return Err(Rejection::Drop);
         }
         self.peers.admit(&self.state, &self.consensus, envelope)?;
-        if !self.replication.is_term_pending()
-            && self
-                .consensus
-                .reject_removed_node(&self.state, &self.peers, &mut self.out, envelope)
-        {
+        if self.reject_removed_node(envelope) {
             return Err(Rejection::Drop);
         }
         self.consensus.check_same_history(envelope)?;
         self.membership.record_removal(&self.state, envelope);
         self.peers
             .check_acknowledged_entries(&self.consensus, envelope)
+    }
+
+    fn reject_removed_node(&mut self, envelope: &Envelope) -> bool {
+        !self.state.is_withdrawn()
+            && !self.replication.is_term_pending()
+            && self
+                .consensus
+                .reject_removed_node(&self.state, &self.peers, &mut self.out, envelope)
     }
 
     pub(super) fn send_to_timeline(&mut self, to: Option<NodeId>, message: TimelineMessage) {
@@ -104,6 +108,9 @@ impl Node {
         let from = envelope.from;
         match message {
             ControlMessage::Report(mut report, ping) => {
+                if report.role == NodeRole::Learner && self.reject_removed_node(envelope) {
+                    return;
+                }
                 apply_trailer(&mut report, trailer);
                 if let Some(source) = &report.source
                     && self.consensus.leader() == Some(from)
