@@ -3,6 +3,7 @@
 use kingbus_api::alert::{AlertStatus, Kind};
 use kingbus_base::types::{NodeId, StreamId};
 use kingbus_log::members::configured;
+use kingbus_log::state::streams::Stream;
 
 use crate::view::View;
 
@@ -18,6 +19,10 @@ const RECOVER_ALL: &str = "Start the voters that are down. If they are running, 
     cannot connect. Only if a quorum is permanently lost, follow \"Several streams\" in the disaster \
     recovery guide, which recovers all streams in one run. If another node has already been recovered, \
     run `kingbus members add` there instead, to add this node with its data.";
+
+const RECOVER_STREAM: &str = "Too few of the stream's nodes are still members. Add those that have survived \
+    with `kingbus members add`. If the others are permanently lost, stop the node with the newest copy, run \
+    `kingbus recover --config FILE --stream NAME --force-new-cluster` on it, and start it.";
 
 const ADD_SURVIVOR: &str = "Keep that node's data directory: streams/ may hold the last copies of streams. \
     If a recovery has left the node out, add it with `kingbus members add`. If the alert stays, see \"The \
@@ -49,14 +54,25 @@ impl View {
             {
                 alert.todo = format!(
                     "Node {node} is no longer a member of the cluster. If it has survived, add it with its \
-                     data: `kingbus members add {node} ADDRESS`. Otherwise add other nodes, and its streams \
-                     get new copies there."
+                     data: `kingbus members add {node} ADDRESS`. Otherwise add other nodes, and those of \
+                     its streams that have quorum get new copies there."
                 );
+            }
+            (Some(stream), _) if is(Kind::NoLeader) && self.has_lost_its_voters(stream) => {
+                alert.todo = RECOVER_STREAM.to_owned();
             }
             _ if is(Kind::NoLeader) => alert.todo = RECOVER_ALL.to_owned(),
             _ if is(Kind::ClusterMismatch) => alert.todo = ADD_SURVIVOR.to_owned(),
             _ if is(Kind::StoodDown) || is(Kind::NotAMember) => alert.todo += KEEP_STREAMS,
             _ => {}
         }
+    }
+
+    /// Whether too few of a stream's nodes are still members for a quorum.
+    fn has_lost_its_voters(&self, stream: &Stream) -> bool {
+        let members = self.nodes();
+        let nodes = stream.nodes();
+        let left = nodes.iter().filter(|node| members.contains_key(node));
+        stream.is_founded && 2 * left.count() <= nodes.len()
     }
 }

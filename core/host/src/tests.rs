@@ -384,6 +384,17 @@ fn advice_after_a_disaster_neither_erases_a_node_nor_recovers_one_stream() {
 }
 
 #[test]
+fn stream_whose_voters_have_left_the_cluster_needs_its_own_recovery() {
+    let mut view = cluster("abc", 1);
+    report(&mut view, &[Kind::NoLeader]);
+    for (removed, needs_recovery) in [(3, false), (2, true)] {
+        view.saved.members.remove(&NodeId(removed));
+        let advice = view.alerts().remove(0).1.todo;
+        assert_eq!(advice.contains("--stream NAME"), needs_recovery, "{advice}");
+    }
+}
+
+#[test]
 fn mariadb_source_is_shared_if_two_streams_have_its_address() {
     for (addresses, alerts) in [(["db:1", "DB:1"], 1), (["db:1", "db:2"], 0)] {
         let mut view = cluster("abc", 2);
