@@ -144,7 +144,9 @@ impl From<Rejection> for Refusal {
     fn from(rejection: Rejection) -> Refusal {
         let in_progress = |text| Refusal::new(ErrorCode::InProgress, text);
         match rejection {
-            Rejection::NameTaken => Refusal::rejected("A stream with this name already exists."),
+            Rejection::NameTaken => Refusal::rejected(
+                "A stream with this name already exists. See `kingbus stream list`.",
+            ),
             Rejection::PortTaken => Refusal::rejected("Another stream already has this port."),
             Rejection::LimitReached => Refusal::rejected(format!(
                 "The limit of {STREAMS_MAX} streams is reached. Delete one, or use another cluster."

@@ -90,7 +90,7 @@ fn voters(report: &mut Report, status: &Status, stream: StreamKind) {
         let fix = match stream {
             StreamKind::Named { .. } => "Run `kingbus stream move STREAM --copies 3`.",
             StreamKind::Default | StreamKind::UnusedDefault => {
-                "Add voters with `kingbus members add`."
+                "Add voters with `kingbus members add`, or promote learners with `kingbus members promote`."
             }
         };
         report.fail("voters", text, fix);

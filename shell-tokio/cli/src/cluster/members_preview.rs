@@ -50,7 +50,7 @@ fn describe(now: &NodeStatus, removed: &[u64], promoted: &[u64]) -> Result<Strin
     for id in removed {
         let member = status.members.iter().find(|member| member.node == *id);
         let member =
-            member.with_context(|| format!("node {id} is not a member: see `kingbus members`"))?;
+            member.with_context(|| format!("node {id} is not a member; see `kingbus members`"))?;
         let role = if status.leader == Some(*id) {
             "leader"
         } else {
@@ -62,7 +62,9 @@ fn describe(now: &NodeStatus, removed: &[u64], promoted: &[u64]) -> Result<Strin
             .flat_map(|node| &node.report)
             .flat_map(|report| &report.replicas);
         let replicas: Vec<&str> = replicas.map(|replica| replica.client.as_str()).collect();
-        if !replicas.is_empty() && !status.is_unreachable(*id) {
+        if status.is_unreachable(*id) {
+            text += " It is unreachable.";
+        } else if !replicas.is_empty() {
             let _ = write!(
                 text,
                 " Its replicas are disconnected: {}.",

@@ -63,7 +63,7 @@ impl StopCheckArgs {
             }
             if started.elapsed() >= Duration::from_millis(self.wait.unwrap_or(0)) {
                 json_only(&fields)?;
-                bail!("{text}\nDo not stop it yet. See `kingbus status`.");
+                bail!("{text}\nDo not stop it yet. See `kingbus status` and `kingbus doctor`.");
             }
             if text != reported {
                 note(&format!("Waiting: {text}"));

@@ -28,8 +28,8 @@ pub enum DiskError {
         error: io::Error,
     },
     #[error(
-        "data = {path}: in use by another kingbus process. Stop it, or give this node its own data \
-         directory"
+        "data = {path}: in use by another kingbus process. Stop it first. Two nodes cannot share a \
+         data directory"
     )]
     InUse { path: PathBuf },
     #[error("Cannot append to {path}: {error}")]
