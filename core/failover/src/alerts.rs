@@ -126,7 +126,12 @@ impl Reconciler {
                     None => format!("The promotion of {source} is not complete."),
                 }
             }
-            Verdict::NotDue | Verdict::Start(_) => return None,
+            Verdict::NotDue => format!(
+                "The source {source} is unreachable, and its best candidate {} could not take over. Fix the \
+                 cause, and run `kingbus switchover`.",
+                self.chooser(view).failed_replacement()?
+            ),
+            Verdict::Start(_) => return None,
         };
         Some(format!("{text} {failure}").trim_end().to_owned())
     }

@@ -220,6 +220,16 @@ impl Chooser<'_> {
         (self.topology.was_promoted(server, seen) && checks.allow_following()).then_some(false)
     }
 
+    /// Returns the best replacement for an unreachable source, if it has just failed. It stays the best
+    /// while only it has the last transactions, so trying again does not help.
+    pub(crate) fn failed_replacement(&self) -> Option<Server> {
+        if !self.topology.source_watch()?.is_silent() || self.topology.view.stream != Stream::Down {
+            return None;
+        }
+        let (best, _) = self.best(true, false, false)?;
+        self.has_failed(&best).then_some(best)
+    }
+
     /// Whether an attempt with this server has failed recently.
     pub(crate) fn has_failed(&self, server: &Server) -> bool {
         self.is_recent(self.setbacks.failed.get(server).copied())
