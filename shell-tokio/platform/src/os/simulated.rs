@@ -162,6 +162,11 @@ pub fn allocate(file: &File, len: u64) -> io::Result<()> {
     file.set_len(len)
 }
 
+/// Writes zeros, so that a simulation notices if the range had data.
+pub fn deallocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    file.write_all_at(&vec![0; len as usize], offset)
+}
+
 /// Simulated disks never fill up.
 pub fn free_bytes(_directory: &Path) -> io::Result<u64> {
     Ok(u64::MAX)

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use kingbus_base::buffers::BLOCK_BYTES;
 use kingbus_base::types::SegmentId;
 use kingbus_platform::os::{self, File, OpenOptions};
 
@@ -24,6 +25,9 @@ const PIECE_BYTES: usize = 128 << 10;
 
 /// Maximum slices per `pwritev`. The system limit is 1024.
 const SLICES_MAX: usize = 512;
+
+/// A sealed segment with no more unused space than this is not worth trimming.
+const UNUSED_PERCENT_MAX: u64 = 1;
 
 /// The segment directory.
 #[derive(Debug)]
@@ -107,6 +111,19 @@ impl Files {
             self.hold(segment, Arc::new(allocated(&path, len)?));
         }
         self.sync_dir()
+    }
+
+    /// Frees the unused blocks of a sealed segment whose records end at `end`. Each purge seals a
+    /// segment early, which could otherwise double the size of the log.
+    pub(super) fn trim(&self, segment: SegmentId, end: u64) -> io::Result<()> {
+        let file = self.get(segment)?;
+        let len = file.metadata()?.len();
+        let used = end.next_multiple_of(BLOCK_BYTES);
+        let unused = len.saturating_sub(used);
+        if unused * 100 <= len * UNUSED_PERCENT_MAX {
+            return Ok(());
+        }
+        os::deallocate(&file, used, unused)
     }
 
     /// Preallocates the `next` file unless it is ready. Only one thread may call this.

@@ -15,7 +15,7 @@ use kingbus_platform::metrics::histogram;
 use kingbus_platform::os::{self, File};
 use tokio::sync::mpsc::{Sender, UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::DiskResponses;
 use super::cache::Cache;
@@ -90,6 +90,8 @@ pub(super) struct LogThread {
     next: Sender<u64>,
     /// The current segment, and its size until the next one has been requested.
     open: (SegmentId, Option<u64>),
+    /// The end of the last write. When the next segment is created, that was the seal.
+    end: Option<(SegmentId, u64)>,
     space: Arc<Space>,
     stop: Arc<AtomicBool>,
     /// Segments written since their last sync.
@@ -114,6 +116,7 @@ impl LogThread {
             purge,
             next,
             open: (SegmentId(0), None),
+            end: None,
             space,
             stop,
             dirty: BTreeMap::new(),
@@ -214,6 +217,11 @@ impl LogThread {
     }
 
     async fn create(&mut self, segment: SegmentId, len: u64) -> Result<(), LogError> {
+        if let Some((sealed, end)) = self.end.take()
+            && let Err(error) = self.files.trim(sealed, end)
+        {
+            debug!("cannot free the unused end of segment {sealed}: {error}");
+        }
         while let Err(error) = self.files.create(segment, len) {
             self.wait_for_space("made", segment, &error).await?;
         }
@@ -250,6 +258,7 @@ impl LogThread {
         }
         self.full = None;
         let len = parts.iter().map(|part| part.len() as u64).sum();
+        self.end = Some((segment, offset + len));
         self.ahead.written(segment, offset + len, len);
         self.ask_for_next(segment, &file, offset + len);
         self.dirty.insert(segment, file);

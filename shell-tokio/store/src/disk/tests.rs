@@ -155,6 +155,20 @@ async fn the_next_segment_is_made_while_this_one_fills() {
 }
 
 #[tokio::test]
+async fn segment_that_is_sealed_early_keeps_only_the_blocks_of_its_records() {
+    const LEN: u64 = 8 << 20;
+    let data = tempfile::tempdir().expect("a directory");
+    let mut running = Running::start(data.path());
+    let path = running.disk.files.path(SegmentId(1));
+    running.begin(1, LEN, 100_001).await;
+    let before = std::fs::read(&path).expect("read");
+    running.begin(2, LEN, 100).await;
+    let allocated = std::fs::metadata(&path).expect("it is there").blocks() * 512;
+    assert!(allocated < 200_000, "{allocated} bytes");
+    assert!(std::fs::read(&path).expect("read") == before);
+}
+
+#[tokio::test]
 async fn a_purge_of_ten_thousand_files_holds_back_no_write_and_no_stop() {
     const PURGED: u64 = 10_000;
     let data = tempfile::tempdir().expect("a directory");
