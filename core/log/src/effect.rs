@@ -5,7 +5,7 @@ use kingbus_base::types::{Index, SegmentId, Span};
 use kingbus_binlog::gtid::GtidSet;
 use serde::Serialize;
 
-use super::{Job, StableLog};
+use super::{Job, LogPosition, StableLog};
 use crate::state::index::IndexOp;
 
 /// A request from the node to its disk. The reply to a read echoes its `token`.
@@ -16,6 +16,8 @@ pub enum DiskEffect {
         segment: SegmentId,
         /// File size in bytes.
         len: u64,
+        /// The end of the previous segment's seal, which is durable. The space after it can be freed.
+        previous_end: Option<LogPosition>,
     },
     /// Write the parts consecutively at `offset`. If `sync` is set, make this and all earlier
     /// writes durable, including those to earlier segments, and reply with `Written`. The bytes

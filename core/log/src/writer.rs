@@ -218,6 +218,7 @@ impl Writer {
             first_index,
             entries_len,
         } = start;
+        let previous_end = (self.end > 0).then_some((self.segment, self.end));
         self.segment = self.next_segment();
         assert!(
             self.first <= first && first <= self.segment,
@@ -234,6 +235,7 @@ impl Writer {
         out.push(DiskEffect::Create {
             segment: self.segment,
             len: self.capacity,
+            previous_end,
         });
         let header = SegmentHeader {
             cluster: self.layout.cluster,

@@ -43,7 +43,15 @@ impl Disk {
     fn take(&mut self, effects: Vec<DiskEffect>) {
         for effect in effects {
             match effect {
-                DiskEffect::Create { segment, len } => {
+                DiskEffect::Create {
+                    segment,
+                    len,
+                    previous_end,
+                } => {
+                    if let Some((previous, end)) = previous_end {
+                        self.files.get_mut(&previous.0).expect("created before")[end as usize..]
+                            .fill(0);
+                    }
                     self.files.insert(segment.0, vec![0; len as usize]);
                 }
                 DiskEffect::Write {
@@ -557,6 +565,26 @@ fn a_bookmark_shortens_recovery_only_if_intact_and_from_this_log() {
     for wrong in others.into_iter().map(bookmark).chain(spoiled) {
         assert_eq!(start(None, &wrong), (0, None));
     }
+}
+
+#[test]
+fn segment_that_was_sealed_before_a_restart_is_trimmed() {
+    let mut log = Log::new();
+    log.append(1, 1, 0);
+    let mut seal = Vec::new();
+    log.writer.end_segment(&mut seal);
+    log.disk.take(seal);
+    log.sync();
+    let recovered = log.disk.recover().expect("no corruption");
+    log.disk.put(1, recovered.end.offset, &[7]);
+    log.writer = Writer::new(LAYOUT, OPENING + 1, &recovered);
+    log.append(2, 1, 0);
+    log.sync();
+    assert_eq!(log.disk.files[&1][recovered.end.offset as usize], 0);
+    assert_eq!(
+        found(&log.disk.recover().expect("no corruption")),
+        log.written
+    );
 }
 
 #[test]

@@ -28,7 +28,14 @@ pub fn execute(env: &mut Env<'_>, process: ProcessId, effect: DiskEffect) -> Ver
     let node = process.node;
     let member = &mut env.nodes[node];
     match effect {
-        DiskEffect::Create { segment, len } => {
+        DiskEffect::Create {
+            segment,
+            len,
+            previous_end,
+        } => {
+            if let Some(end) = previous_end {
+                member.disk.segments.assert_sealed_at(end);
+            }
             member.disk.segments.create(segment, len);
             env.probes.hit("segment_made");
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use kingbus_base::types::{SegmentId, Span};
-use kingbus_log::{RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
+use kingbus_log::{Kind, LogPosition, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
 
 use super::corruption::CorruptRange;
 use super::image::Image;
@@ -71,6 +71,15 @@ impl Segments {
         };
         let old = self.files.insert(segment, file);
         assert!(old.is_none(), "segment {segment} is made once");
+    }
+
+    /// Checks that freeing the rest of a segment would lose nothing.
+    pub fn assert_sealed_at(&self, (segment, end): LogPosition) {
+        let last = self.read_durable(segment, end - RECORD_HEADER_LEN, RECORD_HEADER_LEN as usize);
+        assert!(
+            RecordHeader::parse(&last).is_some_and(|header| header.kind == Kind::Seal),
+            "segment {segment} is trimmed only after a durable seal"
+        );
     }
 
     /// Accepts a write.

@@ -15,7 +15,7 @@ use kingbus_platform::metrics::histogram;
 use kingbus_platform::os::{self, File};
 use tokio::sync::mpsc::{Sender, UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep};
-use tracing::{debug, warn};
+use tracing::warn;
 
 use super::DiskResponses;
 use super::cache::Cache;
@@ -40,6 +40,8 @@ const GROUP_JOBS_MAX: usize = 256;
 pub(super) enum LogJob {
     /// Creates a segment file.
     Create { segment: SegmentId, len: u64 },
+    /// Frees the space after the seal of a segment.
+    Trim { segment: SegmentId, end: u64 },
     /// Schedules the deletion of the segments before `before`.
     Forget { before: SegmentId },
     /// Writes to a segment.
@@ -56,7 +58,7 @@ impl LogJob {
     fn bytes(&self) -> usize {
         match self {
             LogJob::Write { parts, .. } => parts.iter().map(Bytes::len).sum(),
-            LogJob::Create { .. } | LogJob::Forget { .. } => 0,
+            LogJob::Create { .. } | LogJob::Trim { .. } | LogJob::Forget { .. } => 0,
         }
     }
 }
@@ -90,8 +92,7 @@ pub(super) struct LogThread {
     next: Sender<u64>,
     /// The current segment, and its size until the next one has been requested.
     open: (SegmentId, Option<u64>),
-    /// The end of the last write. When the next segment is created, that was the seal.
-    end: Option<(SegmentId, u64)>,
+    has_trim_failed: bool,
     space: Arc<Space>,
     stop: Arc<AtomicBool>,
     /// Segments written since their last sync.
@@ -116,7 +117,7 @@ impl LogThread {
             purge,
             next,
             open: (SegmentId(0), None),
-            end: None,
+            has_trim_failed: false,
             space,
             stop,
             dirty: BTreeMap::new(),
@@ -169,6 +170,7 @@ impl LogThread {
             bytes += job.bytes();
             match job {
                 LogJob::Create { segment, len } => self.create(segment, len).await?,
+                LogJob::Trim { segment, end } => self.trim(segment, end),
                 LogJob::Forget { before } => self.forget(before),
                 LogJob::Write {
                     seq,
@@ -217,16 +219,24 @@ impl LogThread {
     }
 
     async fn create(&mut self, segment: SegmentId, len: u64) -> Result<(), LogError> {
-        if let Some((sealed, end)) = self.end.take()
-            && let Err(error) = self.files.trim(sealed, end)
-        {
-            debug!("cannot free the unused end of segment {sealed}: {error}");
-        }
         while let Err(error) = self.files.create(segment, len) {
             self.wait_for_space("made", segment, &error).await?;
         }
         self.full = None;
         Ok(())
+    }
+
+    fn trim(&mut self, segment: SegmentId, end: u64) {
+        if let Err(error) = self.files.trim(segment, end)
+            && !self.has_trim_failed
+        {
+            self.has_trim_failed = true;
+            warn!(
+                "disk: cannot free the unused end of {}: {error}. The Raft log can grow to twice its \
+                 retention limit or more. Use a file system that can punch holes, such as ext4 or XFS",
+                self.files.path(segment).display()
+            );
+        }
     }
 
     /// Releases the purged segments, which the purge thread deletes.
@@ -258,7 +268,6 @@ impl LogThread {
         }
         self.full = None;
         let len = parts.iter().map(|part| part.len() as u64).sum();
-        self.end = Some((segment, offset + len));
         self.ahead.written(segment, offset + len, len);
         self.ask_for_next(segment, &file, offset + len);
         self.dirty.insert(segment, file);

@@ -258,7 +258,16 @@ impl Disk {
     pub fn carry_out(&mut self, effect: DiskEffect) -> bool {
         let to_log = |job| self.log.send(job).is_ok();
         match effect {
-            DiskEffect::Create { segment, len } => to_log(LogJob::Create { segment, len }),
+            DiskEffect::Create {
+                segment,
+                len,
+                previous_end,
+            } => {
+                let trim = previous_end.map(|(segment, end)| LogJob::Trim { segment, end });
+                trim.into_iter()
+                    .chain([LogJob::Create { segment, len }])
+                    .all(to_log)
+            }
             DiskEffect::Write {
                 seq,
                 segment,

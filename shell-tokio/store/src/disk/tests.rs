@@ -64,6 +64,7 @@ struct Running {
     disk: Disk,
     answered: UnboundedReceiver<DiskInput>,
     seq: u64,
+    end: Option<(SegmentId, u64)>,
 }
 
 impl Running {
@@ -81,6 +82,7 @@ impl Running {
             disk: Disk::start(storage, &reader, answers),
             answered,
             seq: 0,
+            end: None,
         }
     }
 
@@ -89,7 +91,12 @@ impl Running {
         let (segment, parts) = (SegmentId(segment), vec![Bytes::from(vec![7; filled])]);
         self.seq += 1;
         let (seq, offset, sync) = (self.seq, 0, true);
-        assert!(self.disk.carry_out(DiskEffect::Create { segment, len }));
+        let previous_end = self.end.replace((segment, filled as u64));
+        assert!(self.disk.carry_out(DiskEffect::Create {
+            segment,
+            len,
+            previous_end
+        }));
         assert!(self.disk.carry_out(DiskEffect::Write {
             seq,
             segment,

@@ -167,7 +167,7 @@ impl LogWriter {
 
     fn disk(&mut self, effect: DiskEffect, kept: bool) {
         match effect {
-            DiskEffect::Create { segment, len } => {
+            DiskEffect::Create { segment, len, .. } => {
                 // Use a sparse file instead of preallocating, so that unwritten data takes no
                 // space.
                 let file = File::create(self.files.path(segment)).expect("a segment");
