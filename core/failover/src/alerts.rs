@@ -281,10 +281,11 @@ fn also_writable(
         return None;
     }
     let why = (watch.rejected.is_some() || unkillable(seen).is_some())
-        .then(|| format!(" It cannot be made read-only: {}", fence_error(watch)));
+        .then(|| format!(" {server} cannot be made read-only: {}", fence_error(watch)));
     match rival {
         Some((rival, _)) => Some(format!(
-            "{server} and {rival} are both writable.{}",
+            "{server} and {}{rival} are both writable.{}",
+            if rival == source { "the source " } else { "" },
             why.unwrap_or_default()
         )),
         // It keeps every other server from being made writable.

@@ -89,7 +89,8 @@ fn check_and_force(versions: Versions) {
     let blockers = ["errant_gtids", "offline_mode", "filter", "delayed"];
     wait_checks(&set, &blockers, &["writable", "not_replicating"]);
     set.wait_alert("candidate-diverged", &errant);
-    set.wait_alert("multiple-writable-servers", &set.address(1));
+    let both = format!("{} and the source {}", set.address(1), set.address(0));
+    set.wait_alert("multiple-writable-servers", &both);
     wait_writer(&set, Some(0));
     let text = set.source_fails(&["switch", &set.address(1)]);
     assert_contains(
