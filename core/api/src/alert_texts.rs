@@ -217,7 +217,7 @@ impl Kind {
                 "no-successor",
                 Critical,
                 "The source must be replaced, but the failover cannot start or complete, so applications \
-                 may be unable to write. It continues as soon as the cause is fixed.",
+                 may be unable to write. An automatic failover continues once the cause is fixed.",
                 "Run `kingbus candidates` and fix the cause, starting with any failed hook. To \
                  override a blocker or accept the loss of \
                  transactions, run `kingbus switchover --force`.",

@@ -61,11 +61,24 @@ impl View {
             (Some(stream), _) if is(Kind::NoLeader) && self.has_lost_its_voters(stream) => {
                 alert.todo = RECOVER_STREAM.to_owned();
             }
+            (_, Some(node)) if is(Kind::NodeUnreachable) && self.has_leaderless_stream(node) => {
+                alert.todo = RECOVER_ALL.to_owned();
+            }
             _ if is(Kind::NoLeader) => alert.todo = RECOVER_ALL.to_owned(),
             _ if is(Kind::ClusterMismatch) => alert.todo = ADD_SURVIVOR.to_owned(),
             _ if is(Kind::StoodDown) || is(Kind::NotAMember) => alert.todo += KEEP_STREAMS,
             _ => {}
         }
+    }
+
+    /// Whether a node stores a stream that has no leader, so that the node cannot be replaced.
+    fn has_leaderless_stream(&self, node: NodeId) -> bool {
+        let default = self.best_copy(StreamId::DEFAULT);
+        let mut streams = self.registry().streams.iter();
+        default.is_some_and(|(_, copy)| !copy.is_leader)
+            || streams.any(|(id, stream)| {
+                stream.is_founded && stream.has_copy_on(node) && self.leader(*id).is_none()
+            })
     }
 
     /// Whether too few of a stream's nodes are still members for a quorum.

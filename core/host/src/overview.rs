@@ -27,6 +27,9 @@ const OF_NODES: [Kind; 8] = [
     Kind::DuplicateNode,
 ];
 
+/// The alerts that follow from a lack of contact, which is expected on a node that is not a member.
+const OF_ISOLATION: [Kind; 3] = [Kind::NoLeader, Kind::CommitsBlocked, Kind::NodeUnreachable];
+
 /// Maximum number of streams that an alert names in one list.
 const NAMES_MAX: usize = 3;
 
@@ -125,8 +128,12 @@ impl View {
 
     fn unmerged_alerts(&self) -> Vec<(Option<&str>, Alert, StreamId)> {
         let (mut all, mut owners) = (Vec::new(), BTreeMap::new());
+        let is_outside = self.is_outside();
         for (id, name) in self.names() {
             let mut alerts = self.stream_alerts(id);
+            if is_outside && self.leader(id).is_none() {
+                alerts.retain(|alert| !OF_ISOLATION.contains(&alert.kind));
+            }
             if let Some(server) = self.source_key(id)
                 && let Some(other) = owners.insert(server, name)
             {
@@ -140,6 +147,17 @@ impl View {
             );
         }
         all
+    }
+
+    /// Whether this node reports that it is not a member of the cluster.
+    fn is_outside(&self) -> bool {
+        self.best_copy(StreamId::DEFAULT)
+            .is_some_and(|(node, copy)| {
+                let is_own = |alert: &Alert| {
+                    alert.kind == Kind::NotAMember && configured(NodeId(alert.node)) == node
+                };
+                node == self.node && copy.alerts.iter().any(is_own)
+            })
     }
 
     /// Whether the default stream is more than the home of the registry.

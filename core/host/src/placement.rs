@@ -175,7 +175,8 @@ impl View {
             if !stream.is_in_place() && (loses_quorum(voters) || loses_quorum(&wanted)) {
                 let text = format!(
                     "Stream '{}' is being moved, and may need node {node} for a quorum. Start the node and \
-                     let the move finish, or move the stream back, or delete it.",
+                     let the move finish, or move the stream back. If its quorum is permanently lost, use \
+                     `kingbus recover`.",
                     stream.name
                 );
                 return Err(Refusal::new(ErrorCode::WouldLoseQuorum, text));

@@ -5,6 +5,7 @@ use std::fs;
 use kingbus_harness::kingbus::{Cluster, Node};
 use kingbus_harness::mysqld::{Server, Version};
 use kingbus_harness::scratch::Scratch;
+use kingbus_harness::wait;
 use serde_json::json;
 
 use super::disasters::{add_node, archiving, kill_all, offline};
@@ -159,6 +160,68 @@ fn removal_names_a_stream_without_quorum_and_leaves_it_enough_nodes() {
 }
 
 #[test]
+fn drain_without_quorum_leads_to_a_recovery() {
+    let scratch = Scratch::new("fleet-stuck-drain");
+    let mut cluster = Cluster::start(&scratch, 3);
+    add_node(&mut cluster, &scratch);
+    let [first, _, third, fourth] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
+    let source = first.add_scripted("b", json!({ "nodes": [1, 3, 4] }));
+    first.wait_streams();
+    third.kill();
+    fourth.kill();
+    wait_text(
+        first,
+        "members remove 4 --dry-run",
+        "Streams without quorum",
+    );
+    wait_text(first, "status", "Quorum is lost in 'b'");
+    let (status, _) = attempt(first, "status");
+    assert!(!status.contains("members replace"), "{status}");
+
+    let output = scratch.directory("drain").join("output");
+    let drain = first.spawn(&["members", "drain", "4"], &output);
+    wait::until("the drain says why it waits", || {
+        fs::read_to_string(&output)
+            .ok()?
+            .contains("cannot move: b.")
+            .then_some(())
+    });
+    drop(drain);
+    wait_text(first, "members remove 4 --dry-run", "`kingbus recover`");
+    first.stop();
+    offline(first, "recover --stream b --force-new-cluster", true, &[]);
+    first.start();
+    source.write(1);
+    first.wait_stream_executed("b", &source.executed());
+    run(first, "members remove 4");
+}
+
+#[test]
+fn node_that_was_removed_while_down_reports_no_outage() {
+    let scratch = Scratch::new("fleet-removed-returns");
+    let mut cluster = Cluster::start(&scratch, 3);
+    add_node(&mut cluster, &scratch);
+    let [first, _, _, fourth] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
+    let _source = first.add_scripted("b", json!({ "nodes": [1, 2, 4] }));
+    first.wait_streams();
+    fourth.kill();
+    wait_text(first, "members remove 4", "Removed node 4");
+    fourth.start();
+    wait_text(fourth, "status", "Node 4 is not a member");
+    wait_text(fourth, "members ok-to-stop", "its view may be stale");
+    wait_text(fourth, "status --stream b", "No quorum");
+    let (status, _) = attempt(fourth, "status");
+    assert!(
+        !status.contains("CRITICAL") && !status.contains("Quorum is lost"),
+        "{status}"
+    );
+}
+
+#[test]
 fn failed_creation_leaves_no_misleading_advice() {
     let scratch = Scratch::new("fleet-failed-creation");
     let mut cluster = archiving(&scratch, 1, &scratch.directory("archive"));
@@ -185,5 +248,6 @@ fn failed_creation_leaves_no_misleading_advice() {
         !offline(node, "archive verify --all-streams", false, &["empty"]).contains("Verifying")
     );
     offline(node, "archive verify", false, &["--all-streams"]);
+    refused(node, "purge --before now", "no binlog is stored");
     assert!(run(node, "retention show").contains("--all-streams"));
 }

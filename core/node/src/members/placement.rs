@@ -211,7 +211,8 @@ pub fn check_registry(
                     ErrorCode::WouldLoseQuorum,
                     format!(
                         "Stream '{name}' needs node {id} for a quorum. Start the node and \
-                         drain it, or delete the stream."
+                         drain it. If it is permanently lost, use `kingbus recover`, or delete a \
+                         stream that has no other copy."
                     ),
                 ));
             }

@@ -38,6 +38,11 @@ impl PurgeArgs {
     pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
         let to = self.first_retained(&client)?;
+        if to.is_empty() {
+            bail!(
+                "no binlog is stored, so there is nothing to purge. Use --stream for another stream"
+            );
+        }
         let effect = || {
             let (files, status) = (stored_files(&client)?, fetch_status(&client)?.status);
             let count = files.iter().position(|file| file.name == to);

@@ -302,6 +302,9 @@ fn replace(
         .overview
         .is_some_and(|all| stream::count_on(&all, old) > 0)
     {
+        note(&format!(
+            "Draining node {old}. If you interrupt this command, run it again to finish the replacement."
+        ));
         stream::drain(client, old)?;
     }
     when_caught_up(client, new, |members| {

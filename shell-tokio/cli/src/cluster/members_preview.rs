@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, Result, anyhow, bail};
 use kingbus_admin_api::cluster::{Change, NodeStatus};
 use kingbus_admin_api::endpoints;
+use kingbus_api::alert::Severity;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::states::MemberRole;
-use kingbus_api::streams::{DEFAULT, Overview, StreamOverview};
+use kingbus_api::streams::{DEFAULT, Overview, StreamOverview, StreamState};
 use kingbus_base::types::NodeId;
 use kingbus_log::members::configured;
 
@@ -100,8 +101,7 @@ fn describe(now: &NodeStatus, removed: &[u64], promoted: &[u64]) -> Result<Strin
         ids.join(", "),
         voters.len()
     );
-    let streams = now.overview.iter().flat_map(|all| &all.streams);
-    let leaderless = Vec::from_iter(streams.filter(|stream| stream.leader.is_none()));
+    let leaderless = Vec::from_iter(now.overview.iter().flat_map(without_quorum));
     match up.checked_sub(voters.len() / 2 + 1) {
         None => Err(anyhow!(
             "this would lose quorum. {state}. Start or remove the unreachable ones first"
@@ -117,6 +117,16 @@ fn describe(now: &NodeStatus, removed: &[u64], promoted: &[u64]) -> Result<Strin
             "{text}{state}. Further failures tolerated: {spare}.\n"
         )),
     }
+}
+
+/// Returns the streams without a leader, except those that are only starting or changing it.
+pub(super) fn without_quorum(all: &Overview) -> Vec<&StreamOverview> {
+    let is_any_down = all.nodes.iter().any(|node| !node.reachable);
+    all.streams
+        .iter()
+        .filter(|stream| stream.leader.is_none() && stream.state != StreamState::Creating)
+        .filter(|stream| is_any_down || stream.severity == Some(Severity::Critical))
+        .collect()
 }
 
 fn streams_on(all: &Overview, id: u64) -> String {
@@ -141,7 +151,7 @@ fn streams_on(all: &Overview, id: u64) -> String {
     text
 }
 
-fn names(streams: &[&StreamOverview]) -> String {
+pub(super) fn names(streams: &[&StreamOverview]) -> String {
     let mut names: Vec<_> = streams.iter().map(|stream| stream.name.clone()).collect();
     if names.len() > NAMES_MAX {
         let more = names.split_off(NAMES_MAX).len();

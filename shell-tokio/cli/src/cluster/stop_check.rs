@@ -9,6 +9,7 @@ use clap::Args;
 use kingbus_admin_api::endpoints;
 use kingbus_api::input::duration;
 use kingbus_api::refusal::ErrorCode;
+use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
 use kingbus_node::members::stop_check::{Blocker, CONFIRMATION_MS_MAX, StopCheck, judge_absent};
 use serde_json::json;
@@ -63,6 +64,12 @@ impl StopCheckArgs {
             }
             if started.elapsed() >= Duration::from_millis(self.wait.unwrap_or(0)) {
                 json_only(&fields)?;
+                if fleet.status().status.role == NodeRole::Outside {
+                    bail!(
+                        "{text}\nThis node is not a member, so its view may be stale. You can stop it if \
+                         `kingbus members list` on a member does not list it."
+                    );
+                }
                 bail!("{text}\nDo not stop it yet. See `kingbus status` and `kingbus doctor`.");
             }
             if text != reported {

@@ -19,6 +19,7 @@ use kingbus_log::members::configured;
 use kingbus_platform::config::units;
 use serde_json::json;
 
+use super::members_preview::{names, without_quorum};
 use super::stream_preview;
 use super::stream_rollback::roll_back;
 use super::stream_text::{self, joined};
@@ -406,6 +407,14 @@ fn wait(
         if Instant::now() >= reminder {
             for node in all.nodes.iter().filter(|node| !node.reachable) {
                 text += &format!("; node {} is unreachable", node.node);
+            }
+            let stuck = without_quorum(&all);
+            if !stuck.is_empty() {
+                text += &format!(
+                    ". Streams without quorum cannot move: {}. Start their nodes, or use `kingbus \
+                     recover` if those are permanently lost",
+                    names(&stuck)
+                );
             }
             note(&format!("{text}. This continues if you press Ctrl-C."));
             reminder += REMINDER_PAUSE;

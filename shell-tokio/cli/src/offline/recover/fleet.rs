@@ -114,7 +114,7 @@ impl RecoverArgs {
         }
         let text = format!(
             "Recovered{except}. Start {members} with the existing data, and watch `kingbus stream list`. \
-             Then get back to three voters with `kingbus members promote` or `kingbus members add`."
+             If fewer than three voters are left, use `kingbus members promote` or `kingbus members add`."
         );
         done(&text, fields)
     }
