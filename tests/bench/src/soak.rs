@@ -1,6 +1,7 @@
 //! Checks that the default timeouts hold when all cores are busy. Three nodes run under full load, with
 //! further streams and sinks, and without any leader failure. There must be no election.
 
+use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -85,6 +86,19 @@ pub fn hour(arguments: &Arguments, figures: &mut Results) {
     figures.add("hour_transactions_per_s", "1/s", transactions);
     figures.add("hour_mbs", "MB/s", rate(bytes, took));
     figures.add("hour_rss_peak_mib", "MiB", resident_mib_max(&mut cluster));
+    for node in &cluster.nodes {
+        figures.add("hour_disk_ratio", "times", disk_ratio(node));
+    }
+}
+
+/// Returns the space that the segments of the busy stream take, per byte of its stored binlog.
+fn disk_ratio(node: &Node) -> f64 {
+    let files = fs::read_dir(node.data().join("log")).expect("the segment directory");
+    // A purge may delete a file meanwhile.
+    let sizes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.blocks() * 512));
+    let status = node.status().expect("a node that answers");
+    let stored = &status["nodes"][node.id - 1]["report"]["kept_bytes"];
+    sizes.sum::<u64>() as f64 / stored.as_f64().expect("a size")
 }
 
 /// Starts nodes with default settings, except for retention.
