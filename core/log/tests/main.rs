@@ -2,6 +2,7 @@
 
 mod catalog;
 mod members;
+mod memory_disk;
 mod recovery;
 mod reindexing;
 mod released_format_4;
