@@ -83,17 +83,6 @@ impl Rebuild {
 }
 
 impl Indexes {
-    /// Returns which unique indexes before the primary key are nullable. They still sort as such if
-    /// that key then makes their columns NOT NULL.
-    pub(super) fn nullable_before_primary(&self, columns: &[Column]) -> Vec<bool> {
-        self.0
-            .iter()
-            .filter(|index| index.kind != IndexKind::Other)
-            .take_while(|index| index.kind != IndexKind::Primary)
-            .map(|index| index.is_nullable(columns))
-            .collect()
-    }
-
     /// Leaves at most the first index eligible as the primary key.
     pub(super) fn arrange_as_mariadb(
         &mut self,

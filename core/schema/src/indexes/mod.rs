@@ -2,6 +2,7 @@
 //! uses the first unique index on whole NOT NULL columns. These types are [stored](super::stored).
 
 mod mariadb;
+mod mysql;
 
 use serde::{Deserialize, Serialize};
 
@@ -107,17 +108,7 @@ impl Indexes {
         self.normalize(columns)?;
         match rebuild {
             Some(rebuild) => self.arrange_as_mariadb(columns, rebuild, &nullable),
-            None => {
-                self.forget_hashes();
-                // MySQL sorts after each statement, so the order depends on the table's past.
-                self.0.sort_by_cached_key(|index| {
-                    (
-                        index.is_nullable(columns),
-                        index.kind != IndexKind::Primary,
-                        index.is_partial(columns),
-                    )
-                });
-            }
+            None => self.arrange_as_mysql(columns, &nullable),
         }
         // If a statement only drops an index and adds it again, the server may keep the old order.
         let after = self.unique_parts();
@@ -131,6 +122,17 @@ impl Indexes {
             self.doubt_all();
         }
         Some(())
+    }
+
+    /// Returns which unique indexes before the primary key are nullable. They still sort as such if
+    /// that key then makes their columns NOT NULL.
+    fn nullable_before_primary(&self, columns: &[Column]) -> Vec<bool> {
+        self.0
+            .iter()
+            .filter(|index| index.kind != IndexKind::Other)
+            .take_while(|index| index.kind != IndexKind::Primary)
+            .map(|index| index.is_nullable(columns))
+            .collect()
     }
 
     fn unique_parts(&self) -> Vec<Vec<KeyPart>> {

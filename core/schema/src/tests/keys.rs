@@ -34,6 +34,36 @@ fn key_is_unknown_if_mariadb_may_have_omitted_that_it_is_a_hash() {
 }
 
 #[test]
+fn index_sorts_as_nullable_if_only_a_later_primary_key_forbids_null() {
+    for (elements, expected) in [
+        (
+            "a INT UNIQUE, b INT NOT NULL UNIQUE, PRIMARY KEY (a)",
+            "a b (b)",
+        ),
+        (
+            "PRIMARY KEY (a), a INT UNIQUE, b INT NOT NULL UNIQUE",
+            "a b (a)",
+        ),
+        (
+            "UNIQUE (a), UNIQUE (b), a INT PRIMARY KEY, b INT NOT NULL",
+            "a b (a)",
+        ),
+        (
+            "a INT AUTO_INCREMENT UNIQUE, b INT NOT NULL UNIQUE, PRIMARY KEY (a)",
+            "a b (a)",
+        ),
+        (
+            "a INT UNIQUE, b INT NOT NULL); ALTER TABLE t ADD PRIMARY KEY (a), ADD UNIQUE (b",
+            "a b (b)",
+        ),
+        ("b INT UNIQUE, a INT UNIQUE, PRIMARY KEY (a)", "unknown"),
+    ] {
+        let script = format!("CREATE TABLE t ({elements}); ALTER TABLE t DROP PRIMARY KEY");
+        assert_eq!(outline(after(&script)), expected, "{elements}");
+    }
+}
+
+#[test]
 fn generated_invisible_key_stays_first() {
     for (attributes, expected) in [
         ("INVISIBLE)", "my_row_id a (my_row_id)"),
