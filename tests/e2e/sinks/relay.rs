@@ -11,6 +11,9 @@ use kingbus_harness::wait;
 pub enum Trap {
     /// A produce request with this text. Its sender keeps waiting.
     Produce(&'static str),
+    /// A produce request for this topic. The broker gets it with an unknown topic, and then the next
+    /// request as it is, as if the topic had appeared between the two.
+    TooEarly(&'static str),
     /// A commit. Its sender keeps waiting.
     Commit,
     /// A commit, whose connection breaks.
@@ -65,7 +68,7 @@ impl Trap {
         const PRODUCE: [u8; 2] = [0, 0];
         const END_TXN: [u8; 2] = [0, 26];
         match self {
-            Trap::Produce(text) => {
+            Trap::Produce(text) | Trap::TooEarly(text) => {
                 request[4..6] == PRODUCE && String::from_utf8_lossy(request).contains(text)
             }
             Trap::Commit | Trap::BrokenCommit => request[4..6] == END_TXN,
@@ -86,6 +89,21 @@ fn forward(client: &TcpStream, port: u16, armed: &Armed) -> io::Result<()> {
                 (&broker).write_all(&request)?;
                 continue;
             };
+            if let Trap::TooEarly(topic) = trap {
+                let mut held = request.clone();
+                let at = request
+                    .windows(topic.len())
+                    .position(|name| name == topic.as_bytes());
+                held[at.expect("it has matched")] = b'_';
+                loop {
+                    let next = read_frame(client)?;
+                    held.extend(&next);
+                    if trap.matches(&next) {
+                        break;
+                    }
+                }
+                (&broker).write_all(&held)?;
+            }
             caught.send(request).expect("the test waits");
             if let Trap::BrokenCommit = trap {
                 break;

@@ -67,6 +67,36 @@ fn late_requests_neither_reorder_nor_repeat_nor_lose_a_change() {
 }
 
 #[test]
+fn refused_first_request_is_repeated_although_the_broker_accepts_the_next() {
+    let stage = stage_with_table("refused-first");
+    let port = ports::free();
+    let relay = Relay::start(port);
+    let broker = Broker::behind_proxy(&stage.scratch, port, relay.port, &[]);
+    for (topic, options, expected) in [
+        ("d.once", "--delivery exactly-once", "a b"),
+        ("d.fenced", "--fencing true", "a b"),
+        ("d.unfenced", "--fencing false", "b a b"),
+    ] {
+        stage.run(&[&format!("CREATE TABLE {topic} LIKE d.t")]);
+        broker.create_topic(topic, 1, &[]);
+        let name = &topic[2..];
+        run(
+            &stage,
+            &format!(
+                "sink add {name} --kafka {} --tables {topic} --topic {topic} --ddl false {options} \
+                 --producer-property batch.num.messages=1",
+                broker.address()
+            ),
+        );
+        relay.catch(Trap::TooEarly(topic), || {
+            stage.run(&[&format!("INSERT INTO {topic} VALUES (1, 'a'), (2, 'b')")]);
+        });
+        wait_delivered(stage.node(), name);
+        assert_eq!(values_through(&broker, topic, "b").join(" "), expected);
+    }
+}
+
+#[test]
 fn lost_position_topic_stops_a_sink_only_if_a_commit_is_in_doubt() {
     let mut stage = stage_with_table("lost-position");
     let broker = Broker::shared();

@@ -16,7 +16,7 @@ const DEFAULT_RECORD_BYTES: usize = 1 << 20;
 const FRAMING_BYTES: usize = 1 << 10;
 
 /// The properties that the guarantee depends on, and those that bound delays and memory.
-const DEFAULTS: [(&str, &str); 12] = [
+const DEFAULTS: [(&str, &str); 11] = [
     ("acks", "all"),
     // Its retries keep the order of a partition.
     ("enable.idempotence", "true"),
@@ -26,7 +26,6 @@ const DEFAULTS: [(&str, &str); 12] = [
     // The end of a batch flushes the queue.
     ("linger.ms", "20"),
     ("queue.buffering.max.messages", "0"),
-    ("delivery.report.only.error", "true"),
     ("socket.nagle.disable", "true"),
     ("socket.keepalive.enable", "true"),
     ("reconnect.backoff.max.ms", "2000"),

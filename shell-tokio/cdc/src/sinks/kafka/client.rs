@@ -12,7 +12,7 @@ use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::metadata::Metadata;
 use rdkafka::producer::{DeliveryResult, Producer as _, ProducerContext, ThreadedProducer};
-use rdkafka::{ClientConfig, ClientContext};
+use rdkafka::{ClientConfig, ClientContext, Message as _, Offset};
 
 use super::error::Error;
 use super::native::Native;
@@ -444,8 +444,15 @@ impl ProducerContext for Callbacks {
     /// Only the broker's error code is available. In librdkafka 2.16, `rd_kafka_message_produce_errstr`
     /// returns its message after it has been freed.
     fn delivery(&self, result: &DeliveryResult<'_>, index: usize) {
-        if let Err((error, _)) = result {
-            self.fail(index, error.clone().into());
+        match result {
+            Err((error, _)) => self.fail(index, error.clone().into()),
+            // The library has only inferred this success from that of a later request. But a partition
+            // that does not know the producer yet accepts any sequence number (KAFKA-15591).
+            Ok(record) if Offset::from_raw(record.offset()) == Offset::Invalid => {
+                let text = "the broker has acknowledged a request, but not the one before it";
+                self.fail(index, Error::new(Code::Retry, text));
+            }
+            Ok(_) => {}
         }
     }
 }
