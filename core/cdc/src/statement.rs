@@ -71,7 +71,7 @@ pub(crate) fn statement<'a>(
     let mut statement = Statement {
         database: String::from_utf8_lossy(query.schema),
         text: String::from_utf8_lossy(query.statement),
-        author: str::from_utf8(query.statement).map_or(Author::Client, author),
+        author: author(query.statement),
         server_version: Some(server_version),
         flavor,
         may_use_temporary_table: head.flags & flags::THREAD_SPECIFIC != 0,
@@ -121,14 +121,17 @@ pub(crate) fn accessed_databases(query: &Query<'_>) -> Vec<String> {
 }
 
 /// Tells from its layout who wrote a statement. The event has no flag for that.
-fn author(text: &str) -> Author {
+fn author(bytes: &[u8]) -> Author {
     // Only CREATE TABLE ... SELECT has this table option. It precedes those with a string.
     let is_atomic = |line: &str| {
         let options = line.split('\'').next().unwrap_or_default();
         options.starts_with(')') && options.contains(" START TRANSACTION")
     };
-    let creates = text.starts_with("CREATE TABLE ") || text.starts_with("CREATE OR REPLACE TABLE ");
-    if creates && text.contains(" (\n  ") && text.contains("\n)") {
+    if !bytes.starts_with(b"CREATE TABLE ") && !bytes.starts_with(b"CREATE OR REPLACE TABLE ") {
+        return Author::Client;
+    }
+    let text = String::from_utf8_lossy(bytes);
+    if text.contains(" (\n  ") && text.contains("\n)") && has_server_encoding(bytes) {
         match text.lines().any(is_atomic) {
             true => Author::Server,
             false => Author::Either,
@@ -136,6 +139,16 @@ fn author(text: &str) -> Author {
     } else {
         Author::Client
     }
+}
+
+/// Whether a table definition is UTF-8, except for the members and defaults of binary columns, which
+/// MariaDB writes as they are.
+fn has_server_encoding(bytes: &[u8]) -> bool {
+    let has = |text: &[u8], word: &str| String::from_utf8_lossy(text).contains(word);
+    let is_binary_table = has(bytes, "CHARSET=binary");
+    bytes
+        .split(|byte| *byte == b'\n')
+        .all(|line| str::from_utf8(line).is_ok() || is_binary_table || has(line, "binary"))
 }
 
 /// Reads the status variables up to the first one of another type. The server writes those last.
@@ -214,7 +227,19 @@ mod tests {
                 Author::Server,
             ),
         ] {
-            assert_eq!(author(text), expected, "{text}");
+            assert_eq!(author(text.as_bytes()), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn server_writes_invalid_utf8_only_for_binary_columns() {
+        for (rest, expected) in [
+            (" CHARACTER SET binary\n)", Author::Either),
+            ("\n) DEFAULT CHARSET=binary", Author::Either),
+            (",\n  `b` binary(1)\n)", Author::Client),
+        ] {
+            let text = [b"CREATE TABLE `t` (\n  `a` enum('\xc6')", rest.as_bytes()].concat();
+            assert_eq!(author(&text), expected, "{rest}");
         }
     }
 
