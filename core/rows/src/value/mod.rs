@@ -206,8 +206,7 @@ pub fn is_alias(column: &Column, bytes: &[u8]) -> bool {
     };
     let is_empty = |at: usize| matches!(column.values.get(at), Some(Some(text)) if text.is_empty());
     let is_duplicate = |at: usize| match column.values.get(at) {
-        // The query server describes all four-byte characters as question marks.
-        Some(Some(text)) if column.is_textual && text.contains('?') => false,
+        Some(Some(text)) if column.is_textual && is_placeholder(column, text, bytes) => false,
         Some(member @ Some(_)) => column.values[..at].contains(member),
         Some(None) | None => false,
     };
@@ -222,6 +221,17 @@ pub fn is_alias(column: &Column, bytes: &[u8]) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether a selected value shows that the question marks in a member's description stand for other
+/// characters. The query server describes all four-byte characters that way.
+fn is_placeholder(column: &Column, described: &str, bytes: &[u8]) -> bool {
+    described.contains('?')
+        && selected::choice(bytes)
+            .and_then(|(_, text)| column.charset.member(text))
+            .is_none_or(|text| {
+                &*text != described && text.split(',').all(|member| member != described)
+            })
 }
 
 /// Returns the members of a SET value, if all of them are known.
@@ -255,6 +265,25 @@ mod tests {
             };
             let found = (0..=8).filter(|number| is_alias(&column, &[*number]));
             assert_eq!(Vec::from_iter(found), aliases);
+        }
+    }
+
+    #[test]
+    fn selected_member_is_a_duplicate_if_its_question_mark_is_real() {
+        for (kind, value, expected) in [
+            (Kind::Enum(1), "1:?", false),
+            (Kind::Enum(1), "2:?", true),
+            (Kind::Enum(1), "2:🐢", false),
+            (Kind::Set(1), "6:?,a?", true),
+            (Kind::Set(1), "6:🐢,a?", false),
+        ] {
+            let column = Column {
+                values: ["?", "?", "a?"].map(|text| Some(text.to_owned())).into(),
+                charset: Charset::named("utf8mb4"),
+                is_textual: true,
+                ..Column::new(kind, String::new())
+            };
+            assert_eq!(is_alias(&column, value.as_bytes()), expected, "{value}");
         }
     }
 
