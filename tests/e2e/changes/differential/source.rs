@@ -175,8 +175,10 @@ impl Column {
             Class::Identifier => "#, TO_BASE64(CAST(# AS BINARY)), NULL",
             Class::Member => "#, TO_BASE64(#), # + 0",
             Class::Binary | Class::Geometry => "IF(# IS NULL, NULL, 'base64'), TO_BASE64(#), NULL",
+            // MariaDB logs it as VARBINARY, so it is base64 while the table's definition is unknown.
             Class::Vector => {
-                "IF(LENGTH(#) = 0, '[]', /*!90000 VECTOR_TO_STRING */ /*M! VEC_ToText */ (#)), NULL, NULL"
+                "IF(LENGTH(#) = 0, '[]', /*!90000 VECTOR_TO_STRING */ /*M! VEC_ToText */ (#)), \
+                 COALESCE(/*M! TO_BASE64(#), */ NULL), NULL"
             }
         };
         list.replace('#', &quote(&self.name))

@@ -20,7 +20,8 @@ pub struct Cases {
 }
 
 impl Cases {
-    /// Returns whether the round may rightly make all tables stale.
+    /// Returns whether the round may rightly make all tables stale. MySQL does not list the databases of a
+    /// statement that writes to the parent of a foreign key, and MariaDB never does.
     pub fn play_round(&mut self, source: &Server, generator: &mut Generator) -> bool {
         for number in self.played.drain(..) {
             run(
@@ -38,7 +39,9 @@ impl Cases {
         let allows_statements = format != "ROW" || !source.version().is_mariadb();
         let is_due =
             |(_, action): &mut (usize, &str)| allows_statements || !action.contains("STATEMENT");
+        let mut has_statements = format != "ROW";
         for (number, action) in self.prepared.extract_if(.., is_due) {
+            has_statements |= action.contains("STATEMENT");
             let is_dml = ["INSERT", "UPDATE", "DELETE", "REPLACE"]
                 .iter()
                 .any(|verb| action.starts_with(verb));
@@ -67,7 +70,7 @@ impl Cases {
             run(source, self.last_number, &script);
             self.prepared.push((self.last_number, action));
         }
-        source.version().is_mariadb() && format != "ROW"
+        has_statements
     }
 }
 
