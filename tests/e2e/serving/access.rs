@@ -138,12 +138,7 @@ fn configuration_is_reloaded_without_a_restart() {
         key.display()
     );
     edit(&cluster.nodes[0], &old, &new);
-    read_again(&mut cluster, "reloaded the configuration");
-    let log = cluster.nodes[0].log();
-    assert!(
-        log.contains("after a restart: replicas.connections_max"),
-        "{log}"
-    );
+    read_again(&mut cluster, "after a restart: replicas.connections_max");
     wait::until("the log warns that the certificate expires", || {
         let log = cluster.nodes[0].log();
         log.contains("days. Renew it").then_some(())
