@@ -302,12 +302,15 @@ impl Tables {
     /// Prepares a table whose snapshot starts after transaction `number`.
     pub(crate) fn prepare_read(
         &self,
-        table: Table,
+        mut table: Table,
         schema: &SchemaFollower,
         number: u64,
     ) -> SelectedTable {
         let name = (table.database.clone(), table.name.clone());
         let definition = definition_after(schema, &name, number);
+        if let Some(definition) = definition {
+            restore_members(&mut table, definition);
+        }
         SelectedTable {
             lacks_defaults: self.needs_defaults(definition) && schema.history().is_some(),
             ..self.prepare(table, None, definition)
@@ -404,4 +407,23 @@ fn definition_after<'a>(
         .at(name, number)
         .0
         .or_else(|| schema.at(name, number + 1).0)
+}
+
+/// Takes ENUM and SET members from the definition where the query server, which describes them in
+/// utf8mb3, may have put a question mark for another character.
+fn restore_members(table: &mut Table, definition: &Definition) {
+    for column in &mut table.columns {
+        let defined = definition
+            .columns
+            .iter()
+            .find(|other| other.name == column.name);
+        let members = defined.into_iter().flat_map(|defined| defined.members());
+        for (described, member) in column.values.iter_mut().zip(members) {
+            if let (Some(described), Some(member)) = (described, member)
+                && described.contains('?')
+            {
+                described.clone_from(member);
+            }
+        }
+    }
 }

@@ -255,6 +255,33 @@ fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes
 }
 
 #[test]
+fn snapshot_tells_four_byte_members_of_a_key_apart() {
+    for version in [Version::V8_4, Version::Maria11_8] {
+        let stage = Stage::start("four-byte-members", 1, Versions::all(version), &[]);
+        stage.run(&["CREATE DATABASE d COLLATE utf8mb4_bin"]);
+        for (table, members) in [("equal", "'🐢', '🐢'"), ("different", "'🐢', '?'")] {
+            stage.run(&[
+                "SET NAMES utf8mb4, sql_mode = ''",
+                &format!("CREATE TABLE d.{table} (e ENUM({members}) PRIMARY KEY)"),
+                &format!("INSERT INTO d.{table} VALUES (1), (2)"),
+            ]);
+        }
+        let consumer = Consumer::start(&stage);
+        let node = stage.node();
+        node.succeeds(&words(&format!(
+            "sink add s --tables d.* --snapshot {}",
+            consumer.options
+        )));
+        wait::until("the snapshot is complete", || {
+            (node.text("/consumers/0/snapshot")? == "complete").then_some(())
+        });
+        wait_delivered(node, "s");
+        assert_eq!(stale(node), "d.equal inexact-value");
+        assert_eq!(consumer.rows(), "different ?, different 🐢, equal 🐢");
+    }
+}
+
+#[test]
 fn cascade_that_passed_without_a_schema_history_is_reported_once_there_is_one() {
     let stage = Stage::start(
         "missed-cascade",
