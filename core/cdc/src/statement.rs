@@ -145,10 +145,18 @@ fn author(bytes: &[u8]) -> Author {
 /// MariaDB writes as they are.
 fn has_server_encoding(bytes: &[u8]) -> bool {
     let has = |text: &[u8], word: &str| String::from_utf8_lossy(text).contains(word);
-    let is_binary_table = has(bytes, "CHARSET=binary");
+    // MariaDB omits a character set that the table has inherited from its database.
+    let may_be_binary_table = has(bytes, "CHARSET=binary") || !has(bytes, "CHARSET=");
+    let may_be_binary = |line| {
+        has(line, "binary")
+            || may_be_binary_table
+                && [" enum(", " set(", "blob"]
+                    .iter()
+                    .any(|word| has(line, word))
+    };
     bytes
         .split(|byte| *byte == b'\n')
-        .all(|line| str::from_utf8(line).is_ok() || is_binary_table || has(line, "binary"))
+        .all(|line| str::from_utf8(line).is_ok() || may_be_binary(line))
 }
 
 /// Reads the status variables up to the first one of another type. The server writes those last.
@@ -236,7 +244,11 @@ mod tests {
         for (rest, expected) in [
             (" CHARACTER SET binary\n)", Author::Either),
             ("\n) DEFAULT CHARSET=binary", Author::Either),
-            (",\n  `b` binary(1)\n)", Author::Client),
+            ("\n)", Author::Either),
+            (
+                ",\n  `b` binary(1)\n) DEFAULT CHARSET=latin1",
+                Author::Client,
+            ),
         ] {
             let text = [b"CREATE TABLE `t` (\n  `a` enum('\xc6')", rest.as_bytes()].concat();
             assert_eq!(author(&text), expected, "{rest}");
