@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::source::{Cell, Class, Name, Row, Table, Tables};
+use super::source::{Cell, Class, Column, Name, Row, Table, Tables};
 
 /// How often the stream said that it does not know something.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,16 +40,19 @@ struct Consumer<'a> {
     before: &'a Tables,
     after: &'a Tables,
     rates: &'a mut Rates,
+    defined: &'a mut BTreeSet<Name>,
     /// Whether the step is an ALTER TABLE, which can convert rows as well as rename the table.
     is_alter_table: bool,
 }
 
-/// Checks that these lines turn the tables `before` into the tables `after`.
+/// Checks that these lines turn the tables `before` into the tables `after`. `defined` keeps the tables
+/// whose latest DDL line had their columns.
 pub fn check(
     before: &Tables,
     lines: &[Value],
     after: &Tables,
     rates: &mut Rates,
+    defined: &mut BTreeSet<Name>,
 ) -> Result<(), String> {
     let rows = before
         .iter()
@@ -62,6 +65,7 @@ pub fn check(
         before,
         after,
         rates,
+        defined,
         is_alter_table,
     };
     for transaction in lines.chunk_by(|one, other| one["scn"] == other["scn"]) {
@@ -144,7 +148,8 @@ impl Consumer<'_> {
             _ => None,
         };
         let table = self.after.get(&name).ok_or("no such table")?;
-        self.rows.insert(name, rows);
+        self.rows.insert(name.clone(), rows);
+        self.defined.remove(&name);
         let has_definition = matches!(
             text(&line["kind"]),
             "create" | "replace" | "alter" | "rename"
@@ -152,6 +157,7 @@ impl Consumer<'_> {
         if !has_definition || self.rates.tables.count(line["columns"].is_null()) {
             return Ok(());
         }
+        self.defined.insert(name);
         let columns = items(&line["columns"]);
         same(
             "columns",
@@ -217,6 +223,13 @@ impl Consumer<'_> {
             fields(&line["key"]).collect(),
             key.unwrap_or_default(),
         )?;
+
+        let is_raw_vector = |column: &Column| {
+            column.class == Class::Vector && line["base64"][&column.name].is_string()
+        };
+        if self.defined.contains(&name) && table.columns.iter().any(is_raw_vector) {
+            return Err("a VECTOR of a known table is base64".to_owned());
+        }
 
         let [before, after] = ["before", "after"].map(|image| self.image(table, line, image));
         let Some(rows) = self

@@ -9,6 +9,7 @@ mod generator;
 mod source;
 mod workload;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -160,6 +161,7 @@ fn replay(
 ) -> Result<(), String> {
     let (mut before, mut script) = (&Tables::new(), String::new());
     let unknown_tables = rates.tables.unknown;
+    let mut defined = BTreeSet::new();
     for checkpoint in checkpoints {
         script.extend(
             checkpoint
@@ -172,7 +174,7 @@ fn replay(
         let step;
         (step, lines) = lines.split_at(lines.iter().take_while(is_due).count());
         let was_all_known = rates.tables.unknown == unknown_tables;
-        consumer::check(before, step, &checkpoint.tables, rates)
+        consumer::check(before, step, &checkpoint.tables, rates, &mut defined)
             .map_err(|error| error + &script)?;
         if was_all_known && rates.tables.unknown > unknown_tables {
             eprintln!("unknown after {:?}", checkpoint.statements);

@@ -13,10 +13,16 @@ const CASES_PER_ROUND: usize = 5;
 pub struct Cases {
     /// Setups and their actions. None is repeated before all have been played.
     remaining: Vec<(String, &'static str)>,
-    /// The number in the names of each case's databases, and its action.
-    prepared: Vec<(usize, &'static str)>,
+    prepared: Vec<Prepared>,
     played: Vec<usize>,
     last_number: usize,
+}
+
+struct Prepared {
+    /// The number in the names of its databases.
+    number: usize,
+    action: &'static str,
+    has_foreign_key: bool,
 }
 
 impl Cases {
@@ -37,11 +43,11 @@ impl Cases {
             "ROW"
         };
         let allows_statements = format != "ROW" || !source.version().is_mariadb();
-        let is_due =
-            |(_, action): &mut (usize, &str)| allows_statements || !action.contains("STATEMENT");
-        let mut has_statements = format != "ROW";
-        for (number, action) in self.prepared.extract_if(.., is_due) {
-            has_statements |= action.contains("STATEMENT");
+        let is_due = |case: &mut Prepared| allows_statements || !case.action.contains("STATEMENT");
+        let mut is_blind = source.version().is_mariadb() && format != "ROW";
+        for case in self.prepared.extract_if(.., is_due) {
+            let Prepared { number, action, .. } = case;
+            is_blind |= case.has_foreign_key && (format != "ROW" || action.contains("STATEMENT"));
             let is_dml = ["INSERT", "UPDATE", "DELETE", "REPLACE"]
                 .iter()
                 .any(|verb| action.starts_with(verb));
@@ -68,9 +74,13 @@ impl Cases {
             let script =
                 format!("CREATE DATABASE inside; CREATE DATABASE outside; USE inside; {setup}");
             run(source, self.last_number, &script);
-            self.prepared.push((self.last_number, action));
+            self.prepared.push(Prepared {
+                number: self.last_number,
+                action,
+                has_foreign_key: setup.contains("FOREIGN KEY"),
+            });
         }
-        has_statements
+        is_blind
     }
 }
 

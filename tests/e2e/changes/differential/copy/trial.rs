@@ -149,7 +149,7 @@ impl Trial {
             return false;
         }
         let source = &self.set.servers[self.set.source_index()];
-        let has_statements = self.cases.play_round(source, &mut workload.generator);
+        let is_blind = self.cases.play_round(source, &mut workload.generator);
         if std::mem::take(&mut self.is_throttled) {
             self.command("sink set s --snapshot-rate 1000000");
         }
@@ -158,7 +158,7 @@ impl Trial {
             // On a slow machine, the first snapshot is still running.
             let mut stale = excused.clone();
             stale.retain(|_, reason| !reason.is_empty());
-            self.blind_rounds += usize::from(has_statements && stale.contains_key("*.*"));
+            self.blind_rounds += usize::from(is_blind && stale.contains_key("*.*"));
             self.live_altered += self
                 .altered
                 .iter()
