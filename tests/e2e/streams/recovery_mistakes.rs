@@ -1,10 +1,12 @@
 //! Tests the advice and the documented remedies after an operator's mistakes.
 
 use std::fs;
+use std::sync::Arc;
 
 use kingbus_harness::kingbus::{Cluster, Node};
 use kingbus_harness::mysqld::{Server, Version};
 use kingbus_harness::scratch::Scratch;
+use kingbus_harness::scripted_source::ScriptedSource;
 use kingbus_harness::wait;
 use serde_json::json;
 
@@ -135,16 +137,22 @@ fn lost_node_that_runs_raises_no_critical_alert() {
     refused(first, "stream rebuild a --node 2", "no longer a member");
 }
 
+/// Starts four nodes, with the stream `b` on these nodes.
+fn four_nodes(scratch: &Scratch, nodes: [u64; 3]) -> (Cluster, Arc<ScriptedSource>) {
+    let mut cluster = Cluster::start(scratch, 3);
+    add_node(&mut cluster, scratch);
+    let source = cluster.nodes[0].add_scripted("b", json!({ "nodes": nodes }));
+    cluster.nodes[0].wait_streams();
+    (cluster, source)
+}
+
 #[test]
 fn removal_names_a_stream_without_quorum_and_leaves_it_enough_nodes() {
     let scratch = Scratch::new("fleet-removal");
-    let mut cluster = Cluster::start(&scratch, 3);
-    add_node(&mut cluster, &scratch);
+    let (mut cluster, source) = four_nodes(&scratch, [1, 3, 4]);
     let [first, _, third, fourth] = &mut cluster.nodes[..] else {
         unreachable!()
     };
-    let source = first.add_scripted("b", json!({ "nodes": [1, 3, 4] }));
-    first.wait_streams();
     third.kill();
     fourth.kill();
     wait_text(
@@ -162,13 +170,10 @@ fn removal_names_a_stream_without_quorum_and_leaves_it_enough_nodes() {
 #[test]
 fn drain_without_quorum_leads_to_a_recovery() {
     let scratch = Scratch::new("fleet-stuck-drain");
-    let mut cluster = Cluster::start(&scratch, 3);
-    add_node(&mut cluster, &scratch);
+    let (mut cluster, source) = four_nodes(&scratch, [1, 3, 4]);
     let [first, _, third, fourth] = &mut cluster.nodes[..] else {
         unreachable!()
     };
-    let source = first.add_scripted("b", json!({ "nodes": [1, 3, 4] }));
-    first.wait_streams();
     third.kill();
     fourth.kill();
     wait_text(
@@ -201,13 +206,10 @@ fn drain_without_quorum_leads_to_a_recovery() {
 #[test]
 fn node_that_was_removed_while_down_reports_no_outage() {
     let scratch = Scratch::new("fleet-removed-returns");
-    let mut cluster = Cluster::start(&scratch, 3);
-    add_node(&mut cluster, &scratch);
+    let (mut cluster, _source) = four_nodes(&scratch, [1, 2, 4]);
     let [first, _, _, fourth] = &mut cluster.nodes[..] else {
         unreachable!()
     };
-    let _source = first.add_scripted("b", json!({ "nodes": [1, 2, 4] }));
-    first.wait_streams();
     fourth.kill();
     wait_text(first, "members remove 4", "Removed node 4");
     fourth.start();
