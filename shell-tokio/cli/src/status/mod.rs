@@ -28,6 +28,8 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// Timeout and polling interval while waiting for a new source to stream.
 const STREAMING_TIMEOUT: Duration = Duration::from_secs(10);
 const STREAMING_POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// For about a second, the source can count kingbus's previous connection as another replica.
+const STANDBY_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// Exit codes of `--check`.
 const FOUND: u8 = 1;
@@ -163,9 +165,15 @@ pub(crate) fn standby_warning(client: &Client) -> Option<String> {
     if !acknowledges {
         return None;
     }
-    let results = client.get(&endpoints::DOCTOR).unwrap_or_default();
-    let has_standby = results.iter().any(|result| result.check == standby::CHECK);
-    has_standby.then(|| format!("warning: {} {}", standby::RISK, standby::REMEDY))
+    let has_standby = || {
+        let results = client.get(&endpoints::DOCTOR).unwrap_or_default();
+        results.iter().any(|result| result.check == standby::CHECK)
+    };
+    if !has_standby() {
+        return None;
+    }
+    sleep(STANDBY_RECHECK_DELAY);
+    has_standby().then(|| format!("warning: {} {}", standby::RISK, standby::REMEDY))
 }
 
 /// Checks that the node serves replicas. The error gives the reason if it does not.
