@@ -434,16 +434,8 @@ impl Connection {
                 .map_err(|error| CloseReason::Lost(format!("lost the connection: {error}").into())),
             Output::Encrypt => wire.encrypt().await,
             Output::Established(facts) => {
-                let own = self
-                    .node
-                    .check_source(wire.definition, Some(facts.server_uuid));
-                own.map_err(|refusal| {
-                    CloseReason::Lost(Failure {
-                        retry: Retry::Seldom,
-                        answered: true,
-                        ..refusal.text.into()
-                    })
-                })?;
+                queries::check_owner(&self.node, wire.definition, &facts)
+                    .map_err(CloseReason::Lost)?;
                 Ok(self
                     .inbox
                     .source(SourceInput::Established { epoch, facts })

@@ -8,14 +8,14 @@ use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::os;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls::Stream;
-use kingbus_source::{Failure, HeaderReader, Input, Output, Session};
+use kingbus_source::{Failure, HeaderReader, Input, Output, Retry, Session};
 use kingbus_sql_client::error::SqlFault;
 use kingbus_sql_client::{Options, SqlClient};
 use tokio::time::timeout;
 
 use super::{
-    CONNECT_TIMEOUT, CloseReason, Identity, SourceStream, TRY_TIMEOUT, connect, connection_lost,
-    read, session, settings, unencrypted,
+    CONNECT_TIMEOUT, CloseReason, Identity, NodeHandle, SourceStream, TRY_TIMEOUT, connect,
+    connection_lost, read, session, settings, unencrypted,
 };
 use crate::failover::liveness;
 
@@ -202,8 +202,13 @@ pub async fn test_connection(
     tested.map_err(|failure| failure.at(&source.server().to_string()))
 }
 
-/// Like [`test_connection`], but ends before a node that has forwarded the request gives up.
-pub async fn test_settings(server: &SourceDefinition, keys: &Keys) -> Result<Flavor, Failure> {
+/// Like [`test_connection`], but ends before a node that has forwarded the request gives up, and
+/// refuses another stream's source.
+pub async fn test_settings(
+    node: &NodeHandle,
+    server: &SourceDefinition,
+    keys: &Keys,
+) -> Result<Flavor, Failure> {
     let tested = timeout(
         CONNECT_TIMEOUT,
         test_connection(&Identity::anonymous(keys), server),
@@ -211,5 +216,21 @@ pub async fn test_settings(server: &SourceDefinition, keys: &Keys) -> Result<Fla
     .await;
     let late =
         |_| Failure::from(SqlFault::Timeout(CONNECT_TIMEOUT)).at(&server.server().to_string());
-    tested.map_err(late)?.map(|facts| facts.flavor())
+    let facts = tested.map_err(late)??;
+    check_owner(node, server, &facts)?;
+    Ok(facts.flavor())
+}
+
+/// Refuses a server that has turned out to be another stream's source.
+pub(crate) fn check_owner(
+    node: &NodeHandle,
+    server: &SourceDefinition,
+    facts: &SourceFacts,
+) -> Result<(), Failure> {
+    node.check_source(server, Some(facts.server_uuid))
+        .map_err(|refusal| Failure {
+            retry: Retry::Seldom,
+            answered: true,
+            ..refusal.text.into()
+        })
 }

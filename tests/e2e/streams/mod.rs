@@ -11,6 +11,7 @@ mod quotas;
 mod real_sources;
 mod recovery_mistakes;
 mod sinks;
+mod source_changes;
 mod threads;
 
 use std::fs;

@@ -140,13 +140,18 @@ pub(crate) async fn test_source(
     let what = format!("test the source {}:{}", definition.host, definition.port);
     let this = port.clone();
     port.begin(what, async move {
-        let (text, mut facts) = check::check(&definition, &this.keys)
+        let (mut text, mut facts) = check::check(&definition, &this.keys)
             .await
             .map_err(Refusal::rejected)?;
         let Ok(status) = this.status().await else {
             return Ok(text);
         };
         judge_test(Ok(facts.flavor()), status.executed.flavor())?;
+        if let Ok(node) = this.node().await
+            && let Err(refusal) = node.check_source(&definition, Some(facts.server_uuid))
+        {
+            text += &format!("  This stream would refuse it: {}\n", refusal.text);
+        }
         facts.resolve(&status.executed);
         let mut lacks = status.executed.minus(&facts.executed);
         lacks.subtract(&facts.owned);

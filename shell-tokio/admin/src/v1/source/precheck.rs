@@ -33,7 +33,7 @@ impl Port {
         let tested = match node.failover(Request::Test(Box::new(new.clone()))).await {
             Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
                 let stored = self.status().await?.executed.flavor();
-                judge_test(test_settings(new, &self.keys).await, stored)
+                judge_test(test_settings(&node, new, &self.keys).await, stored)
             }
             tested => tested,
         };
