@@ -130,8 +130,13 @@ impl NewStream {
         node.journal
             .load(member, StateFile(config.data.join("events.jsonl")))
             .await;
+        let action = if config.stream.is_some() {
+            "opened the stream with"
+        } else {
+            "started"
+        };
         node.journal.record(lifecycle_event(format!(
-            "Node {member} started kingbus {}.",
+            "Node {member} {action} kingbus {}.",
             env!("CARGO_PKG_VERSION")
         )));
         let record = config.record.as_ref();

@@ -105,8 +105,9 @@ impl Peers {
             return None;
         }
         let text = format!(
-            "Cluster ID mismatch: node {id} belongs to another cluster. It was probably started without \
-             `join = true`, or with an old data directory"
+            "Cluster ID mismatch: node {id} belongs to another cluster, according to node {}. It was \
+             probably started without `join = true`, or with an old data directory",
+            node.config.id
         );
         Some((*id, text))
     }

@@ -73,7 +73,7 @@ export function deleteStream({ name, id, nodes, leader, source, replicas, retain
       ['Disconnected', count(replicas, 'reader')],
       ['Kept', `Any archived files, in streams/${name}-${id}/`],
     ]),
-    source !== null && banner('warning', `Commits on ${source} will block if they wait for kingbus.`),
+    source !== null && banner('warning', `Commits on ${source} will block if they wait for this stream.`),
     h('label', {}, "This cannot be undone. Type the stream's name to confirm", input),
   ], async () => {
     if (!exists()) throw new ApiError(404, 'This stream has already been deleted.');

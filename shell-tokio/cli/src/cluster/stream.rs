@@ -353,8 +353,9 @@ impl Target {
             effect += &format!("Consumers and sinks: {}\n", joined(&names));
         }
         if let Some(source) = &stream.source {
-            effect +=
-                &format!("Commits on the source {source} will block if they wait for kingbus.\n");
+            effect += &format!(
+                "Commits on the source {source} will block if they wait for this stream.\n"
+            );
         }
         effect +=
             "Stop its replicas, or they would replicate from a later stream with this name.\n";
