@@ -66,7 +66,11 @@ impl View {
             }
             _ if is(Kind::NoLeader) => alert.todo = RECOVER_ALL.to_owned(),
             _ if is(Kind::ClusterMismatch) => alert.todo = ADD_SURVIVOR.to_owned(),
-            _ if is(Kind::StoodDown) || is(Kind::NotAMember) => alert.todo += KEEP_STREAMS,
+            _ if is(Kind::StoodDown) => alert.todo += KEEP_STREAMS,
+            _ if is(Kind::NotAMember) => {
+                alert.means += " What it shows about other nodes and streams may be stale.";
+                alert.todo += KEEP_STREAMS;
+            }
             _ => {}
         }
     }

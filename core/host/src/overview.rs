@@ -169,18 +169,15 @@ impl View {
     }
 
     /// Whether this node is ready although the default stream is not: that one is unused, and the node
-    /// serves another stream or stores none.
+    /// serves another stream, or is a member that stores none.
     pub fn is_ready_without_default(&self) -> bool {
         let serves = self
             .recent(self.node)
             .is_some_and(|own| own.report.copies.values().any(|copy| copy.serving));
-        !self.is_default_used()
-            && (serves
-                || self
-                    .registry()
-                    .streams
-                    .values()
-                    .all(|stream| !stream.has_copy_on(self.node)))
+        let mut streams = self.registry().streams.values();
+        let stores_none = streams.all(|stream| !stream.has_copy_on(self.node));
+        let is_member = self.nodes().contains_key(&self.node) && !self.is_outside();
+        !self.is_default_used() && (serves || is_member && stores_none)
     }
 
     /// Explains a request for a stream that is not running here. `port` selects the addresses to name.
@@ -234,7 +231,7 @@ impl View {
         match self.names().find(|(id, _)| is_owner(*id)) {
             Some((_, name)) if !own.is_some_and(is_owner) => Err(Refusal::rejected(format!(
                 "{address} is already the source of stream '{name}'. A server can feed only one stream: \
-                 use that one, or run `kingbus source unset --stream {name}`."
+                 choose another one, or stop that stream with `kingbus source unset --stream {name}`."
             ))),
             Some(_) | None => Ok(()),
         }

@@ -224,6 +224,23 @@ fn node_that_was_removed_while_down_reports_no_outage() {
 }
 
 #[test]
+fn drained_node_is_ready_until_it_is_removed() {
+    let scratch = Scratch::new("fleet-removed-ready");
+    let (mut cluster, source) = four_nodes(&scratch, [1, 2, 4]);
+    let [first, _, _, fourth] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
+    source.write(1);
+    let drained = run(first, "members drain 4");
+    assert!(!drained.contains("without quorum"), "{drained}");
+    wait::until("it is ready", || attempt(fourth, "health").1.then_some(()));
+    run(first, "members remove 4");
+    wait_text(fourth, "health", "not serving");
+    wait_text(fourth, "status", "may be stale");
+    wait_text(first, "events --stream b", "Node 3 opened the stream");
+}
+
+#[test]
 fn failed_creation_leaves_no_misleading_advice() {
     let scratch = Scratch::new("fleet-failed-creation");
     let mut cluster = archiving(&scratch, 1, &scratch.directory("archive"));
