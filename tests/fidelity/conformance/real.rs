@@ -221,6 +221,10 @@ impl Subject for Real {
     fn restart(&mut self) {
         // The boot value has a resolution of one second.
         sleep(seconds(1).saturating_sub(self.started.elapsed()));
+        // Otherwise an XA transaction that has just committed can come back as prepared.
+        if self.server.version() == Version::V5_7 {
+            self.server.run(&["FLUSH LOCAL ENGINE LOGS"]);
+        }
         self.server.kill();
         self.connections.clear();
         self.server.resume();
