@@ -7,6 +7,7 @@
 //! | 3 | later builds of 0.2 | the intents of the failover reconciler |
 //! | 4 | 1.0 | the query server, snapshots, sinks, streams, MariaDB; column types in the schema history |
 //! | 5 | 1.1 | stale tables; recovery of streams; foreign keys and former column names |
+//! | 6 | 1.2 | state with tagged fields; maintenance marks; more alerts |
 //!
 //! The Raft log records the cluster version, and each message carries the sender's highest
 //! supported version. The leader raises the cluster version to the highest that all members
@@ -40,8 +41,11 @@ impl Version {
     /// Adds the state of the sinks' tables.
     pub const FIFTH: Version = Version(5);
 
+    /// Adds state with tagged fields.
+    pub const SIXTH: Version = Version(6);
+
     /// The highest version that this binary supports.
-    pub const LAST: Version = Version::FIFTH;
+    pub const LAST: Version = Version::SIXTH;
 
     pub fn next(self) -> Version {
         Version(self.0 + 1)
