@@ -17,269 +17,182 @@ pub enum Severity {
     Notice,
 }
 
-/// The type of an alert. Nodes exchange the variant index, so new variants must be added at the
-/// end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Kind {
+/// What an alert is about.
+#[derive(PartialEq)]
+enum Scope {
+    Cluster,
+    /// The node that raises it.
+    Node,
+}
+
+/// Declares [`Kind`], so that no variant can lack its scope or its cluster version.
+macro_rules! kinds {
+    ($($(#[$attribute:meta])* $kind:ident: $scope:ident since $version:ident,)*) => {
+        /// The type of an alert.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum Kind {
+            $($(#[$attribute])* $kind,)*
+        }
+
+        impl Kind {
+            /// All variants, in order.
+            pub const ALL: [Kind; [$(Kind::$kind),*].len()] = [$(Kind::$kind),*];
+
+            /// Returns the lowest cluster version in which every node can decode this kind.
+            pub fn version(self) -> Version {
+                match self {
+                    $(Kind::$kind => Version::$version,)*
+                }
+            }
+
+            fn scope(self) -> Scope {
+                match self {
+                    $(Kind::$kind => Scope::$scope,)*
+                }
+            }
+        }
+    };
+}
+
+// Nodes exchange the variant index, so new kinds must be added at the end.
+kinds! {
     /// This node knows of no leader.
-    NoLeader,
+    NoLeader: Cluster since SECOND,
     /// A member is unreachable.
-    NodeUnreachable,
+    NodeUnreachable: Node since SECOND,
     /// A node's disk is corrupt or has failed.
     #[serde(rename = "DiskDamaged")]
-    DiskCorrupt,
+    DiskCorrupt: Node since SECOND,
     /// A disk is full.
-    DiskFull,
+    DiskFull: Node since SECOND,
     /// A disk has free space for only a few more segments.
-    DiskNearlyFull,
+    DiskNearlyFull: Node since SECOND,
     /// Replication from the source has stopped and is being retried.
-    SourceLost,
+    SourceLost: Cluster since SECOND,
     /// Replication from the source has stopped and will not be retried.
-    SourceRefused,
+    SourceRefused: Cluster since SECOND,
     /// An operator paused replication.
-    SourcePaused,
+    SourcePaused: Cluster since SECOND,
     /// No source is configured.
-    NoSource,
+    NoSource: Cluster since SECOND,
     /// A node is not serving replicas, for a reason not covered above.
-    NotServing,
+    NotServing: Node since SECOND,
     /// A replica has errant GTIDs, which the cluster does not have.
     #[serde(rename = "ReplicaAhead")]
-    ErrantGtids,
+    ErrantGtids: Node since SECOND,
     /// Purge is blocked, so more binlog is retained than configured.
     #[serde(rename = "PurgeHindered")]
-    PurgeBlocked,
+    PurgeBlocked: Node since SECOND,
     /// Cluster ID mismatch: a message came from a node of another cluster.
     #[serde(rename = "Stranger")]
-    ClusterMismatch,
+    ClusterMismatch: Node since SECOND,
     /// Identity mismatch: a node claimed to be a different node.
     #[serde(rename = "Impostor")]
-    IdentityMismatch,
+    IdentityMismatch: Node since SECOND,
     /// Some members run an older version.
     #[serde(rename = "OlderProgram")]
-    OlderVersion,
+    OlderVersion: Cluster since SECOND,
     /// The cluster is lagging behind the source.
     #[serde(rename = "SourceBehind")]
-    SourceLag,
+    SourceLag: Cluster since SECOND,
     /// The source commits without waiting for semi-sync acknowledgements, although it should wait.
-    SourceDoesNotWait,
+    SourceDoesNotWait: Cluster since SECOND,
     /// A node is not a member of any cluster.
     #[serde(rename = "Outside")]
-    NotAMember,
+    NotAMember: Node since SECOND,
     /// The source has failed and no candidate has replaced it.
     #[serde(rename = "NoSuccessor")]
-    FailoverBlocked,
+    FailoverBlocked: Cluster since SECOND,
     /// A failover candidate's history has diverged from the cluster's.
-    CandidateDiverged,
+    CandidateDiverged: Cluster since SECOND,
     /// Two processes are running with the same node ID.
     #[serde(rename = "NodeDoubled")]
-    DuplicateNode,
+    DuplicateNode: Node since SECOND,
     /// Closed binlog files are not being archived.
-    NotArchived,
+    NotArchived: Cluster since SECOND,
     /// Part of a node's log is corrupt and awaiting repair.
     #[serde(rename = "DataDamaged")]
-    DataCorrupt,
+    DataCorrupt: Node since SECOND,
     /// Part of the log is corrupt and no intact copy exists.
-    DataLost,
+    DataLost: Node since SECOND,
     /// A failover would not happen, usually because every candidate has a blocker.
-    NoUsableCandidate,
+    NoUsableCandidate: Cluster since THIRD,
     /// A server other than the source accepts writes.
-    MultipleWritable,
+    MultipleWritable: Cluster since THIRD,
     /// The source is read-only, or a lock keeps it from committing.
-    NoWritable,
+    NoWritable: Cluster since THIRD,
     /// Semi-sync was enabled on the source or its predecessor, and is now disabled.
-    SemiSyncLost,
+    SemiSyncLost: Cluster since THIRD,
     /// A failover hook has failed and is being retried.
-    HookFailed,
+    HookFailed: Cluster since THIRD,
     /// The source is no longer an online member of its replication group.
-    SourceLeftGroup,
+    SourceLeftGroup: Cluster since THIRD,
     /// Scheduled events are still disabled on a source that used to be a replica.
-    EventsDisabled,
+    EventsDisabled: Cluster since THIRD,
     /// A replica is no longer connected to any node.
-    ReplicaDisconnected,
+    ReplicaDisconnected: Cluster since THIRD,
     /// Another node sent a log entry or snapshot that cannot be decoded.
-    MalformedMessage,
+    MalformedMessage: Node since THIRD,
     /// A node ignores an ambiguous value in its configuration.
-    AmbiguousSetting,
+    AmbiguousSetting: Node since THIRD,
     /// Commits on the source wait for an acknowledgement that does not come.
-    CommitsBlocked,
+    CommitsBlocked: Cluster since THIRD,
     /// The cluster has left the source to another one with the same server UUID.
-    StoodDown,
+    StoodDown: Cluster since THIRD,
     /// The cluster replicates without the lease that keeps its copies away from the source.
-    NoLease,
+    NoLease: Cluster since THIRD,
     /// An archived object is lost or corrupt, or the archive has two histories.
-    ArchiveCorrupt,
+    ArchiveCorrupt: Cluster since THIRD,
     /// The query server is unreachable, lags or has another history.
-    QueryServerUnhealthy,
+    QueryServerUnhealthy: Cluster since FOURTH,
     /// A sink's deliveries fail and are being retried.
-    SinkStalled,
+    SinkStalled: Cluster since FOURTH,
     /// A sink has stopped until an operator acts.
-    SinkStopped,
+    SinkStopped: Cluster since FOURTH,
     /// A stream retains as much binlog as its quota allows.
-    OverQuota,
+    OverQuota: Cluster since FOURTH,
     /// A node cannot run its copy of a stream, or open the stream's port.
-    StreamFailed,
+    StreamFailed: Node since FOURTH,
     /// One zone has a quorum of a stream's voters.
-    QuorumInOneZone,
+    QuorumInOneZone: Cluster since FOURTH,
     /// Two streams have the same source.
-    SourceShared,
+    SourceShared: Cluster since FOURTH,
     /// The source is set up in a way that weakens a guarantee.
-    SourceMisconfigured,
+    SourceMisconfigured: Cluster since FOURTH,
     /// A replica has the source's server ID or UUID.
-    ReplicaIdConflict,
-    /// A candidate's replication channel fails.
-    CandidateNotReplicating,
+    ReplicaIdConflict: Cluster since FOURTH,
+    /// A candidate's replication has failed or is stopped.
+    CandidateNotReplicating: Cluster since FOURTH,
     /// The network link to another node is slow or congested.
-    SlowLink,
+    SlowLink: Node since FIFTH,
     /// A sink's destination may not have the source's rows.
-    SinkStale,
+    SinkStale: Cluster since FIFTH,
     /// A sink's snapshot fails and is being retried.
-    SinkSnapshotStalled,
+    SinkSnapshotStalled: Cluster since FIFTH,
     /// Kafka does not fence a sink's earlier producers.
-    SinkUnfenced,
+    SinkUnfenced: Cluster since FIFTH,
     /// A sink has dead letters that no operator has acknowledged.
-    SinkDeadLetters,
+    SinkDeadLetters: Cluster since FIFTH,
     /// A stream has used most of its quota.
-    QuotaNearlyFull,
+    QuotaNearlyFull: Cluster since FIFTH,
     /// A stream has one copy, although the cluster has nodes for three.
-    SingleCopy,
+    SingleCopy: Cluster since FIFTH,
     /// A member's stored address differs from the one in its configuration.
-    AddressMismatch,
+    AddressMismatch: Node since FIFTH,
+    /// A candidate has been missing a transaction for a minute.
+    CandidateLagging: Cluster since SIXTH,
+    /// There are fewer voters than before a node was lost.
+    VotersMissing: Cluster since SIXTH,
+    /// The nodes disagree on the archive, the hooks or the retention.
+    ConfigMismatch: Cluster since SIXTH,
+    /// A task on a node keeps panicking.
+    RepeatedPanics: Node since SIXTH,
 }
 
 impl Kind {
     /// Whether the alert concerns the whole cluster, regardless of which node raises it.
     pub fn is_cluster_wide(self) -> bool {
-        match self {
-            Kind::NoLeader
-            | Kind::SourceLost
-            | Kind::SourceRefused
-            | Kind::SourcePaused
-            | Kind::NoSource
-            | Kind::OlderVersion
-            | Kind::SourceLag
-            | Kind::SourceDoesNotWait
-            | Kind::SourceMisconfigured
-            | Kind::ReplicaIdConflict
-            | Kind::CandidateNotReplicating
-            | Kind::FailoverBlocked
-            | Kind::CandidateDiverged
-            | Kind::NotArchived
-            | Kind::ArchiveCorrupt
-            | Kind::QueryServerUnhealthy
-            | Kind::SinkStalled
-            | Kind::SinkStopped
-            | Kind::SinkStale
-            | Kind::SinkSnapshotStalled
-            | Kind::SinkUnfenced
-            | Kind::SinkDeadLetters
-            | Kind::OverQuota
-            | Kind::QuotaNearlyFull
-            | Kind::SingleCopy
-            | Kind::QuorumInOneZone
-            | Kind::SourceShared
-            | Kind::ReplicaDisconnected
-            | Kind::NoUsableCandidate
-            | Kind::MultipleWritable
-            | Kind::NoWritable
-            | Kind::SemiSyncLost
-            | Kind::HookFailed
-            | Kind::SourceLeftGroup
-            | Kind::CommitsBlocked
-            | Kind::StoodDown
-            | Kind::NoLease
-            | Kind::EventsDisabled => true,
-            Kind::NodeUnreachable
-            | Kind::DiskCorrupt
-            | Kind::DataCorrupt
-            | Kind::DataLost
-            | Kind::DiskFull
-            | Kind::DiskNearlyFull
-            | Kind::NotServing
-            | Kind::ErrantGtids
-            | Kind::PurgeBlocked
-            | Kind::AmbiguousSetting
-            | Kind::ClusterMismatch
-            | Kind::IdentityMismatch
-            | Kind::MalformedMessage
-            | Kind::DuplicateNode
-            | Kind::StreamFailed
-            | Kind::SlowLink
-            | Kind::AddressMismatch
-            | Kind::NotAMember => false,
-        }
-    }
-
-    /// All variants, in order.
-    pub const ALL: [Kind; 56] = [
-        Kind::NoLeader,
-        Kind::NodeUnreachable,
-        Kind::DiskCorrupt,
-        Kind::DiskFull,
-        Kind::DiskNearlyFull,
-        Kind::SourceLost,
-        Kind::SourceRefused,
-        Kind::SourcePaused,
-        Kind::NoSource,
-        Kind::NotServing,
-        Kind::ErrantGtids,
-        Kind::PurgeBlocked,
-        Kind::ClusterMismatch,
-        Kind::IdentityMismatch,
-        Kind::OlderVersion,
-        Kind::SourceLag,
-        Kind::SourceDoesNotWait,
-        Kind::NotAMember,
-        Kind::FailoverBlocked,
-        Kind::CandidateDiverged,
-        Kind::DuplicateNode,
-        Kind::NotArchived,
-        Kind::DataCorrupt,
-        Kind::DataLost,
-        Kind::NoUsableCandidate,
-        Kind::MultipleWritable,
-        Kind::NoWritable,
-        Kind::SemiSyncLost,
-        Kind::HookFailed,
-        Kind::SourceLeftGroup,
-        Kind::EventsDisabled,
-        Kind::ReplicaDisconnected,
-        Kind::MalformedMessage,
-        Kind::AmbiguousSetting,
-        Kind::CommitsBlocked,
-        Kind::StoodDown,
-        Kind::NoLease,
-        Kind::ArchiveCorrupt,
-        Kind::QueryServerUnhealthy,
-        Kind::SinkStalled,
-        Kind::SinkStopped,
-        Kind::OverQuota,
-        Kind::StreamFailed,
-        Kind::QuorumInOneZone,
-        Kind::SourceShared,
-        Kind::SourceMisconfigured,
-        Kind::ReplicaIdConflict,
-        Kind::CandidateNotReplicating,
-        Kind::SlowLink,
-        Kind::SinkStale,
-        Kind::SinkSnapshotStalled,
-        Kind::SinkUnfenced,
-        Kind::SinkDeadLetters,
-        Kind::QuotaNearlyFull,
-        Kind::SingleCopy,
-        Kind::AddressMismatch,
-    ];
-
-    /// Returns the lowest cluster version in which every node can decode this kind.
-    pub fn version(self) -> Version {
-        if self > Kind::CandidateNotReplicating {
-            Version::FIFTH
-        } else if self > Kind::ArchiveCorrupt {
-            Version::FOURTH
-        } else if self > Kind::DataLost {
-            Version::THIRD
-        } else {
-            Version::SECOND
-        }
+        self.scope() == Scope::Cluster
     }
 
     /// Returns the alert's name, which is also its heading in the alert reference.
@@ -366,15 +279,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_kinds_are_listed_and_have_names_of_their_own() {
+    fn names_are_unique() {
         let names = Kind::ALL.map(Kind::name);
         let mut sorted = names;
         sorted.sort_unstable();
         assert!(sorted.windows(2).all(|pair| pair[0] != pair[1]));
-        for (number, kind) in Kind::ALL.into_iter().enumerate() {
-            assert_eq!(kind as usize, number);
-        }
-        assert_eq!(Kind::AddressMismatch as usize + 1, Kind::ALL.len());
+    }
+
+    #[test]
+    fn released_versions_gain_no_kinds() {
+        let versions = Kind::ALL.map(Kind::version);
+        assert!(versions.is_sorted());
+        let counts = [2, 3, 4, 5].map(|last| versions.partition_point(|since| since.0 <= last));
+        assert_eq!(counts, [24, 38, 48, 56]);
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

@@ -189,7 +189,39 @@ impl Kind {
                 Warning,
                 "The candidate's data is getting stale, and a failover to it would take longer or be \
                  impossible.",
-                "Fix the error that `SHOW REPLICA STATUS` shows on that server.",
+                "Fix any error that `SHOW REPLICA STATUS` shows on that server, and run `START REPLICA`. \
+                 If it is no longer needed, run `kingbus candidates remove`.",
+            ),
+            Kind::CandidateLagging => (
+                "candidate-lagging",
+                Warning,
+                "A failover to it blocks writes until it has applied its backlog.",
+                "Check `SHOW REPLICA STATUS` on that server for a long transaction, a lock or an \
+                 overloaded applier.",
+            ),
+            Kind::VotersMissing => (
+                "voters-missing",
+                Warning,
+                "Acknowledged transactions have fewer copies than before, and quorum survives fewer \
+                 failures.",
+                "Add voters with `kingbus members add ID ADDRESS --voter`, or promote learners with \
+                 `kingbus members promote`. To keep the smaller cluster, run `kingbus members expect \
+                 COUNT`.",
+            ),
+            Kind::ConfigMismatch => (
+                "config-mismatch",
+                Warning,
+                "The leader's settings apply, so archiving, hooks or retention change with the next \
+                 election.",
+                "Give these keys the same values on every node, including learners, and reload each \
+                 node with SIGHUP.",
+            ),
+            Kind::RepeatedPanics => (
+                "repeated-panics",
+                Warning,
+                "The node keeps running, but the affected task may not get its work done.",
+                "This is a bug in kingbus. Report the panic and its backtrace from that node's server \
+                 log. Restarting the node or running `kingbus leader transfer` may work around it.",
             ),
             Kind::SourceMisconfigured => (
                 "source-misconfigured",
