@@ -187,6 +187,8 @@ kinds! {
     ConfigMismatch: Cluster since SIXTH,
     /// A task on a node keeps panicking.
     RepeatedPanics: Node since SIXTH,
+    /// A voter has no spare connection to a semi-sync source.
+    NoSpareConnection: Node since SIXTH,
 }
 
 impl Kind {

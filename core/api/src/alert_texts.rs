@@ -42,6 +42,14 @@ impl Kind {
                  with `join = true`. If this is the cluster to keep, stop the other one and run `kingbus \
                  source resume`.",
             ),
+            Kind::NoSpareConnection => (
+                "no-spare-connection",
+                Warning,
+                "If this node becomes the leader while waiting commits keep new logins out of the source, \
+                 it cannot acknowledge them.",
+                "Fix the error that this alert names. Each voter keeps two idle connections to a semi-sync \
+                 source, so the account must be able to log in from every node.",
+            ),
             Kind::NoLease => (
                 "no-lease",
                 Notice,
