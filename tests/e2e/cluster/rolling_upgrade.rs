@@ -64,6 +64,11 @@ fn from_4e67da23() {
     upgrade_under_load("4e67da23", 5);
 }
 
+#[test]
+fn from_f333d727() {
+    upgrade_under_load("f333d727", 5);
+}
+
 /// Upgrades a cluster from the release of this commit, whose highest cluster version is `version`.
 fn upgrade_under_load(commit: &str, version: u64) {
     let old = binaries::released(commit);

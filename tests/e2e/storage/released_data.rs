@@ -156,6 +156,26 @@ fn data_of_4e67da23_opens_with_its_stale_tables_and_foreign_key() {
     );
 }
 
+#[test]
+fn data_of_f333d727_opens_with_its_masked_and_exactly_once_sinks() {
+    let identity = ("da8076e9-2a07-8f6a-994e-6f91261cf24b", 1_990_204_858);
+    open_archived(
+        "f333d727",
+        identity,
+        "secret of the cluster in /tmp/kb.kVsflf",
+        |node| {
+            node.wait_streams();
+            node.wait_output(&["users", "list", "--stream", "shard7"], "shardreader");
+            let status = node.status().expect("a status");
+            for (at, name) in ["masked", "once"].into_iter().enumerate() {
+                let sink = &status["sinks"][at];
+                assert_eq!(sink["name"], name, "{status}");
+                assert!(sink["tables"][0]["reason"].is_string(), "{status}");
+            }
+        },
+    );
+}
+
 /// Returns a stopped node that has imported a release's archive.
 fn import_archive(scratch: &Scratch) -> Cluster {
     let mut cluster = Cluster::prepare(scratch, 1, false);
