@@ -129,10 +129,14 @@ string_enum! {
         NotStreaming = "not_streaming",
         DataLoss = "data_loss",
         CatchUp = "catch_up",
-Locked = "locked",
-ServerId = "server_id",
-Tls = "tls",
-Xa = "xa",
+        Locked = "locked",
+        ServerId = "server_id",
+        Tls = "tls",
+        Xa = "xa",
+        WrongServer = "wrong_server",
+        Reloading = "reloading",
+        MissingTables = "missing_tables",
+        Maintenance = "maintenance",
     }
 }
 

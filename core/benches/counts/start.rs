@@ -193,6 +193,7 @@ impl Model {
             file_source: Some(facts().server_uuid),
             position: position(index.next()),
             catalog: Catalog {
+                safeguards: Default::default(),
                 stood_down: None,
                 cdc: Default::default(),
                 registry: Default::default(),

@@ -11,7 +11,7 @@ use super::record::Kind;
 use super::scan::{Read, scan};
 use crate::error::LogError;
 use crate::state::base::Base;
-use crate::state::stored::{self, v1, v2, v5};
+use crate::state::stored::{self, v1, v2, v6};
 
 /// The start of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl LogStart {
                     first,
                     base: Some(base.into()),
                 };
-                v5::encode(1, &start, &base.applied)
+                v6::encode(1, &start, &base.applied)
             }
             Some(_) | None => {
                 let base = base.as_ref().map(v1::Base::from);
@@ -53,7 +53,7 @@ impl LogStart {
                     LogStart { first, base }
                 }
                 (version, body) => {
-                    let (v2::LogStart { first, base }, extensions) = v5::decode(version, body)?;
+                    let (v2::LogStart { first, base }, extensions) = v6::decode(version, body)?;
                     let mut base = base.map(Base::from);
                     if let Some(base) = &mut base {
                         extensions.restore(&mut base.applied);

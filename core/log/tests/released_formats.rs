@@ -147,6 +147,7 @@ fn applied() -> Applied {
             cdc: Default::default(),
             registry: Default::default(),
             placement: Default::default(),
+            safeguards: Default::default(),
             source: Some(definition()),
             identity: Some(identity()),
             begun: true,

@@ -60,7 +60,8 @@ impl Reconfiguration {
             match stored::version("a membership change", &context, 1, supported_version)? {
                 (Version::FIRST, members) => stored::decode::<Vec<v1::Member>>(members)?.into(),
                 (Version::FIFTH, members) => stored::decode::<v5::Members>(members)?.into(),
-                (_, members) => stored::decode::<v2::Members>(members)?.into(),
+                (Version::SECOND, members) => stored::decode::<v2::Members>(members)?.into(),
+                _ => return Err(malformed()),
             };
         let right =
             members.all.is_sorted_by(|a, b| a.id < b.id) && members.voters().next().is_some();

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::base::Base;
 use super::catalog::{Catalog, Command};
 use super::commit_times::CommitTimes;
+use super::failover_state::FailoverChange;
 use super::index::{BinlogFile, ChunkRow, Content, IndexOp};
 use super::meta::{Change, Meta};
 use super::schemas::{StoredSchemas, Tracking};
@@ -298,6 +299,9 @@ impl Applied {
         let before = self.members.founder();
         if before != members.founder() {
             self.ancestors.extend(before);
+            let is_recovery = before.is_some() && self.cluster_version >= Version::SIXTH;
+            self.catalog.safeguards.is_source_unconfirmed =
+                is_recovery && self.catalog.can_fail_over();
         }
         self.members = members.clone();
     }
@@ -318,7 +322,9 @@ impl Applied {
                 let named = definition.as_ref().map(|source| source.server());
                 if named != before.as_ref().map(|source| source.server()) {
                     self.catalog.stood_down = None;
+                    self.catalog.safeguards.is_role_unpersisted = false;
                 }
+                self.catalog.safeguards.source_configured(named.as_ref());
                 self.catalog
                     .failover_state
                     .source_changed(before.as_ref(), named);
@@ -351,7 +357,13 @@ impl Applied {
             Command::Account { by, number, change } => {
                 self.catalog.accounts.change(*by, *number, change);
             }
-            Command::ChangeFailover { change, .. } => self.catalog.failover_state.change(change),
+            Command::ChangeFailover { change, .. } => {
+                self.catalog.failover_state.change(change);
+                if let FailoverChange::Remove(server) = change {
+                    self.catalog.safeguards.forget(server);
+                }
+            }
+            Command::Safeguard { change, .. } => self.catalog.change_safeguard(change),
             Command::SetIntents(intents) => {
                 self.catalog.failover_state.switch = None;
                 self.catalog.failover_state.intents = (**intents).clone();

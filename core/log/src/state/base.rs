@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
 use super::index::{BinlogFile, Checkpoint};
-use super::stored::{self, v1, v2, v5};
+use super::stored::{self, v1, v2, v6};
 
 /// The state before the first entry of a log. Every GTID executed up to that point is purged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ impl Base {
     pub fn encode(&self) -> Vec<u8> {
         match self.applied.cluster_version {
             Version::FIRST => stored::encode(&[FIRST], &v1::Base::from(self)),
-            _ => v5::encode(FIRST, &v2::Base::from(self), &self.applied),
+            _ => v6::encode(FIRST, &v2::Base::from(self), &self.applied),
         }
     }
 
@@ -36,7 +36,7 @@ impl Base {
         match stored::version("a snapshot", bytes, FIRST, supported_version)? {
             (Version::FIRST, body) => stored::decode::<v1::Base>(body).map(Into::into),
             (version, body) => {
-                let (base, extensions) = v5::decode::<v2::Base>(version, body)?;
+                let (base, extensions) = v6::decode::<v2::Base>(version, body)?;
                 let mut base = Base::from(base);
                 extensions.restore(&mut base.applied);
                 Ok(base)

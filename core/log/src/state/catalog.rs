@@ -7,7 +7,7 @@ use kingbus_api::facts::SourceVariables;
 use kingbus_api::retention::Limits;
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::NodeId;
-use kingbus_base::version::{Unreadable, Version};
+use kingbus_base::version::Version;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_protocol::accounts::{AccountChange, Accounts};
@@ -20,10 +20,9 @@ use super::cdc::{Cdc, CdcChange};
 use super::consumers::{ConsumerChange, Consumers};
 use super::failover_state::{FailoverChange, FailoverState};
 use super::intents::Intents;
+use super::safeguards::{SafeguardChange, Safeguards};
 use super::schemas::NewSchemas;
-use super::stored::{self, v1, v2, v3, v4, v5};
 use super::streams::{Placement, Registry, RegistryChange};
-use crate::chunk::BODY_BYTES_MAX;
 
 /// Where a cluster that has no transactions yet starts replicating.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -237,6 +236,12 @@ pub enum Command {
     },
     /// Adopt this placement, unless a later one has been adopted.
     Place(Placement),
+    /// Change one of the [`Safeguards`].
+    Safeguard {
+        by: u64,
+        number: u64,
+        change: SafeguardChange,
+    },
 }
 
 /// The catalog after all commands so far.
@@ -266,6 +271,7 @@ pub struct Catalog {
     /// Empty except in the default stream.
     pub registry: Registry,
     pub placement: Placement,
+    pub safeguards: Safeguards,
 }
 
 impl Catalog {
@@ -327,194 +333,3 @@ impl Catalog {
 
 /// The first byte of a command's body.
 pub(super) const KIND: u8 = 2;
-
-impl Command {
-    /// Encodes the body of an entry: kind 2, the version, then the command (postcard). Uses the
-    /// oldest version that can represent the command.
-    pub fn encode(&self) -> Vec<u8> {
-        let v1_default = |command: v1::Command| stored::encode(&[KIND, 1], &command);
-        let of_second = |command: v2::Command| stored::encode(&[KIND, 2], &command);
-        let of_third = |command: v3::Command| stored::encode(&[KIND, 3], &command);
-        let of_fourth = |command: v4::Command| stored::encode(&[KIND, 4], &command);
-        let of_fifth = |command: v5::Command| stored::encode(&[KIND, 5], &command);
-        match self {
-            Command::SetClusterVersion(version) if *version >= Version::FIFTH => {
-                of_fifth(v5::Command::SetClusterVersion(*version))
-            }
-            Command::Purge { by, number, base }
-                if let Some(extensions) = v5::Extensions::of(&base.applied) =>
-            {
-                of_fifth(v5::Command::Purge {
-                    by: *by,
-                    number: *number,
-                    base: Box::new((&**base).into()),
-                    extensions,
-                })
-            }
-            Command::Cdc { by, number, change } if change.version() >= Version::FIFTH => {
-                of_fifth(v5::Command::Cdc {
-                    by: *by,
-                    number: *number,
-                    change: change.clone(),
-                })
-            }
-            Command::Registry { by, number, change } if change.version() >= Version::FIFTH => {
-                of_fifth(v5::Command::Registry {
-                    by: *by,
-                    number: *number,
-                    change: change.clone(),
-                })
-            }
-            Command::SetClusterVersion(version) if *version >= Version::FOURTH => {
-                of_fourth(v4::Command::SetClusterVersion(*version))
-            }
-            Command::Purge { by, number, base }
-                if let Some(extensions) = v4::Extensions::of(&base.applied) =>
-            {
-                of_fourth(v4::Command::Purge {
-                    by: *by,
-                    number: *number,
-                    base: Box::new((&**base).into()),
-                    extensions,
-                })
-            }
-            Command::SetIntents(intents) => of_third(v3::Command::SetIntents(intents.clone())),
-            Command::Cdc { by, number, change } => of_fourth(v4::Command::Cdc {
-                by: *by,
-                number: *number,
-                change: change.clone(),
-            }),
-            Command::Registry { by, number, change } => of_fourth(v4::Command::Registry {
-                by: *by,
-                number: *number,
-                change: change.clone(),
-            }),
-            Command::Place(placement) => of_fourth(v4::Command::Place(placement.clone())),
-            Command::StandDown(reason) => of_third(v3::Command::StandDown(*reason)),
-            Command::UpdateSource { by, number, update } => of_third(v3::Command::UpdateSource {
-                by: *by,
-                number: *number,
-                update: update.clone(),
-            }),
-            Command::SetClusterVersion(version) if *version >= Version::THIRD => {
-                of_third(v3::Command::SetClusterVersion(*version))
-            }
-            Command::ChangeFailover {
-                by,
-                number,
-                change: FailoverChange::Policy(policy),
-            } if policy.attaches => of_third(v3::Command::SetPolicy {
-                by: *by,
-                number: *number,
-                policy: *policy,
-            }),
-            Command::Purge { by, number, base }
-                if !v3::Extensions::of(&base.applied).is_empty() =>
-            {
-                of_third(v3::Command::Purge {
-                    by: *by,
-                    number: *number,
-                    base: Box::new((&**base).into()),
-                    extensions: v3::Extensions::of(&base.applied),
-                })
-            }
-            Command::SetSource {
-                by,
-                number,
-                definition: Some(definition),
-            } if definition.version() > Version::FIRST => of_second(v2::Command::SetSource {
-                by: *by,
-                number: *number,
-                definition: definition.into(),
-                compression: definition.compression.clone(),
-                encryption: definition.encryption.clone(),
-            }),
-            Command::SetSource {
-                by,
-                number,
-                definition,
-            } => v1_default(v1::Command::SetSource {
-                by: *by,
-                number: *number,
-                definition: definition.as_ref().map(Into::into),
-            }),
-            Command::Begin { purged } => v1_default(v1::Command::Begin {
-                purged: purged.clone(),
-            }),
-            Command::Identify(identity) if identity.variables.is_empty() => {
-                v1_default(v1::Command::Identify(identity.into()))
-            }
-            Command::Identify(identity) => of_second(v2::Command::Identify(identity.into())),
-            Command::Purge { by, number, base }
-                if base.applied.cluster_version == Version::FIRST =>
-            {
-                v1_default(v1::Command::Purge {
-                    by: *by,
-                    number: *number,
-                    base: Box::new((&**base).into()),
-                })
-            }
-            Command::Purge { by, number, base } => of_second(v2::Command::Purge {
-                by: *by,
-                number: *number,
-                base: Box::new((&**base).into()),
-            }),
-            Command::SetClusterVersion(version) => {
-                of_second(v2::Command::SetClusterVersion(*version))
-            }
-            Command::Refuse(refusal) => of_second(v2::Command::Refuse(refusal.into())),
-            Command::Skip(gtids) => of_second(v2::Command::Skip(gtids.clone())),
-            Command::Account { by, number, change } => of_second(v2::Command::Account {
-                by: *by,
-                number: *number,
-                change: change.clone(),
-            }),
-            Command::Follow { by, number, follow } => of_second(v2::Command::Follow {
-                by: *by,
-                number: *number,
-                follow: *follow,
-            }),
-            Command::SetRetention { by, number, limits } => of_second(v2::Command::SetRetention {
-                by: *by,
-                number: *number,
-                limits: *limits,
-            }),
-            Command::ChangeFailover { by, number, change } => {
-                of_second(v2::Command::ChangeFailover {
-                    by: *by,
-                    number: *number,
-                    change: change.into(),
-                })
-            }
-            Command::Schemas { by, number, new } => of_second(v2::Command::Schemas {
-                by: *by,
-                number: *number,
-                new: new.clone(),
-            }),
-            Command::Consume { by, number, change } => of_second(v2::Command::Consume {
-                by: *by,
-                number: *number,
-                change: change.clone(),
-            }),
-        }
-    }
-
-    /// Whether the command fits in a log entry. A larger one could be written but not read back.
-    pub fn fits(&self) -> bool {
-        self.encode().len() <= BODY_BYTES_MAX
-    }
-
-    /// Decodes the output of [`encode`](Self::encode).
-    pub fn decode(body: &[u8], supported_version: Version) -> Result<Command, Unreadable> {
-        let [KIND, body @ ..] = body else {
-            return Err("the entry is not a command".into());
-        };
-        match stored::version("a command", body, 1, supported_version)? {
-            (Version::FIRST, body) => stored::decode::<v1::Command>(body).map(Command::from),
-            (Version::SECOND, body) => stored::decode::<v2::Command>(body).map(Command::from),
-            (Version::THIRD, body) => stored::decode::<v3::Command>(body).map(Command::from),
-            (Version::FOURTH, body) => stored::decode::<v4::Command>(body).map(Command::from),
-            (_, body) => stored::decode::<v5::Command>(body).map(Command::from),
-        }
-    }
-}

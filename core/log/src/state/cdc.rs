@@ -162,10 +162,24 @@ pub enum Rejection {
 impl CdcChange {
     /// Returns the cluster version that it needs.
     pub fn version(&self) -> Version {
-        if let CdcChange::UpdateSink(..) = self {
-            Version::FIFTH
-        } else {
-            Version::FOURTH
+        match self {
+            CdcChange::SetQueryServer(_)
+            | CdcChange::SetIndexedTables(_)
+            | CdcChange::SavePosition(..)
+            | CdcChange::RequestSnapshot(..)
+            | CdcChange::AddSink(..) => Version::FOURTH,
+            CdcChange::Sink(_, change) => match change {
+                SinkChange::Configure(..)
+                | SinkChange::Pause
+                | SinkChange::Resume
+                | SinkChange::Reset(..)
+                | SinkChange::Remove
+                | SinkChange::Claim { .. }
+                | SinkChange::Renew { .. }
+                | SinkChange::Release { .. }
+                | SinkChange::Rewind { .. } => Version::FOURTH,
+            },
+            CdcChange::UpdateSink(..) => Version::FIFTH,
         }
     }
 

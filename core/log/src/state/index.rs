@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
 use super::commit_times::CommitTimes;
-use super::stored::{self, v1, v2, v5};
+use super::stored::{self, v1, v2, v6};
 use crate::chunk::Part;
 
 /// The index record of one applied entry.
@@ -229,7 +229,7 @@ impl Checkpoint {
     pub fn encode(&self) -> Vec<u8> {
         match self.applied.cluster_version {
             Version::FIRST => stored::encode(&[FIRST], &v1::Checkpoint::from(self)),
-            _ => v5::encode(FIRST, &v2::Checkpoint::from(self), &self.applied),
+            _ => v6::encode(FIRST, &v2::Checkpoint::from(self), &self.applied),
         }
     }
 
@@ -238,7 +238,7 @@ impl Checkpoint {
         match stored::version("an index checkpoint", bytes, FIRST, Version::LAST)? {
             (Version::FIRST, body) => stored::decode::<v1::Checkpoint>(body).map(Into::into),
             (version, body) => {
-                let (checkpoint, extensions) = v5::decode::<v2::Checkpoint>(version, body)?;
+                let (checkpoint, extensions) = v6::decode::<v2::Checkpoint>(version, body)?;
                 let mut checkpoint = Checkpoint::from(checkpoint);
                 extensions.restore(&mut checkpoint.applied);
                 Ok(checkpoint)

@@ -13,6 +13,7 @@ pub mod failover_state;
 pub mod index;
 pub mod intents;
 pub mod meta;
+pub mod safeguards;
 pub mod schemas;
 pub mod scn;
 pub mod search;

@@ -115,13 +115,16 @@ impl RegistryChange {
     /// Returns the lowest cluster version that can store it.
     pub fn version(&self) -> Version {
         match self {
-            RegistryChange::Replace(_)
-            | RegistryChange::Merge(_)
-            | RegistryChange::Stream(_, _, StreamChange::Founded | StreamChange::Recreate(_)) => {
-                Version::FIFTH
-            }
+            RegistryChange::Replace(_) | RegistryChange::Merge(_) => Version::FIFTH,
+            RegistryChange::Stream(_, _, change) => match change {
+                StreamChange::Founded | StreamChange::Recreate(_) => Version::FIFTH,
+                StreamChange::Delete
+                | StreamChange::Move { .. }
+                | StreamChange::Set { .. }
+                | StreamChange::Rebuild(_)
+                | StreamChange::Progress { .. } => Version::FOURTH,
+            },
             RegistryChange::Create(_)
-            | RegistryChange::Stream(..)
             | RegistryChange::Zone(..)
             | RegistryChange::Drain(..)
             | RegistryChange::Restore(_) => Version::FOURTH,

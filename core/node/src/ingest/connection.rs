@@ -409,6 +409,7 @@ impl IngestHandler<'_> {
             | Command::Cdc { .. }
             | Command::Registry { .. }
             | Command::Place(_)
+            | Command::Safeguard { .. }
             | Command::SetClusterVersion(_)
             | Command::Begin { .. }
             | Command::Identify(_)

@@ -114,6 +114,7 @@ fn affects_source_connection(command: &Command) -> bool {
         | Command::Cdc { .. }
         | Command::Registry { .. }
         | Command::Place(_)
+        | Command::Safeguard { .. }
         | Command::Schemas { .. }
         | Command::SetRetention { .. } => false,
     }

@@ -110,6 +110,7 @@ impl Node {
             | Command::Follow { by, number, .. }
             | Command::SetRetention { by, number, .. }
             | Command::Consume { by, number, .. }
+            | Command::Safeguard { by, number, .. }
             | Command::ChangeFailover { by, number, .. } => {
                 self.request_handler().complete(*by, *number)
             }

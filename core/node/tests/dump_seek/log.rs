@@ -67,6 +67,7 @@ impl Log {
         let binlog = binlog::Binlog::new(true);
         let applied = Applied {
             catalog: Catalog {
+                safeguards: Default::default(),
                 stood_down: None,
                 cdc: Default::default(),
                 registry: Default::default(),

@@ -206,6 +206,7 @@ impl OneHistory {
             | Command::Cdc { .. }
             | Command::Registry { .. }
             | Command::Place(_)
+            | Command::Safeguard { .. }
             | Command::Schemas { .. }
             | Command::SetRetention { .. } => {}
             Command::SetClusterVersion(version) => self.versions.push((entry, version.0)),

@@ -5,11 +5,13 @@
 //! written by the release that introduced them. So far, numbers, sets, UUIDs and index rows have
 //! the same format in all versions. State is written in the current cluster version.
 
+mod command;
 pub mod v1;
 pub mod v2;
 pub mod v3;
 pub mod v4;
 pub mod v5;
+pub mod v6;
 
 use kingbus_base::version::{Unreadable, Version};
 use serde::Serialize;

@@ -164,6 +164,7 @@ impl From<Applied> for applied::Applied {
                 cdc: Default::default(),
                 registry: Default::default(),
                 placement: Default::default(),
+                safeguards: Default::default(),
                 source: is.catalog.source.map(catalog::SourceDefinition::from),
                 identity: is.catalog.identity.map(catalog::Identity::from),
                 begun: is.catalog.begun,

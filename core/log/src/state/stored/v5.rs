@@ -56,6 +56,13 @@ pub enum Command {
 impl Extensions {
     /// Returns `None` if version 4 can represent the state.
     pub fn of(applied: &Applied) -> Option<Extensions> {
+        let all = Extensions::new(applied);
+        let Extensions(_, deliveries, moved) = &all;
+        let is_empty = deliveries.iter().all(BTreeMap::is_empty) && moved.iter().all(Vec::is_empty);
+        (!is_empty).then_some(all)
+    }
+
+    pub(super) fn new(applied: &Applied) -> Extensions {
         let of = |applied: &Applied| applied.catalog.cdc.deliveries.clone();
         let of_base = applied.base.as_ref().map(|base| of(&base.applied));
         let deliveries = [of(applied), of_base.unwrap_or_default()];
@@ -67,11 +74,7 @@ impl Extensions {
             moved_ids(&applied.members),
             moved_in_base.unwrap_or_default(),
         ];
-        if deliveries.iter().all(BTreeMap::is_empty) && moved.iter().all(Vec::is_empty) {
-            return None;
-        }
-        let earlier = v4::Extensions::new(applied);
-        Some(Extensions(earlier, deliveries, moved))
+        Extensions(v4::Extensions::new(applied), deliveries, moved)
     }
 
     /// Completes a state that was decoded from its version 2 part.

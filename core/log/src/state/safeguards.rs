@@ -1,0 +1,101 @@
+//! Defines the replicated facts that keep the cluster from trusting a server, or its own log, too much.
+//! They need cluster version 6.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kingbus_binlog::gtid::Gtid;
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{Catalog, SourceDefinition};
+use super::failover_state::Server;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Safeguards {
+    /// The number of voters that the cluster should have, or 0 if none was recorded.
+    pub expected_voters: u32,
+    /// The servers that kingbus neither changes nor promotes. The source is never among them.
+    pub maintenance: BTreeSet<Server>,
+    pub quarantined: BTreeMap<Server, Quarantine>,
+    /// Whether the log was recovered, and may predate a failover. Until the servers or an operator confirm
+    /// its source, nothing is ingested and no server is changed.
+    pub is_source_unconfirmed: bool,
+    /// Whether kingbus may have removed `read_only = OFF` from the source's persisted variables.
+    pub is_role_unpersisted: bool,
+}
+
+/// Why a server's GTID set does not prove that it has the data. It is stored as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Quarantine {
+    /// It had this errant GTID, which only a reset removes.
+    Diverged(Gtid),
+    /// It was emptied or its GTIDs were reset, and it has not replicated since.
+    Reset,
+}
+
+/// It is stored as it is, so new variants go at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SafeguardChange {
+    ExpectVoters(u32),
+    Maintenance(Server, bool),
+    Quarantine(Server, Option<Quarantine>),
+    ConfirmSource,
+    RoleUnpersisted(bool),
+}
+
+impl Safeguards {
+    pub fn was_reset(&self, server: &Server) -> bool {
+        self.quarantined.get(server) == Some(&Quarantine::Reset)
+    }
+
+    pub(super) fn forget(&mut self, server: &Server) {
+        self.maintenance.remove(server);
+        self.quarantined.remove(server);
+    }
+
+    /// Whoever configures a source vouches for it.
+    pub(super) fn source_configured(&mut self, source: Option<&Server>) {
+        self.is_source_unconfirmed = false;
+        if let Some(source) = source {
+            self.forget(source);
+        }
+    }
+}
+
+impl Catalog {
+    /// Each change of a list drops the servers that are no longer known, which bounds it.
+    pub(super) fn change_safeguard(&mut self, change: &SafeguardChange) {
+        let known: Vec<Server> = self.definitions().map(SourceDefinition::server).collect();
+        let source = self.source.as_ref().map(SourceDefinition::server);
+        let safeguards = &mut self.safeguards;
+        match change {
+            SafeguardChange::ExpectVoters(count) => safeguards.expected_voters = *count,
+            SafeguardChange::Maintenance(server, true) => {
+                safeguards.maintenance.insert(server.clone());
+                safeguards
+                    .maintenance
+                    .retain(|server| known.contains(server) && Some(server) != source.as_ref());
+            }
+            SafeguardChange::Maintenance(server, false) => {
+                safeguards.maintenance.remove(server);
+            }
+            SafeguardChange::Quarantine(server, Some(reason)) => {
+                safeguards.quarantined.insert(server.clone(), *reason);
+                safeguards
+                    .quarantined
+                    .retain(|server, _| known.contains(server));
+            }
+            SafeguardChange::Quarantine(server, None) => {
+                safeguards.quarantined.remove(server);
+            }
+            SafeguardChange::ConfirmSource => safeguards.is_source_unconfirmed = false,
+            SafeguardChange::RoleUnpersisted(is_unpersisted) => {
+                safeguards.is_role_unpersisted = *is_unpersisted
+            }
+        }
+    }
+
+    /// Whether there is a source, and a candidate to replace it.
+    pub fn can_fail_over(&self) -> bool {
+        self.source.is_some() && !self.failover_state.candidates.is_empty()
+    }
+}

@@ -1,0 +1,216 @@
+//! Chooses the stored format of each command. Every match is exhaustive, so a new command or change does
+//! not compile until it has a version.
+
+use kingbus_base::version::{Unreadable, Version};
+
+use super::{v1, v2, v3, v4, v5, v6};
+use crate::chunk::BODY_BYTES_MAX;
+use crate::state::base::Base;
+use crate::state::catalog::{Command, KIND, SourceDefinition};
+use crate::state::failover_state::FailoverChange;
+use crate::state::safeguards::SafeguardChange;
+
+impl Command {
+    /// Encodes the body of an entry: kind 2, the version, then the command (postcard). Uses the
+    /// oldest version that can represent the command.
+    pub fn encode(&self) -> Vec<u8> {
+        match self.clone() {
+            Command::SetSource {
+                by,
+                number,
+                definition,
+            } => set_source(by, number, definition),
+            Command::Begin { purged } => first(v1::Command::Begin { purged }),
+            Command::Identify(identity) => {
+                if identity.variables.is_empty() {
+                    first(v1::Command::Identify((&identity).into()))
+                } else {
+                    second(v2::Command::Identify((&identity).into()))
+                }
+            }
+            Command::Purge { by, number, base } => purge(by, number, &base),
+            Command::SetClusterVersion(version) => set_cluster_version(version),
+            Command::Refuse(refusal) => second(v2::Command::Refuse((&refusal).into())),
+            Command::Skip(gtids) => second(v2::Command::Skip(gtids)),
+            Command::Account { by, number, change } => {
+                second(v2::Command::Account { by, number, change })
+            }
+            Command::Follow { by, number, follow } => {
+                second(v2::Command::Follow { by, number, follow })
+            }
+            Command::SetRetention { by, number, limits } => {
+                second(v2::Command::SetRetention { by, number, limits })
+            }
+            Command::Consume { by, number, change } => {
+                second(v2::Command::Consume { by, number, change })
+            }
+            Command::Schemas { by, number, new } => {
+                second(v2::Command::Schemas { by, number, new })
+            }
+            Command::ChangeFailover { by, number, change } => change_failover(by, number, &change),
+            Command::SetIntents(intents) => third(v3::Command::SetIntents(intents)),
+            Command::StandDown(reason) => third(v3::Command::StandDown(reason)),
+            Command::UpdateSource { by, number, update } => {
+                third(v3::Command::UpdateSource { by, number, update })
+            }
+            Command::Cdc { by, number, change } => match change.version() {
+                Version::FOURTH => fourth(v4::Command::Cdc { by, number, change }),
+                Version::FIFTH => fifth(v5::Command::Cdc { by, number, change }),
+                Version(other) => unreachable!("version {other} has no format for this change"),
+            },
+            Command::Registry { by, number, change } => match change.version() {
+                Version::FOURTH => fourth(v4::Command::Registry { by, number, change }),
+                Version::FIFTH => fifth(v5::Command::Registry { by, number, change }),
+                Version(other) => unreachable!("version {other} has no format for this change"),
+            },
+            Command::Place(placement) => fourth(v4::Command::Place(placement)),
+            Command::Safeguard { by, number, change } => match change {
+                SafeguardChange::ExpectVoters(_)
+                | SafeguardChange::Maintenance(..)
+                | SafeguardChange::Quarantine(..)
+                | SafeguardChange::ConfirmSource
+                | SafeguardChange::RoleUnpersisted(_) => tagged(
+                    Version::SIXTH,
+                    v6::Command::Safeguard { by, number, change },
+                ),
+            },
+        }
+    }
+
+    /// Whether the command fits in a log entry. A larger one could be written but not read back.
+    pub fn fits(&self) -> bool {
+        self.encode().len() <= BODY_BYTES_MAX
+    }
+
+    /// Decodes the output of [`encode`](Self::encode).
+    pub fn decode(body: &[u8], supported_version: Version) -> Result<Command, Unreadable> {
+        let [KIND, body @ ..] = body else {
+            return Err("the entry is not a command".into());
+        };
+        let (version, body) = super::version("a command", body, 1, supported_version)?;
+        match version {
+            Version::FIRST => super::decode::<v1::Command>(body).map(Command::from),
+            Version::SECOND => super::decode::<v2::Command>(body).map(Command::from),
+            Version::THIRD => super::decode::<v3::Command>(body).map(Command::from),
+            Version::FOURTH => super::decode::<v4::Command>(body).map(Command::from),
+            Version::FIFTH => super::decode::<v5::Command>(body).map(Command::from),
+            Version::SIXTH => super::decode::<v6::Command>(body).map(Command::from),
+            later => Err(Unreadable::later("a command", later, Version::SIXTH)),
+        }
+    }
+}
+
+fn set_source(by: u64, number: u64, definition: Option<SourceDefinition>) -> Vec<u8> {
+    match definition {
+        Some(definition) if definition.version() > Version::FIRST => {
+            second(v2::Command::SetSource {
+                by,
+                number,
+                definition: (&definition).into(),
+                compression: definition.compression,
+                encryption: definition.encryption,
+            })
+        }
+        Some(_) | None => first(v1::Command::SetSource {
+            by,
+            number,
+            definition: definition.as_ref().map(Into::into),
+        }),
+    }
+}
+
+fn purge(by: u64, number: u64, base: &Base) -> Vec<u8> {
+    let applied = &base.applied;
+    if applied.cluster_version == Version::FIRST {
+        let base = Box::new(base.into());
+        return first(v1::Command::Purge { by, number, base });
+    }
+    let base = Box::new(base.into());
+    if let Some(extensions) = v6::Extensions::of(applied) {
+        let command = v6::Command::Purge {
+            by,
+            number,
+            base,
+            extensions,
+        };
+        return tagged(applied.cluster_version, command);
+    }
+    if let Some(extensions) = v5::Extensions::of(applied) {
+        return fifth(v5::Command::Purge {
+            by,
+            number,
+            base,
+            extensions,
+        });
+    }
+    if let Some(extensions) = v4::Extensions::of(applied) {
+        return fourth(v4::Command::Purge {
+            by,
+            number,
+            base,
+            extensions,
+        });
+    }
+    let extensions = v3::Extensions::of(applied);
+    if extensions.is_empty() {
+        return second(v2::Command::Purge { by, number, base });
+    }
+    third(v3::Command::Purge {
+        by,
+        number,
+        base,
+        extensions,
+    })
+}
+
+/// A binary that does not support the version must be unable to read this entry.
+fn set_cluster_version(version: Version) -> Vec<u8> {
+    match version.0 {
+        ..=2 => second(v2::Command::SetClusterVersion(version)),
+        3 => third(v3::Command::SetClusterVersion(version)),
+        4 => fourth(v4::Command::SetClusterVersion(version)),
+        5 => fifth(v5::Command::SetClusterVersion(version)),
+        6.. => tagged(version, v6::Command::SetClusterVersion(version)),
+    }
+}
+
+fn change_failover(by: u64, number: u64, change: &FailoverChange) -> Vec<u8> {
+    match *change {
+        FailoverChange::Policy(policy) if policy.attaches => {
+            third(v3::Command::SetPolicy { by, number, policy })
+        }
+        FailoverChange::Add(_)
+        | FailoverChange::Remove(_)
+        | FailoverChange::Policy(_)
+        | FailoverChange::Switch(_)
+        | FailoverChange::Resolved(..) => {
+            let change = change.into();
+            second(v2::Command::ChangeFailover { by, number, change })
+        }
+    }
+}
+
+fn first(command: v1::Command) -> Vec<u8> {
+    super::encode(&[KIND, 1], &command)
+}
+
+fn second(command: v2::Command) -> Vec<u8> {
+    super::encode(&[KIND, 2], &command)
+}
+
+fn third(command: v3::Command) -> Vec<u8> {
+    super::encode(&[KIND, 3], &command)
+}
+
+fn fourth(command: v4::Command) -> Vec<u8> {
+    super::encode(&[KIND, 4], &command)
+}
+
+fn fifth(command: v5::Command) -> Vec<u8> {
+    super::encode(&[KIND, 5], &command)
+}
+
+/// Later versions keep the format of version 6, under their own number.
+fn tagged(version: Version, command: v6::Command) -> Vec<u8> {
+    super::encode(&[KIND, version.0], &command)
+}

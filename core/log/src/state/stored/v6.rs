@@ -1,0 +1,179 @@
+//! Defines the stored formats of cluster version 6, which adds tagged fields.
+//!
+//! State is stored as in version 5 with nothing omitted, followed by a list of fields for the state and one
+//! for its base. A field that has its default value is not listed, so a later version adds a field without
+//! changing this layout.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kingbus_base::version::{Unreadable, Version};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{v2, v5};
+use crate::state::applied::Applied;
+use crate::state::base::Base;
+use crate::state::catalog;
+use crate::state::failover_state::Server;
+use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
+
+/// A variant's position is its tag, so new ones go at the end. An unknown tag is an error, because a node
+/// that skipped a field would have a different state than the others.
+#[derive(Serialize, Deserialize)]
+enum Field {
+    ExpectedVoters(u32),
+    Maintenance(BTreeSet<Server>),
+    Quarantined(BTreeMap<Server, Quarantine>),
+    SourceUnconfirmed,
+    RoleUnpersisted,
+}
+
+/// What a state and its base have in addition to version 2.
+#[derive(Serialize, Deserialize)]
+pub struct Extensions {
+    earlier: v5::Extensions,
+    fields: Vec<Field>,
+    base_fields: Vec<Field>,
+}
+
+/// New variants go at the end.
+#[derive(Serialize, Deserialize)]
+pub enum Command {
+    Purge {
+        by: u64,
+        number: u64,
+        base: Box<v2::Base>,
+        extensions: Extensions,
+    },
+    SetClusterVersion(Version),
+    Safeguard {
+        by: u64,
+        number: u64,
+        change: SafeguardChange,
+    },
+}
+
+impl Field {
+    /// Returns the cluster version that introduced it.
+    fn version(&self) -> Version {
+        match self {
+            Field::ExpectedVoters(_)
+            | Field::Maintenance(_)
+            | Field::Quarantined(_)
+            | Field::SourceUnconfirmed
+            | Field::RoleUnpersisted => Version::SIXTH,
+        }
+    }
+
+    fn list(applied: &Applied) -> Vec<Field> {
+        let Safeguards {
+            expected_voters,
+            maintenance,
+            quarantined,
+            is_source_unconfirmed,
+            is_role_unpersisted,
+        } = applied.catalog.safeguards.clone();
+        let fields = [
+            (expected_voters > 0).then_some(Field::ExpectedVoters(expected_voters)),
+            (!maintenance.is_empty()).then_some(Field::Maintenance(maintenance)),
+            (!quarantined.is_empty()).then_some(Field::Quarantined(quarantined)),
+            is_source_unconfirmed.then_some(Field::SourceUnconfirmed),
+            is_role_unpersisted.then_some(Field::RoleUnpersisted),
+        ];
+        let fields: Vec<Field> = fields.into_iter().flatten().collect();
+        assert!(
+            fields
+                .iter()
+                .all(|field| field.version() <= applied.cluster_version),
+            "a field is set only once the cluster version has it"
+        );
+        fields
+    }
+
+    fn restore(self, applied: &mut Applied) {
+        let safeguards = &mut applied.catalog.safeguards;
+        match self {
+            Field::ExpectedVoters(count) => safeguards.expected_voters = count,
+            Field::Maintenance(servers) => safeguards.maintenance = servers,
+            Field::Quarantined(servers) => safeguards.quarantined = servers,
+            Field::SourceUnconfirmed => safeguards.is_source_unconfirmed = true,
+            Field::RoleUnpersisted => safeguards.is_role_unpersisted = true,
+        }
+    }
+}
+
+impl Extensions {
+    /// Returns `None` before cluster version 6.
+    pub fn of(applied: &Applied) -> Option<Extensions> {
+        let fields = Field::list(applied);
+        let base_fields = applied.base.as_ref().map(|base| Field::list(&base.applied));
+        (applied.cluster_version >= Version::SIXTH).then(|| Extensions {
+            earlier: v5::Extensions::new(applied),
+            fields,
+            base_fields: base_fields.unwrap_or_default(),
+        })
+    }
+
+    /// Completes a state that was decoded from its version 2 part.
+    pub fn restore(self, applied: &mut Applied) {
+        self.earlier.restore(applied);
+        for field in self.fields {
+            field.restore(applied);
+        }
+        if let Some(base) = &mut applied.base {
+            for field in self.base_fields {
+                field.restore(&mut base.applied);
+            }
+        }
+    }
+}
+
+/// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
+/// contains the version 2 part of `applied`.
+pub fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
+    let Some(extensions) = Extensions::of(applied) else {
+        return v5::encode(first, body, applied);
+    };
+    super::encode(
+        &[first + applied.cluster_version.0 - 1],
+        &(body, extensions),
+    )
+}
+
+/// Decodes the output of [`encode`], without its prefix byte.
+pub fn decode<T: DeserializeOwned>(
+    version: Version,
+    body: &[u8],
+) -> Result<(T, Extensions), Unreadable> {
+    if version >= Version::SIXTH {
+        return super::decode(body);
+    }
+    let (value, earlier) = v5::decode(version, body)?;
+    let extensions = Extensions {
+        earlier,
+        fields: Vec::new(),
+        base_fields: Vec::new(),
+    };
+    Ok((value, extensions))
+}
+
+impl From<Command> for catalog::Command {
+    fn from(command: Command) -> catalog::Command {
+        match command {
+            Command::Purge {
+                by,
+                number,
+                base,
+                extensions,
+            } => {
+                let mut base: Box<Base> = Box::new((*base).into());
+                extensions.restore(&mut base.applied);
+                catalog::Command::Purge { by, number, base }
+            }
+            Command::SetClusterVersion(version) => catalog::Command::SetClusterVersion(version),
+            Command::Safeguard { by, number, change } => {
+                catalog::Command::Safeguard { by, number, change }
+            }
+        }
+    }
+}
