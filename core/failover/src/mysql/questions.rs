@@ -52,7 +52,8 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_sem
 const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('sync_binlog', \
     'innodb_flush_log_at_trx_commit', 'binlog_expire_logs_seconds', 'binlog_expire_logs_auto_purge', \
     'expire_logs_days', 'binlog_space_limit', 'max_binlog_total_size', 'log_bin_basename', 'basedir', \
-    'aurora_version', 'cloudsql_iam_authentication', 'aad_auth_only')";
+    'aurora_version', 'cloudsql_iam_authentication', 'aad_auth_only', 'thread_handling', 'extra_port', \
+    'extra_max_connections')";
 
 /// The setting of RDS and Aurora that replaces the expiry. It is among the variables if it could be read.
 pub const RDS_RETENTION: &str = "binlog retention hours";
