@@ -189,6 +189,8 @@ kinds! {
     RepeatedPanics: Node since SIXTH,
     /// A voter has no spare connection to a semi-sync source.
     NoSpareConnection: Node since SIXTH,
+    /// A candidate is unrelated, is being reloaded or is missing tables.
+    CandidateIncomplete: Cluster since SIXTH,
 }
 
 impl Kind {

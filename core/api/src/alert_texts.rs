@@ -262,14 +262,21 @@ impl Kind {
                  override a blocker or accept the loss of \
                  transactions, run `kingbus switchover --force`.",
             ),
+            Kind::CandidateIncomplete => (
+                "candidate-incomplete",
+                Warning,
+                "The candidate may not have the source's data, so it is not promoted.",
+                "Load a complete copy of the source into it, and start its replication. If its address \
+                 is wrong, run `kingbus candidates remove`.",
+            ),
             Kind::CandidateDiverged => (
                 "candidate-diverged",
                 Warning,
                 "The candidate has transactions that are not in the stored binlog, because it was the \
                  source or a client wrote to it. It is never promoted automatically.",
-                "Keep its data, which may be the only copy. Read these transactions from its \
-                 binlog with `mysqlbinlog`, and apply those that you need on the source. Only \
-                 then reload the server from a backup.",
+                "Keep its data, which may be the only copy, and read these transactions with `mysqlbinlog`. \
+                 Do not reapply commits that a fence held back, because their clients may have retried them. \
+                 Then run `kingbus candidates maintenance` for the server, and reload it from a backup.",
             ),
             Kind::DuplicateNode => (
                 "node-doubled",
@@ -315,9 +322,10 @@ impl Kind {
                 "no-writable-server",
                 Critical,
                 "Applications cannot write to the source.",
-                "If a switchover is in progress, let it finish. Otherwise, make the source writable \
-                 with `SET GLOBAL read_only = OFF`, end the session that holds a lock, free up its \
-                 disk, or replace the source with `kingbus switchover`.",
+                "If a switchover is in progress, let it finish. If applications write to another server, \
+                 configure that one with `kingbus source set`. Only if no other server is writable, run \
+                 `SET GLOBAL read_only = OFF` on the source. If commits hang, end the session that holds a \
+                 lock or free up the disk. To replace the source, run `kingbus switchover`.",
             ),
             Kind::SemiSyncLost => (
                 "semi-sync-lost",

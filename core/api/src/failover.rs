@@ -57,6 +57,20 @@ pub struct FailoverStatus {
     pub hook: Option<HookStatus>,
 }
 
+impl FailoverStatus {
+    /// Whether the server at the source's address does not have the stream's data.
+    pub fn is_wrong_source(&self) -> bool {
+        self.source_warnings
+            .iter()
+            .any(|check| check.code == CheckCode::WrongServer)
+    }
+
+    /// Whether what the leader has seen of the source rules it out as the writer.
+    pub fn blocks_writes(&self) -> bool {
+        self.source_read_only || self.is_wrong_source()
+    }
+}
+
 /// A failover candidate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

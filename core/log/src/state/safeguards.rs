@@ -94,6 +94,16 @@ impl Catalog {
         }
     }
 
+    /// Whether the log shows that the source may not have the stream's data.
+    pub fn distrusts_source(&self) -> bool {
+        let safeguards = &self.safeguards;
+        let was_reset = self
+            .source
+            .as_ref()
+            .is_some_and(|source| safeguards.was_reset(&source.server()));
+        was_reset || safeguards.is_source_unconfirmed || self.refusal.is_some()
+    }
+
     /// Whether there is a source, and a candidate to replace it.
     pub fn can_fail_over(&self) -> bool {
         self.source.is_some() && !self.failover_state.candidates.is_empty()
