@@ -10,7 +10,6 @@ use kingbus_protocol::packet::{HEADER_LEN, PACKET_BYTES_MAX, parse_header};
 
 use super::assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 use super::reply::{ServerError, is_eof};
-use super::setup::COM_QUERY;
 use super::{Failure, HistoryMismatch, Misconfiguration, Retry};
 
 const COM_BINLOG_DUMP: u8 = 0x12;
@@ -48,17 +47,8 @@ pub(super) fn command(server_id: u32, executed: &GtidSet) -> Vec<u8> {
     out
 }
 
-/// Builds the statement that tells MariaDB to skip these transactions.
-pub(super) fn mariadb_position(executed: &GtidSet) -> Vec<u8> {
-    let statement = format!(
-        "SET @mariadb_slave_capability = 4, @slave_gtid_strict_mode = 1, @slave_connect_state = '{}'",
-        executed.position()
-    );
-    [&[COM_QUERY], statement.as_bytes()].concat()
-}
-
-/// Builds the command that starts the dump at that position, or without one at the start of a file.
-/// With server ID 0, it displaces no replica and does not wait for new events.
+/// Builds the command that starts a MariaDB dump at its GTID position, or without one at the start
+/// of a file. With server ID 0, it displaces no replica and does not wait for new events.
 pub(super) fn mariadb_command(server_id: u32, file: &str) -> Vec<u8> {
     let mut out = vec![COM_BINLOG_DUMP];
     out.extend_from_slice(&(FIRST_POSITION as u32).to_le_bytes());

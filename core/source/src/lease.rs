@@ -265,10 +265,20 @@ impl Lease {
         })
     }
 
-    /// Returns a lock's name, which MySQL limits to 64 characters.
     fn lock(&self, suffix: &str) -> String {
-        format!("kingbus:{}{suffix}", self.claim.cluster)
+        lock_name(self.claim.cluster, suffix)
     }
+}
+
+/// Returns the name of one of a cluster's locks, which MySQL limits to 64 characters. The lease itself
+/// has no suffix.
+pub(crate) fn lock_name(cluster: Uuid, suffix: &str) -> String {
+    format!("kingbus:{cluster}{suffix}")
+}
+
+/// Returns the query for the ID of the connection that holds a lock.
+pub(crate) fn holder_query(lock: &str) -> String {
+    format!("SELECT IS_USED_LOCK('{lock}') LIMIT 1")
 }
 
 /// Whether an error means that the server has no user-level locks.

@@ -28,6 +28,7 @@ pub mod lease;
 mod login;
 mod login_backoff;
 pub mod mariadb;
+mod mariadb_dump;
 mod previous_gtids;
 mod release;
 mod reply;

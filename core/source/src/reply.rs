@@ -83,6 +83,17 @@ pub(super) enum Answer {
     Rows(Vec<Vec<Value>>),
 }
 
+impl Answer {
+    /// Returns the number at the end of the first row: a single value, or that of a SHOW statement.
+    pub(super) fn number(&self) -> Option<u64> {
+        let Answer::Rows(rows) = self else {
+            return None;
+        };
+        let value = rows.first()?.last()?.as_deref()?;
+        str::from_utf8(value).ok()?.parse().ok()
+    }
+}
+
 /// Collects the payloads of one response.
 #[derive(Debug, Default)]
 pub(super) struct AnswerReader {

@@ -14,6 +14,7 @@ use kingbus_protocol::packet::{Inbound, PACKET_BYTES_MAX, write_packet};
 use super::assembler::Assembler;
 use super::dump::{self, Dump};
 use super::login::{self, Login};
+use super::mariadb_dump::{self, Preparation};
 use super::release::Release;
 use super::reply::ServerError;
 use super::setup::{self, Setup};
@@ -76,8 +77,8 @@ enum Phase {
         server_uuid: Uuid,
         release: Release,
     },
-    /// Waiting for MariaDB to accept the GTID position.
-    Positioning(dump::DumpOptions),
+    /// Preparing a dump from MariaDB.
+    Positioning(Preparation, dump::DumpOptions),
     Dump(Dump),
     Over,
 }
@@ -156,7 +157,9 @@ impl Session {
     /// Whether the socket should be read.
     pub fn wants_input(&self) -> bool {
         match &self.phase {
-            Phase::Login(_) | Phase::Setup(_) | Phase::Ready { .. } | Phase::Positioning(_) => true,
+            Phase::Login(_) | Phase::Setup(_) | Phase::Ready { .. } | Phase::Positioning(..) => {
+                true
+            }
             Phase::Dump(_) => self.assembler.wants_input(),
             Phase::Over => false,
         }
@@ -242,7 +245,7 @@ impl Session {
             Phase::Dump(dump) if !dump.is_begun() => FIRST_EVENT_MS_MAX,
             Phase::Setup(_)
             | Phase::Ready { .. }
-            | Phase::Positioning(_)
+            | Phase::Positioning(..)
             | Phase::Dump(_)
             | Phase::Over => self.settings.timeout_ms,
         };
@@ -299,15 +302,14 @@ impl Session {
             acks_unasked: release.reads_any_acknowledgement(),
             last: last.is_some(),
         };
-        let command;
-        (command, self.phase) = match server_uuid.as_mariadb() {
-            Some(_) => (dump::mariadb_position(&executed), Phase::Positioning(asked)),
-            None => (
-                dump::command(self.settings.server_id, &executed),
-                Phase::Dump(Dump::new(asked)),
-            ),
-        };
-        self.send(0, &command);
+        if server_uuid.as_mariadb().is_some() {
+            let preparation = Preparation::new(self.settings.uuid, &executed);
+            self.send(0, &preparation.command());
+            self.phase = Phase::Positioning(preparation, asked);
+        } else {
+            self.send(0, &dump::command(self.settings.server_id, &executed));
+            self.phase = Phase::Dump(Dump::new(asked));
+        }
         let history = History::new(server_uuid, executed, doubtful, last);
         self.assembler = Assembler::new(self.epoch, stored, history);
 
@@ -436,13 +438,14 @@ impl Session {
                     self.outputs.push_back(Output::Established(facts));
                 }
             },
-            &mut Phase::Positioning(asked) => {
-                if let Some(error) = ServerError::parse(bytes) {
-                    return Err(format!("the source refused the GTID position: {error}").into());
+            Phase::Positioning(preparation, asked) => match preparation.payload(bytes)? {
+                mariadb_dump::Next::Wait => {}
+                mariadb_dump::Next::Send(command) => self.send(0, &command),
+                mariadb_dump::Next::Dump => {
+                    self.phase = Phase::Dump(Dump::new(*asked));
+                    self.send(0, &dump::mariadb_command(self.settings.server_id, ""));
                 }
-                self.phase = Phase::Dump(Dump::new(asked));
-                self.send(0, &dump::mariadb_command(self.settings.server_id, ""));
-            }
+            },
             Phase::Ready { .. } => {
                 let text = match ServerError::parse(bytes) {
                     Some(error) => format!("the source closed the connection: {error}"),
@@ -469,7 +472,7 @@ impl Session {
         match &self.phase {
             Phase::Login(_) => "during login".to_owned(),
             Phase::Setup(setup) => format!("during {}", setup.what()),
-            Phase::Ready { .. } | Phase::Positioning(_) => "before the binlog dump".to_owned(),
+            Phase::Ready { .. } | Phase::Positioning(..) => "before the binlog dump".to_owned(),
             Phase::Dump(_) => {
                 let (file, position) = self.assembler.place();
                 format!("at {file}:{position}")

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kingbus_api::facts::{MIRRORED_VARIABLES, NATIVE_FOREIGN_KEYS, SourceFacts};
 use kingbus_binlog::Flavor;
 
-use super::lease::is_unsupported;
+use super::lease::{holder_query, is_unsupported};
 use super::release::Release;
 use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
 use super::{Failure, Misconfiguration, SESSION_SETUP, Settings, mariadb};
@@ -172,10 +172,7 @@ impl Setup {
                 "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%_wait_for_%_count'".to_owned()
             }
             Step::Kind => "SELECT @@GLOBAL.VERSION_COMMENT".to_owned(),
-            Step::Lease => format!(
-                "SELECT IS_USED_LOCK('{}') LIMIT 1",
-                self.lease.as_deref().unwrap_or_default()
-            ),
+            Step::Lease => holder_query(self.lease.as_deref().unwrap_or_default()),
             Step::Heartbeat => {
                 let version = self.facts.as_ref().map_or("", |facts| &facts.version);
                 let ms = Release::of(version).heartbeat_ms(settings);
@@ -197,7 +194,7 @@ impl Setup {
             Step::SemiSyncMaster => "SELECT @@global.rpl_semi_sync_master_enabled".to_owned(),
             Step::SemiSync(variable) => format!("SET @{variable} = 1"),
         };
-        [&[COM_QUERY], text.as_bytes()].concat()
+        query(&text)
     }
 
     /// Returns the next step; None at the end.
@@ -257,13 +254,14 @@ impl Setup {
                     .or(is_semi_sync.then_some(Step::SemiSyncClients)));
             }
             (Step::SemiSyncClients, answer) => {
-                return Ok(counter(&answer)
+                return Ok(answer
+                    .number()
                     .filter(|clients| *clients > 1)
                     .map(Step::SemiSyncCount));
             }
             (Step::SemiSyncCount(clients), answer) => {
                 let facts = self.facts.as_mut().expect("an earlier step brings them");
-                facts.has_spare_acknowledgements = clients > counter(&answer).unwrap_or(1);
+                facts.has_spare_acknowledgements = clients > answer.number().unwrap_or(1);
                 return Ok(None);
             }
             (Step::Lease, Answer::Rows(rows)) if rows == [[None]] => {
@@ -315,15 +313,8 @@ impl Setup {
     }
 }
 
-/// Returns the number in the first row of SHOW VARIABLES or SHOW STATUS.
-fn counter(answer: &Answer) -> Option<u64> {
-    let Answer::Rows(rows) = answer else {
-        return None;
-    };
-    str::from_utf8(rows.first()?.get(1)?.as_deref()?)
-        .ok()?
-        .parse()
-        .ok()
+pub(super) fn query(text: &str) -> Vec<u8> {
+    [&[COM_QUERY], text.as_bytes()].concat()
 }
 
 fn is_named(row: &[Value], name: &str) -> bool {
