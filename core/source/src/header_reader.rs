@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use kingbus_protocol::packet::Inbound;
 
 use crate::reply::ServerError;
-use crate::{Failure, WHOLE_EVENT_BYTES_MAX, dump};
+use crate::{Failure, HistoryMismatch, WHOLE_EVENT_BYTES_MAX, dump, number};
 
 #[derive(Debug)]
 pub struct HeaderReader {
@@ -26,6 +26,16 @@ impl HeaderReader {
             },
             dump::mariadb_command(0, file),
         )
+    }
+
+    /// Returns the failure of a dump whose header could not be read. The next one asks for the last stored
+    /// transaction even if that is large, and then needs no header.
+    pub fn failure(file: &str, error: &Failure) -> Failure {
+        Failure {
+            answered: true,
+            mismatch: number(file).map(HistoryMismatch::Unlinked),
+            ..format!("cannot read the header of {file}: {error}").into()
+        }
     }
 
     /// Consumes packets, and returns the header once it is complete.

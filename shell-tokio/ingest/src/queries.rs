@@ -85,12 +85,7 @@ pub(crate) async fn fetch_header(
     let fetched = timeout(CONNECT_TIMEOUT, fetch)
         .await
         .unwrap_or_else(|_| Err(Failure::from("timed out")));
-    fetched.map_err(|error| {
-        CloseReason::Lost(Failure {
-            answered: true,
-            ..format!("cannot read the header of {file}: {error}").into()
-        })
-    })
+    fetched.map_err(|error| CloseReason::Lost(HeaderReader::failure(file, &error)))
 }
 
 /// The action to take after fetching the server's state.

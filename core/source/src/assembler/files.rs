@@ -44,7 +44,20 @@ impl Assembler {
         self.file.as_deref().filter(|_| self.lacks_header)
     }
 
-    /// Processes the first two events of that file, which another connection has read.
+    /// Whether a second connection has to read a skipped header, although a full source would refuse it.
+    /// A stored file is identified just as well by the last transaction, which the source resends.
+    pub(super) fn needs_skipped_header(&self) -> bool {
+        let is_stored = match self.header {
+            FileHeader::Stored => true,
+            // Otherwise `replace_file` may have ended the previous connection for want of it.
+            FileHeader::Before => self.newest_existing.is_none(),
+            FileHeader::Wanted | FileHeader::Begun | FileHeader::Done => false,
+        };
+        let compares_last = self.last.is_some_and(|last| last.tail.is_some());
+        !is_stored || !compares_last || self.history.has_unverified_gtids()
+    }
+
+    /// Processes the first two events of the file, which another connection has read.
     pub fn supply_header(&mut self, [format, gtids]: &[Vec<u8>; 2]) -> Result<(), Failure> {
         let origin =
             |event| Header::parse(event).map(|head| (head.kind, head.timestamp, head.server_id));
@@ -206,6 +219,9 @@ impl Assembler {
     /// reset before its first transaction, or lost an empty file.
     pub(super) fn replace_file(&mut self) -> Result<(), Failure> {
         let file = self.file.clone().expect("a ROTATE names the file");
+        if self.head.previous.is_empty() {
+            self.require_link(&file)?;
+        }
         self.name_file(&file);
         self.announce_file(self.checksum()?);
         self.put_format();

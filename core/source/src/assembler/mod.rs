@@ -272,16 +272,20 @@ impl Assembler {
         if self.file.is_none() {
             return Err(self.wrong("missing ROTATE event before the file"));
         }
-        if self.first
+        let skips_header = self.first
             && self.position > FIRST_POSITION
-            && Flavor::of(&format.server_version).is_mariadb()
-        {
+            && Flavor::of(&format.server_version).is_mariadb();
+        if skips_header && self.needs_skipped_header() {
             self.lacks_header = true;
             return Ok(());
         }
         self.step(head, event, Checksum::Crc32)?;
         self.checksum = Some(format.checksum);
         self.announce_file(format.checksum);
+        if skips_header {
+            self.first = false;
+            return Ok(());
+        }
         // An artificial one, sent when a dump starts mid-file, has end position 0.
         if self.header == FileHeader::Wanted && head.next_position != 0 {
             if self.position != FIRST_POSITION {
