@@ -126,6 +126,7 @@ impl Following {
                 | Output::Encrypt
                 | Output::Established(_)
                 | Output::Begun
+                | Output::Checked { .. }
                 | Output::Waits(_) => {}
                 Output::Failed(failure) => panic!("{}", failure.text),
             }

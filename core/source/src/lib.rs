@@ -12,11 +12,14 @@ use std::fmt;
 
 use bytes::Bytes;
 use kingbus_api::facts::SourceFacts;
+use kingbus_base::types::Epoch;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_protocol::auth::{Password, RsaEncrypt};
 use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::{PublicKey, SslMode};
 use serde::{Deserialize, Serialize};
+
+use self::spare::{Gtids, Lockout};
 
 mod assembler;
 mod chunks;
@@ -36,6 +39,7 @@ mod row_reader;
 mod session;
 pub mod settings;
 mod setup;
+pub mod spare;
 mod stored_binlog;
 mod window;
 
@@ -115,6 +119,10 @@ pub enum Input {
     /// Resend the last acknowledgement, if any. This changes nothing on the source, but makes it
     /// check which other replicas acknowledge.
     Remind,
+    /// Check an idle [spare](Session::spare), which answers with [`Output::Checked`].
+    Check,
+    /// Make an idle spare the replication connection. It sends [`Output::Established`] again.
+    TakeOver { epoch: Epoch, gtids: Gtids },
     /// Close the connection cleanly without a dump.
     Quit,
     /// The connection failed or was lost, with the operating system's message.
@@ -130,6 +138,8 @@ pub enum Output {
     Encrypt,
     /// Logged in and waiting for [`Input::Dump`].
     Established(SourceFacts),
+    /// The source has answered [`Input::Check`].
+    Checked { is_lease_free: bool },
     /// A chunk to be stored.
     Chunk {
         /// Its sequence number, consecutive from 0.
@@ -157,6 +167,8 @@ pub struct Failure {
     pub retry: Retry,
     /// Whether the server sent anything on this connection, which proves that it is alive.
     pub answered: bool,
+    /// Set if waiting commits may be the cause.
+    pub lockout: Option<Lockout>,
     /// The misconfiguration of the source that caused it, if known. The node never uses this,
     /// so recordings omit it.
     #[serde(skip)]
@@ -227,6 +239,7 @@ impl From<String> for Failure {
             mismatch: None,
             retry: Retry::Soon,
             answered: false,
+            lockout: None,
             cause: None,
         }
     }

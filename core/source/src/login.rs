@@ -11,6 +11,7 @@ use kingbus_protocol::encryption::{PublicKey, SslMode};
 use mysql_common::constants::CapabilityFlags;
 
 use super::reply::ServerError;
+use super::spare::Lockout;
 use super::{Failure, Misconfiguration, Retry, Settings};
 
 const PROTOCOL: u8 = 10;
@@ -41,6 +42,7 @@ const COMPRESSION_REMEDY: &str = "set --compression-algorithms to one of the sou
     protocol_compression_algorithms";
 
 /// Error codes for which a remedy can be suggested.
+const TOO_MANY_CONNECTIONS: u16 = 1040;
 const ACCESS_DENIED: u16 = 1045;
 const ACCESS_DENIED_WITHOUT_PASSWORD: u16 = 1698;
 const HOST_BLOCKED: u16 = 1129;
@@ -382,7 +384,12 @@ pub(super) fn refused(error: &ServerError, settings: &Settings, encrypted: bool)
             Retry::Soon,
         ),
         WRONG_COMPRESSION_ALGORITHM => (COMPRESSION_REMEDY, Retry::Seldom),
-        _ => return format!("the source refused the connection: {error}").into(),
+        code => {
+            return Failure {
+                lockout: (code == TOO_MANY_CONNECTIONS).then_some(Lockout::TooManyConnections),
+                ..format!("the source refused the connection: {error}").into()
+            };
+        }
     };
     Failure {
         retry,

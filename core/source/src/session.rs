@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::buf::Limit;
 use bytes::{Buf, BytesMut};
+use kingbus_api::facts::SourceFacts;
 use kingbus_base::buffers::Buffers;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Epoch;
@@ -16,8 +17,8 @@ use super::dump::{self, Dump};
 use super::login::{self, Login};
 use super::mariadb_dump::{self, Preparation};
 use super::release::Release;
-use super::reply::ServerError;
-use super::setup::{self, Setup};
+use super::setup::{self, Purpose, Setup};
+use super::spare::{self, Gtids, Lockout, Query, Spare};
 use super::{Failure, History, Input, Output, Retry, Settings, StoredFile};
 
 const COM_QUIT: u8 = 0x01;
@@ -42,7 +43,7 @@ pub struct Session {
     settings: Settings,
     epoch: Epoch,
     phase: Phase,
-    registers: bool,
+    purpose: Purpose,
     encrypted: bool,
     input: BytesMut,
     /// Set if compression was negotiated.
@@ -67,10 +68,10 @@ struct CompressedStream {
 }
 
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "there is one per connection")]
 enum Phase {
     Login(Login),
     Setup(Setup),
+    Spare(Spare),
     /// Waiting for [`Input::Dump`].
     Ready {
         semi_sync: bool,
@@ -90,7 +91,7 @@ impl Session {
             settings,
             epoch,
             phase: Phase::Login(Login::default()),
-            registers: true,
+            purpose: Purpose::Dump,
             encrypted: false,
             input: BytesMut::new(),
             packed: None,
@@ -108,7 +109,16 @@ impl Session {
     /// drop the replication connection from `SHOW REPLICAS` when this one ends.
     pub fn for_queries(settings: Settings) -> Session {
         Session {
-            registers: false,
+            purpose: Purpose::Queries,
+            ..Session::new(settings, Epoch(0))
+        }
+    }
+
+    /// Creates a [`spare`] connection. After [`Output::Established`], it takes [`Input::Check`] and
+    /// [`Input::TakeOver`]. Its ticks start with the takeover.
+    pub fn spare(settings: Settings) -> Session {
+        Session {
+            purpose: Purpose::Spare,
             ..Session::new(settings, Epoch(0))
         }
     }
@@ -157,9 +167,11 @@ impl Session {
     /// Whether the socket should be read.
     pub fn wants_input(&self) -> bool {
         match &self.phase {
-            Phase::Login(_) | Phase::Setup(_) | Phase::Ready { .. } | Phase::Positioning(..) => {
-                true
-            }
+            Phase::Login(_)
+            | Phase::Setup(_)
+            | Phase::Spare(_)
+            | Phase::Ready { .. }
+            | Phase::Positioning(..) => true,
             Phase::Dump(_) => self.assembler.wants_input(),
             Phase::Over => false,
         }
@@ -193,6 +205,14 @@ impl Session {
                 {
                     self.send(0, &ack);
                 }
+                Ok(())
+            }
+            Input::Check => {
+                self.query_spare(Query::Lease);
+                Ok(())
+            }
+            Input::TakeOver { epoch, gtids } => {
+                self.take_over(epoch, gtids);
                 Ok(())
             }
             Input::Quit => {
@@ -244,6 +264,7 @@ impl Session {
             Phase::Login(_) => LOGIN_MS_MAX,
             Phase::Dump(dump) if !dump.is_begun() => FIRST_EVENT_MS_MAX,
             Phase::Setup(_)
+            | Phase::Spare(_)
             | Phase::Ready { .. }
             | Phase::Positioning(..)
             | Phase::Dump(_)
@@ -263,6 +284,14 @@ impl Session {
                     ..text.into()
                 });
             }
+            // MySQL checks the client's host before it greets, which needs the same lock as a login.
+            Phase::Login(_) => {
+                let text = format!("the source did not respond for {silent_ms} ms during login");
+                return Err(Failure {
+                    lockout: Some(Lockout::LoginHangs),
+                    ..text.into()
+                });
+            }
             Phase::Dump(dump) if !dump.is_begun() => format!(
                 "the source sent nothing for {silent_ms} ms after the binlog request. It is hung, or is \
                  searching a large number of binlog files"
@@ -278,6 +307,39 @@ impl Session {
             ),
         };
         Err(text.into())
+    }
+
+    fn query_spare(&mut self, query: Query) {
+        if let Phase::Spare(spare) = &mut self.phase {
+            let command = spare.ask(&self.settings, query);
+            self.send(0, &command);
+        }
+    }
+
+    fn take_over(&mut self, epoch: Epoch, gtids: Gtids) {
+        let Phase::Spare(spare) = &self.phase else {
+            return;
+        };
+        self.epoch = epoch;
+        self.purpose = Purpose::Dump;
+        // Its earlier answers do not prove that the server is still alive.
+        self.answered = false;
+        match gtids {
+            Gtids::Current => self.query_spare(Query::Facts),
+            Gtids::AtLogin => self.established(spare.facts.clone()),
+        }
+    }
+
+    fn established(&mut self, facts: SourceFacts) {
+        self.phase = match self.purpose {
+            Purpose::Spare => Phase::Spare(Spare::new(facts.clone())),
+            Purpose::Dump | Purpose::Queries => Phase::Ready {
+                semi_sync: facts.semi_sync,
+                server_uuid: facts.server_uuid,
+                release: Release::of(&facts.version),
+            },
+        };
+        self.outputs.push_back(Output::Established(facts));
     }
 
     fn dump(
@@ -417,7 +479,7 @@ impl Session {
                         method,
                         input: self.input.split(),
                     });
-                    let (setup, command) = Setup::new(&self.settings, login.flavor, self.registers);
+                    let (setup, command) = Setup::new(&self.settings, login.flavor, self.purpose);
                     self.phase = Phase::Setup(setup);
                     self.send(0, &command);
                 }
@@ -430,13 +492,15 @@ impl Session {
                     let release = Release::of(&facts.version);
                     self.settings.heartbeat_ms = release.heartbeat_ms(&self.settings);
                     self.settings.timeout_ms = release.timeout_ms(&self.settings);
-                    self.phase = Phase::Ready {
-                        semi_sync: facts.semi_sync,
-                        server_uuid: facts.server_uuid,
-                        release,
-                    };
-                    self.outputs.push_back(Output::Established(facts));
+                    self.established(facts);
                 }
+            },
+            Phase::Spare(spare) => match spare.payload(&self.settings, bytes)? {
+                spare::Next::Wait => {}
+                spare::Next::Checked { is_lease_free } => {
+                    self.outputs.push_back(Output::Checked { is_lease_free });
+                }
+                spare::Next::Refreshed(facts) => self.established(facts),
             },
             Phase::Positioning(preparation, asked) => match preparation.payload(bytes)? {
                 mariadb_dump::Next::Wait => {}
@@ -446,13 +510,7 @@ impl Session {
                     self.send(0, &dump::mariadb_command(self.settings.server_id, ""));
                 }
             },
-            Phase::Ready { .. } => {
-                let text = match ServerError::parse(bytes) {
-                    Some(error) => format!("the source closed the connection: {error}"),
-                    None => "unexpected packet from the source".to_owned(),
-                };
-                return Err(text.into());
-            }
+            Phase::Ready { .. } => return Err(spare::unsolicited(bytes)),
             Phase::Dump(_) | Phase::Over => unreachable!("payloads are read before the dump only"),
         }
         Ok(())
@@ -472,7 +530,9 @@ impl Session {
         match &self.phase {
             Phase::Login(_) => "during login".to_owned(),
             Phase::Setup(setup) => format!("during {}", setup.what()),
-            Phase::Ready { .. } | Phase::Positioning(..) => "before the binlog dump".to_owned(),
+            Phase::Spare(_) | Phase::Ready { .. } | Phase::Positioning(..) => {
+                "before the binlog dump".to_owned()
+            }
             Phase::Dump(_) => {
                 let (file, position) = self.assembler.place();
                 format!("at {file}:{position}")

@@ -10,7 +10,7 @@ use kingbus_binlog::Flavor;
 use super::lease::{holder_query, is_unsupported};
 use super::release::Release;
 use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
-use super::{Failure, Misconfiguration, SESSION_SETUP, Settings, mariadb};
+use super::{Failure, Misconfiguration, SESSION_SETUP, Settings, mariadb, spare};
 
 const NO_BINARY_LOGGING: u16 = 1381;
 pub(super) const COM_QUERY: u8 = 0x03;
@@ -45,6 +45,16 @@ const VARIABLE_BYTES_MAX: usize = 1024;
 /// Longest version string; real ones have up to 50 bytes.
 const VERSION_BYTES_MAX: usize = 255;
 
+/// What a connection is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Dump,
+    /// It ends once the facts are known.
+    Queries,
+    /// It may be used for a dump later.
+    Spare,
+}
+
 /// The setup steps, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
@@ -63,6 +73,9 @@ enum Step {
     SemiSyncCount(u64),
     /// Checks that no other cluster holds the lease.
     Lease,
+    /// Checks that the account can afford a spare connection.
+    ConnectionLimit,
+    IdleTimeout,
     Heartbeat,
     Checksum,
     Uuid,
@@ -79,8 +92,7 @@ enum Step {
 pub(super) struct Setup {
     flavor: Flavor,
     step: Step,
-    /// False ends the setup once the facts are known.
-    registers: bool,
+    purpose: Purpose,
     /// The lock that must be free before the replica registers.
     pub(super) lease: Option<String>,
     reader: AnswerReader,
@@ -100,11 +112,11 @@ pub(super) enum Next {
 
 impl Setup {
     /// Returns the setup and its first command.
-    pub(super) fn new(settings: &Settings, flavor: Flavor, registers: bool) -> (Setup, Vec<u8>) {
+    pub(super) fn new(settings: &Settings, flavor: Flavor, purpose: Purpose) -> (Setup, Vec<u8>) {
         let setup = Setup {
             flavor,
             step: Step::Session,
-            registers,
+            purpose,
             lease: None,
             reader: AnswerReader::default(),
             facts: None,
@@ -137,7 +149,7 @@ impl Setup {
     /// Describes the current step, for error messages.
     pub(super) fn what(&self) -> &'static str {
         match self.step {
-            Step::Session => "the session setup",
+            Step::Session | Step::ConnectionLimit | Step::IdleTimeout => "the session setup",
             Step::Facts => "the version and GTID query",
             Step::Variables | Step::LiftLimit => "the binlog format query",
             Step::Kind => "the server type query",
@@ -157,8 +169,7 @@ impl Setup {
     fn command(&self, settings: &Settings) -> Vec<u8> {
         let text = match self.step {
             Step::Session => SESSION_SETUP.to_owned(),
-            Step::Facts if self.flavor.is_mariadb() => mariadb::FACTS.to_owned(),
-            Step::Facts => FACTS.to_owned(),
+            Step::Facts => facts_query(self.flavor).to_owned(),
             Step::Variables => {
                 let names = source_variables(self.flavor)
                     .chain([READ_ONLY, VERSION_COMMENT])
@@ -173,6 +184,8 @@ impl Setup {
             }
             Step::Kind => "SELECT @@GLOBAL.VERSION_COMMENT".to_owned(),
             Step::Lease => holder_query(self.lease.as_deref().unwrap_or_default()),
+            Step::ConnectionLimit => "SELECT @@SESSION.max_user_connections".to_owned(),
+            Step::IdleTimeout => format!("SET SESSION wait_timeout = {}", spare::IDLE_S_MAX),
             Step::Heartbeat => {
                 let version = self.facts.as_ref().map_or("", |facts| &facts.version);
                 let ms = Release::of(version).heartbeat_ms(settings);
@@ -206,11 +219,7 @@ impl Setup {
             // A proxy or a binlog server may not know every variable.
             (Step::Session, _) => return Ok(Some(Step::Facts)),
             (Step::Facts, Answer::Rows(rows)) if !rows.is_empty() => {
-                let facts = match self.flavor {
-                    Flavor::MySql => facts(&rows[0])?,
-                    Flavor::MariaDb => mariadb::facts(&rows[0])?,
-                };
-                self.facts = Some(checked(settings, facts)?);
+                self.facts = Some(parse_facts(settings, self.flavor, &rows[0])?);
                 return Ok(Some(Step::Variables));
             }
             // `version_comment` sorts last, and every server has it.
@@ -239,20 +248,22 @@ impl Setup {
                         return Err(text.into());
                     }
                 }
-                let next = if self.lease.is_some() {
-                    Step::Lease
-                } else {
-                    Step::Heartbeat
-                };
                 let is_semi_sync = self
                     .facts
                     .as_ref()
                     .is_some_and(|facts| facts.semi_sync_enabled == Some(true));
-                return Ok(self
-                    .registers
-                    .then_some(next)
-                    .or(is_semi_sync.then_some(Step::SemiSyncClients)));
+                return Ok(match self.purpose {
+                    Purpose::Dump if self.lease.is_some() => Some(Step::Lease),
+                    Purpose::Dump => Some(Step::Heartbeat),
+                    Purpose::Queries => is_semi_sync.then_some(Step::SemiSyncClients),
+                    Purpose::Spare => Some(Step::ConnectionLimit),
+                });
             }
+            (Step::ConnectionLimit, answer) => {
+                spare::check_connection_limit(answer.number())?;
+                return Ok(Some(Step::IdleTimeout));
+            }
+            (Step::IdleTimeout, _) => return Ok(Some(Step::Heartbeat)),
             (Step::SemiSyncClients, answer) => {
                 return Ok(answer
                     .number()
@@ -280,8 +291,10 @@ impl Setup {
             }
             (Step::Heartbeat, Answer::Done) => return Ok(Some(Step::Checksum)),
             (Step::Checksum, Answer::Done) => return Ok(Some(Step::Uuid)),
-            (Step::Uuid, Answer::Done) => return Ok(Some(Step::Register)),
-            (Step::Register, Answer::Done) => {
+            (Step::Uuid, Answer::Done) if self.purpose == Purpose::Dump => {
+                return Ok(Some(Step::Register));
+            }
+            (Step::Uuid | Step::Register, Answer::Done) => {
                 return Ok(settings.semi_sync.then_some(Step::SemiSyncSource));
             }
             (Step::SemiSync(_), Answer::Done) => {
@@ -366,6 +379,26 @@ fn register(settings: &Settings) -> Vec<u8> {
     // Rank and the source's server id.
     out.extend_from_slice(&[0; 8]);
     out
+}
+
+pub(super) fn facts_query(flavor: Flavor) -> &'static str {
+    match flavor {
+        Flavor::MySql => FACTS,
+        Flavor::MariaDb => mariadb::FACTS,
+    }
+}
+
+/// Parses and checks the result of [`facts_query`].
+pub(super) fn parse_facts(
+    settings: &Settings,
+    flavor: Flavor,
+    row: &[Value],
+) -> Result<SourceFacts, Failure> {
+    let facts = match flavor {
+        Flavor::MySql => facts(row)?,
+        Flavor::MariaDb => mariadb::facts(row)?,
+    };
+    checked(settings, facts)
 }
 
 fn facts(row: &[Value]) -> Result<SourceFacts, Failure> {

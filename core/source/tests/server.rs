@@ -97,6 +97,8 @@ pub(crate) struct Wire {
     pub(crate) begun: bool,
     /// Each change in whether the source waits for acknowledgments.
     pub(crate) waits: Vec<bool>,
+    /// Whether the lease was free at each check of a spare.
+    pub(crate) checks: Vec<bool>,
     pub(crate) failed: Option<String>,
     /// The full failure that ended the session.
     pub(crate) why: Option<Failure>,
@@ -124,6 +126,7 @@ impl Wire {
             chunks: Vec::new(),
             begun: false,
             waits: Vec::new(),
+            checks: Vec::new(),
             failed: None,
             why: None,
         }
@@ -257,6 +260,7 @@ impl Wire {
                 Output::Encrypt => self.encrypted_at = Some(self.said.len()),
                 Output::Established(facts) => self.established = Some(facts),
                 Output::Chunk { seq, body } => self.chunks.push((seq, body)),
+                Output::Checked { is_lease_free } => self.checks.push(is_lease_free),
                 Output::Begun => self.begun = true,
                 Output::Waits(waits) => self.waits.push(waits),
                 Output::Failed(failure) => {

@@ -8,9 +8,11 @@ mod failover;
 mod lease;
 mod queries;
 pub mod reseal;
+mod spares;
 mod stream;
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +28,7 @@ use kingbus_platform::secret::Keys;
 use kingbus_platform::tasks::child;
 use kingbus_platform::tls::Stream;
 use kingbus_source::lease::{Claim, Permission};
+use kingbus_source::spare::Gtids;
 use kingbus_source::{Failure, Input, Output, Retry, Session, Settings, Window};
 use kingbus_sql_client::logins::{Login, Logins};
 use kingbus_sql_client::{CONNECT_TIMEOUT, unencrypted};
@@ -41,6 +44,7 @@ pub use self::failover::visit::inspect;
 use self::failover::{ConfigHandle, Tasks, liveness};
 use self::queries::{fetch_facts, fetch_header};
 pub use self::queries::{test_connection, test_settings};
+use self::spares::{Spare, Spares};
 use self::stream::SourceStream;
 
 /// Timeout for testing a source.
@@ -91,6 +95,7 @@ pub struct Connector {
     looking: Option<AbortOnDropHandle<()>>,
     /// The previous connection, which another node may be taking over.
     leaving: Option<AbortOnDropHandle<()>>,
+    spares: Spares,
     tasks: Tasks,
 }
 
@@ -110,6 +115,7 @@ impl Connector {
             running: None,
             looking: None,
             leaving: None,
+            spares: Spares::default(),
             tasks: Tasks::default(),
         }
     }
@@ -122,7 +128,10 @@ impl Connector {
                 epoch,
                 definition,
                 claim,
+                takeover,
             } => {
+                let spare =
+                    takeover.map(|takeover| (self.spares.take(takeover.spare), takeover.gtids));
                 let (orders, received) = mpsc::unbounded_channel();
                 let connection = Connection {
                     epoch,
@@ -136,7 +145,7 @@ impl Connector {
                     lease: None,
                     node: self.node.clone(),
                 };
-                let run = connection.run(self.identity.clone(), definition);
+                let run = connection.run(self.identity.clone(), definition, spare);
                 let run = self.node.source_connections.track_future(run);
                 let task = child(self.node.tasks.track(run));
                 self.running = Some(Running {
@@ -172,6 +181,10 @@ impl Connector {
                     };
                     let _ = inbox.source(input).await;
                 })));
+            }
+            SourceEffect::Spare { id, order } => {
+                self.spares
+                    .carry_out(id, order, &self.identity, &self.inbox, &self.node.tasks);
             }
             SourceEffect::Task { number, task } => {
                 self.tasks
@@ -263,25 +276,19 @@ impl From<NodeGone> for CloseReason {
 }
 
 impl Connection {
-    async fn run(mut self, identity: Identity, definition: SourceDefinition) {
-        let mut over = match identity.logins.begin(&definition, &identity.keys).await {
-            Ok(login) => {
-                self.login = Some(login);
-                self.attempt(&identity, &definition).await
+    async fn run(
+        mut self,
+        identity: Identity,
+        definition: SourceDefinition,
+        spare: Option<(Spare, Gtids)>,
+    ) {
+        let over = match spare {
+            Some((spare, gtids)) => {
+                let Err(over) = self.take_over(&identity, &definition, spare, gtids).await;
+                over
             }
-            Err(failure) => {
-                CloseReason::Lost(liveness::confirm(failure, &definition, &identity.keys).await)
-            }
+            None => self.log_in(&identity, &definition).await,
         };
-        if let CloseReason::NotEncrypted(text) = &over
-            && let Some(definition) = unencrypted(&definition)
-        {
-            warn!(
-                "{}: falling back to an unencrypted connection: {text}",
-                self.address
-            );
-            over = self.attempt(&identity, &definition).await;
-        }
         let mut failure = match over {
             CloseReason::Told => return,
             CloseReason::Lost(failure) => failure,
@@ -297,6 +304,57 @@ impl Connection {
         let failed = SourceInput::Failed { epoch, failure };
         // The send fails only if the node has stopped.
         let _ = self.inbox.source(failed).await;
+    }
+
+    async fn log_in(&mut self, identity: &Identity, definition: &SourceDefinition) -> CloseReason {
+        match identity.logins.begin(definition, &identity.keys).await {
+            Ok(login) => self.login = Some(login),
+            Err(failure) => {
+                let failure = liveness::confirm(failure, definition, &identity.keys).await;
+                return CloseReason::Lost(failure);
+            }
+        }
+        let over = self.attempt(identity, definition).await;
+        if let CloseReason::NotEncrypted(text) = &over
+            && let Some(definition) = unencrypted(definition)
+        {
+            warn!(
+                "{}: falling back to an unencrypted connection: {text}",
+                self.address
+            );
+            return self.attempt(identity, &definition).await;
+        }
+        over
+    }
+
+    async fn take_over(
+        &mut self,
+        identity: &Identity,
+        definition: &SourceDefinition,
+        spare: Spare,
+        gtids: Gtids,
+    ) -> Result<Infallible, CloseReason> {
+        warn!(
+            "{}: a new login was refused or is too slow; using a spare connection",
+            self.address
+        );
+        let Some((mut session, stream)) = spare.into_connection().await else {
+            return Err(lost("the spare connection has been closed"));
+        };
+        let mut wire = SourceStream {
+            stream,
+            definition,
+            keys: &identity.keys,
+        };
+        self.await_lease(identity, definition).await?;
+        session.step(Input::TakeOver {
+            epoch: self.epoch,
+            gtids,
+        });
+        while let Some(output) = session.poll() {
+            self.carry_out(output, &mut wire).await?;
+        }
+        self.run_session(session, &mut wire, identity).await
     }
 
     async fn attempt(&mut self, identity: &Identity, definition: &SourceDefinition) -> CloseReason {
@@ -322,7 +380,7 @@ impl Connection {
         mut session: Session,
         wire: &mut SourceStream<'_>,
         identity: &Identity,
-    ) -> Result<std::convert::Infallible, CloseReason> {
+    ) -> Result<Infallible, CloseReason> {
         let mut began = Instant::now();
         // The connections of all streams tick together, so that their thread wakes once.
         let phase = Duration::from_micros(os::unix_time_us() % TICK.as_micros() as u64);
@@ -451,6 +509,7 @@ impl Connection {
                 let input = SourceInput::Waits { epoch, waits };
                 Ok(self.inbox.source(input).await?)
             }
+            Output::Checked { .. } => unreachable!("only an idle spare is checked"),
             Output::Failed(failure) => Err(CloseReason::Lost(failure)),
         }
     }

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::{
     CONNECT_TIMEOUT, CloseReason, Identity, NodeHandle, SourceStream, TRY_TIMEOUT, connect,
-    connection_lost, read, session, settings, unencrypted,
+    session, settings, unencrypted,
 };
 use crate::failover::liveness;
 
@@ -103,14 +103,20 @@ async fn ask(
     definition: &SourceDefinition,
     then: FollowUp,
 ) -> Result<SourceFacts, Failure> {
+    let attempt = |definition| async move { ask_once(epoch, identity, &definition, then).await };
+    with_login(identity, definition, attempt).await
+}
+
+/// Runs a connection attempt under the account's login backoff. If TLS fails and is optional, the attempt
+/// is repeated without it.
+pub(crate) async fn with_login<T, F: Future<Output = Result<T, CloseReason>>>(
+    identity: &Identity,
+    definition: &SourceDefinition,
+    attempt: impl Fn(SourceDefinition) -> F,
+) -> Result<T, Failure> {
     let login = identity.logins.begin(definition, &identity.keys).await?;
-    let result = match (
-        ask_once(epoch, identity, definition, then).await,
-        unencrypted(definition),
-    ) {
-        (Err(CloseReason::NotEncrypted(_)), Some(plain)) => {
-            ask_once(epoch, identity, &plain, then).await
-        }
+    let result = match (attempt(definition.clone()).await, unencrypted(definition)) {
+        (Err(CloseReason::NotEncrypted(_)), Some(plain)) => attempt(plain).await,
         (result, _) => result,
     };
     let mut result = result.map_err(CloseReason::failure);
@@ -141,33 +147,20 @@ async fn ask_once(
     };
     let (mut facts, mut done) = (None, matches!(then, FollowUp::Quit));
     loop {
-        let input = match read(&mut wire.stream, &mut session, usize::MAX).await {
-            Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
-            Ok(_) => Input::Received,
-            Err(error) => connection_lost(&error),
-        };
+        let input = wire.receive(&mut session).await;
         session.step(input);
-        while let Some(output) = session.poll() {
-            match output {
-                Output::Send(bytes) => {
-                    let sent = wire.send(&bytes).await;
-                    sent.map_err(|error| CloseReason::Lost(error.to_string().into()))?;
-                }
-                Output::Encrypt => wire.encrypt().await?,
-                Output::Established(said) => {
-                    session.step(match then {
-                        FollowUp::Quit => Input::Quit,
-                        FollowUp::Dump => Input::Dump {
-                            executed: said.executed.clone(),
-                            doubtful: GtidSet::default(),
-                            stored: None,
-                        },
-                    });
-                    facts = Some(said);
-                }
-                Output::Failed(failure) => return Err(CloseReason::Lost(failure)),
-                Output::Begun => done = true,
-                Output::Chunk { .. } | Output::Waits(_) => {}
+        while let Some(output) = wire.poll(&mut session).await? {
+            done |= output == Output::Begun;
+            if let Output::Established(reported) = output {
+                session.step(match then {
+                    FollowUp::Quit => Input::Quit,
+                    FollowUp::Dump => Input::Dump {
+                        executed: reported.executed.clone(),
+                        doubtful: GtidSet::default(),
+                        stored: None,
+                    },
+                });
+                facts = Some(reported);
             }
         }
         if done && let Some(facts) = facts.take() {

@@ -6,10 +6,11 @@ use std::time::Duration;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls::{self, Stream};
+use kingbus_source::{Input, Output, Session};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-use super::CloseReason;
+use super::{CloseReason, connection_lost, lost, read};
 
 /// A write must make progress within this time.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,6 +23,30 @@ pub(crate) struct SourceStream<'a> {
 }
 
 impl SourceStream<'_> {
+    /// Reads once into the session's buffer, and returns the input that tells it so. Cancel safe.
+    pub(crate) async fn receive(&mut self, session: &mut Session) -> Input {
+        match read(&mut self.stream, session, usize::MAX).await {
+            Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
+            Ok(_) => Input::Received,
+            Err(error) => connection_lost(&error),
+        }
+    }
+
+    /// Executes the session's outputs that concern the socket, and returns the next other one.
+    pub(crate) async fn poll(
+        &mut self,
+        session: &mut Session,
+    ) -> Result<Option<Output>, CloseReason> {
+        loop {
+            match session.poll() {
+                Some(Output::Send(bytes)) => self.send(&bytes).await.map_err(lost)?,
+                Some(Output::Encrypt) => self.encrypt().await?,
+                Some(Output::Failed(failure)) => return Err(CloseReason::Lost(failure)),
+                other => return Ok(other),
+            }
+        }
+    }
+
     pub(crate) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         let write = async {
             self.stream.write_all(bytes).await?;

@@ -106,7 +106,21 @@ impl Ingest {
     ) -> Option<String> {
         let address = node.applied.catalog.source.as_ref()?.server();
         let (id, has_leader) = (node.config.id, consensus.leader().is_some());
-        let cause = match (self.commits(node, consensus), self.source_state(node, consensus)) {
+        let commits = self.commits(node, consensus);
+        if let Some(cause) = self.attempts.lockout_text(node.applied.catalog.flavor())
+            && matches!(commits, Commits::Blocked | Commits::MayBeBlocked)
+            && node.applied.catalog.source.as_ref()?.semi_sync
+        {
+            let condition = if self.watch.is_enabled.is_none() {
+                " if it uses semi-sync"
+            } else {
+                ""
+            };
+            return Some(format!(
+                "Commits on the source {address} are blocked{condition}: {cause}"
+            ));
+        }
+        let cause = match (commits, self.source_state(node, consensus)) {
             (Commits::MayBeBlocked, _) if !has_leader => {
                 return Some(format!(
                     "Commits on the source {address} are blocked if it uses semi-sync: node {id} has \

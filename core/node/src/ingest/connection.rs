@@ -140,11 +140,15 @@ impl IngestHandler<'_> {
         ingest.retry_ms = ingest.retry_ms.max(RETRY_MS_MIN);
         ingest.unreachable_since.get_or_insert(self.node.now);
         let epoch = ingest.epoch;
-        let claim = self.claim();
+        let takeover = self.start_attempt();
+        let mut claim = self.claim();
+        // The spare has checked the lease, whose own session cannot log in either.
+        claim.succeeds_holder |= takeover.is_some();
         self.out.push_back(Effect::Source(SourceEffect::Connect {
             epoch,
             definition,
             claim,
+            takeover,
         }));
     }
 
@@ -236,6 +240,7 @@ impl IngestHandler<'_> {
     }
 
     fn established(&mut self, mut facts: SourceFacts) {
+        self.update_facts_of_spare(&mut facts);
         self.resolve(&mut facts);
         self.source_reached();
         self.ingest.answered_at = Some(self.node.now);
@@ -382,6 +387,7 @@ impl IngestHandler<'_> {
             Command::SetSource { .. } => {
                 (self.ingest.watch, self.ingest.unlinked_file) = Default::default();
                 self.ingest.endpoint = Default::default();
+                self.ingest.attempts.forget_failures();
                 self.ingest.error = None;
                 self.ingest.refusal = None;
                 self.ingest.answered_at = None;

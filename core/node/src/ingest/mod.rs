@@ -6,11 +6,13 @@ mod commits;
 mod connection;
 mod endpoint;
 mod lease;
+mod lockout;
 mod propose_and_ack;
 mod slow_disk_ack;
 mod source_lag;
 mod source_reachability;
 mod source_validation;
+mod spares;
 mod status;
 
 use std::collections::VecDeque;
@@ -26,7 +28,9 @@ use serde::Serialize;
 
 use self::commits::SemiSyncWatch;
 use self::endpoint::Endpoint;
+use self::lockout::Attempts;
 use self::source_reachability::{PROBE, SourceReachability};
+use self::spares::Spares;
 use crate::consensus::Consensus;
 use crate::health::Health;
 use crate::io::SourceInput;
@@ -113,6 +117,8 @@ pub(crate) struct Ingest {
     reachability: SourceReachability,
     endpoint: Endpoint,
     watch: SemiSyncWatch,
+    attempts: Attempts,
+    spares: Spares,
 }
 
 /// The state of the source connection.
@@ -237,7 +243,9 @@ impl Ingest {
             | SourceInput::Begun { epoch }
             | SourceInput::Lease { epoch, .. }
             | SourceInput::Failed { epoch, .. } => !self.is_current(*epoch),
-            SourceInput::AwaitsPermit { .. } | SourceInput::TaskFinished { .. } => false,
+            SourceInput::AwaitsPermit { .. }
+            | SourceInput::TaskFinished { .. }
+            | SourceInput::Spare { .. } => false,
         }
     }
 
@@ -296,8 +304,13 @@ impl IngestHandler<'_> {
                 self.ingest.check_source_waits(self.node);
             }
             SourceInput::Failed { epoch, failure } if self.ingest.is_current(epoch) => {
+                if matches!(self.ingest.state, State::Connecting) {
+                    self.ingest.attempts.failed(&failure);
+                }
                 self.source_failed(failure);
+                self.check_spares_if_locked_out();
             }
+            SourceInput::Spare { id, report } => self.spare_reported(id, &report),
 
             SourceInput::Established { .. }
             | SourceInput::Probed { .. }

@@ -32,6 +32,7 @@ impl Ingest {
         match self.state {
             State::Streaming(since) if self.source_gtids.is_none() => {
                 node.ms_since(since) <= FIRST_PROBE_MS_MAX
+                    && !self.attempts.has_old_gtids()
                     && node.applied.executed.contains_set(&self.source_executed)
             }
             _ => self.caught_up_since.is_some(),

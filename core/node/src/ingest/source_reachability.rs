@@ -58,6 +58,8 @@ pub(super) struct SourceReachability {
     connected_voter: Option<NodeId>,
     /// The leader that asked this node to probe, whether it wants the latency, and when it asked.
     asked_by: Option<(NodeId, bool, Tick)>,
+    /// The leader that last said that it cannot connect, and when.
+    in_need: Option<(NodeId, Tick)>,
     /// This leader's latest latency to the source, and the number of consecutive slow probes.
     own_ms: u64,
     slow_probes: u32,
@@ -65,6 +67,14 @@ pub(super) struct SourceReachability {
     measure_requested_at: Option<Tick>,
     /// The voter that was last offered leadership, and when.
     offered: Option<(NodeId, Tick)>,
+}
+
+impl SourceReachability {
+    /// Returns the leader, if it has just said that it cannot connect.
+    pub(super) fn leader_in_need(&self, node: &NodeState) -> Option<NodeId> {
+        let (leader, asked) = self.in_need?;
+        (node.ms_since(asked) <= LOST_MS).then_some(leader)
+    }
 }
 
 impl Ingest {
@@ -96,6 +106,7 @@ impl IngestHandler<'_> {
     /// Clears the state after a connection to the source succeeded, or when none is needed.
     pub(super) fn source_reached(&mut self) {
         self.ingest.unreachable_since = None;
+        self.ingest.attempts.forget_failures();
         self.ingest.reachability.asked_first = None;
         self.ingest.reachability.connected_voter = None;
     }
@@ -197,6 +208,10 @@ impl IngestHandler<'_> {
             let epoch = PROBE;
             let probe = SourceEffect::Probe { epoch, definition };
             self.out.push_back(Effect::Source(probe));
+            if !measures {
+                self.ingest.reachability.in_need = Some((leader, self.node.now));
+                self.ingest.spares.check(0, self.node.now, self.out);
+            }
         }
     }
 

@@ -5,6 +5,7 @@
 
 mod admin;
 mod audit;
+mod spare;
 
 use bytes::Bytes;
 use kingbus_api::dump::DumpRequest;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::admin::{AdminEffect, AdminInput};
 pub use self::audit::{Action, is_stream_deletion};
+pub use self::spare::{SpareId, SpareOrder, SpareReport, Takeover};
 use crate::consensus::envelope::Envelope;
 pub use crate::events::Event;
 use crate::links::LinkState;
@@ -111,6 +113,8 @@ pub enum SourceInput {
     AwaitsPermit { number: u64 },
     /// The result of [`SourceEffect::Task`].
     TaskFinished { number: u64, result: TaskResult },
+    /// From a spare connection.
+    Spare { id: SpareId, report: SpareReport },
 }
 
 /// An effect on the source connection.
@@ -123,6 +127,8 @@ pub enum SourceEffect {
         epoch: Epoch,
         definition: SourceDefinition,
         claim: Claim,
+        /// Replaces the login.
+        takeover: Option<Takeover>,
     },
     /// Request all binlog except these GTIDs (COM_BINLOG_DUMP_GTID).
     Dump {
@@ -154,6 +160,8 @@ pub enum SourceEffect {
     Task { number: u64, task: Task },
     /// Answers `AwaitsPermit`. No answer means that the permit is denied.
     Permit { number: u64, is_granted: bool },
+    /// For a spare connection.
+    Spare { id: SpareId, order: SpareOrder },
 }
 
 /// An input from a client connection.

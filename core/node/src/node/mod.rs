@@ -186,6 +186,7 @@ impl Node {
             self.ingest_handler().retry_now();
         }
         // These timeouts are independent of each other and of the rest.
+        self.ingest_handler().maintain_spares();
         self.replication_handler().expire_snapshots();
         self.request_handler().expire();
         self.search_handler().expire();

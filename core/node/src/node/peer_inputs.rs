@@ -183,6 +183,7 @@ impl Node {
             }
             ControlMessage::Measured(ms) => self.ingest_handler().voter_reported_latency(from, ms),
             ControlMessage::Reached => self.ingest_handler().voter_reached_source(from),
+            ControlMessage::HasSpare => self.ingest_handler().voter_offered_spare(from),
             ControlMessage::SourceAnswered => self.ingest_handler().voter_heard_source(),
             ControlMessage::RequestRepairCopies { first, last } => {
                 self.maintenance.queue_copy_request(from, first, last)

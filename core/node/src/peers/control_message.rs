@@ -86,6 +86,8 @@ pub(crate) enum ControlMessage {
     RequestLogEnd(u64),
     /// Reply to `RequestLogEnd`.
     LogEnd(u64, EntryId),
+    /// Reply to `TryReach`: a spare connection works, and the lease is free. Since version 6.
+    HasSpare,
 }
 
 impl ControlMessage {

@@ -179,6 +179,7 @@ impl Workload for Connections {
             }
             // The failover workload has the servers that these need.
             SourceEffect::Task { .. } | SourceEffect::Permit { .. } => {}
+            SourceEffect::Spare { .. } => {}
         }
         Ok(())
     }

@@ -129,6 +129,7 @@ impl Workload for Leases {
                 epoch,
                 definition,
                 claim,
+                ..
             }) => {
                 self.release(env, node);
                 self.claim = Some(claim.clone());

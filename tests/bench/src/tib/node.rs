@@ -236,6 +236,7 @@ impl LogWriter {
             SourceEffect::Committed { .. } => self.committed += 1,
             SourceEffect::Probe { .. }
             | SourceEffect::Task { .. }
+            | SourceEffect::Spare { .. }
             | SourceEffect::Permit { .. }
             | SourceEffect::Disconnect { .. } => {}
         }
