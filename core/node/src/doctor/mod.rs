@@ -3,6 +3,7 @@
 
 mod binlog_files;
 mod cluster;
+mod lockout;
 mod servers;
 mod service;
 
@@ -140,6 +141,9 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
         evidence.replication,
         !evidence.candidates.is_empty() && !follows,
     );
+    if let Some(seen) = seen {
+        lockout::check_source(&mut report, &source.definition, seen);
+    }
     report.subject("failover");
     servers::check_failover(
         &mut report,

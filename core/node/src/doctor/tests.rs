@@ -68,6 +68,7 @@ impl Setup {
         definition.encryption.mode = SslMode::VerifyIdentity;
         let mut server = Observation {
             version: "8.4.2".to_owned(),
+            privileges: ["CONNECTION_ADMIN".to_owned()].into(),
             persisted: Some(Default::default()),
             ..Observation::default()
         };
@@ -158,9 +159,19 @@ fn production_setup_passes() {
 #[test]
 fn each_deviation_fails_its_own_check() {
     type Deviation = fn(&mut Setup);
-    let cases: [(&str, Deviation); 30] = [
+    let cases: [(&str, Deviation); 33] = [
         ("alerts failed", |it| it.raise(Kind::NoLeader)),
         ("alerts warning", |it| it.raise(Kind::NoLease)),
+        ("lockout warning", |it| it.source.privileges.clear()),
+        ("lockout warning", |it| {
+            set(
+                &mut it.source,
+                "thread_handling=pool-of-threads extra_port=0",
+            )
+        }),
+        ("lockout warning", |it| {
+            set(&mut it.source, "extra_port=3306 extra_max_connections=1")
+        }),
         ("voters failed", |it| it.status.members.truncate(2)),
         ("placement failed", |it| {
             it.status.members[2].address = "h1:2".into()

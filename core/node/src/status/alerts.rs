@@ -67,6 +67,9 @@ impl Reporter<'_> {
                 );
             }
         }
+        if let Some(text) = self.ingest.missing_spares(self.node) {
+            add(Kind::NoSpareConnection, text);
+        }
         if let Some(text) = self.retention.blocked_reason() {
             add(Kind::PurgeBlocked, text);
         }

@@ -1,0 +1,54 @@
+//! Checks that kingbus can log in to a source whose commits wait for it. After a restart of all nodes,
+//! there is no spare connection.
+
+use kingbus_failover::mysql::{Observation, Privilege};
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_source::spare::CONNECTION_LIMIT_MIN;
+
+use super::Report;
+use super::servers::set;
+
+const CHECK: &str = "lockout";
+
+pub(super) fn check_source(report: &mut Report, source: &SourceDefinition, seen: &Observation) {
+    if !source.semi_sync || seen.semi_sync().is_none() {
+        return;
+    }
+    if seen.variable("extra_port").parse() == Ok(source.port) {
+        check_extra_connections(report, seen);
+    } else if seen.variable("thread_handling") == "pool-of-threads" {
+        check_extra_connections(report, seen);
+        warn_of_thread_pool(report, seen);
+    } else if let Some(grant) = seen.missing_grant(&[Privilege::ConnectionAdmin]) {
+        let text = "If waiting commits fill max_connections while all nodes are down, kingbus cannot log \
+                    in to acknowledge them.";
+        report.warn(CHECK, text, &format!("Run `{grant}`."));
+    }
+    report.otherwise_ok(
+        CHECK,
+        "kingbus can log in if waiting commits fill max_connections.",
+    );
+}
+
+fn check_extra_connections(report: &mut Report, seen: &Observation) {
+    const LIMIT: &str = "extra_max_connections";
+    if let Ok(limit @ ..CONNECTION_LIMIT_MIN) = seen.variable(LIMIT).parse() {
+        let text = format!("{LIMIT} is {limit}, which is too few for kingbus.");
+        report.warn(
+            CHECK,
+            text,
+            &set(seen, LIMIT, &CONNECTION_LIMIT_MIN.to_string()),
+        );
+    }
+}
+
+fn warn_of_thread_pool(report: &mut Report, seen: &Observation) {
+    let text = "Waiting commits can occupy the thread pool, and keep a new leader out for a minute or more.";
+    let fix = match seen.variable("extra_port") {
+        "" => "Set thread_handling = one-thread-per-connection in my.cnf, and restart the server.".to_owned(),
+        "0" => "Set extra_port in my.cnf and restart the server. Then run `kingbus source set --port` with \
+                that port.".to_owned(),
+        port => format!("Connect to its extra_port: `kingbus source set --port {port}`."),
+    };
+    report.warn(CHECK, text, &fix);
+}
