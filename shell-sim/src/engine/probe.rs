@@ -112,6 +112,7 @@ const EXPECTED: &[&str] = &[
     "left_unsynced",
     "log_lost_its_end",
     "log_tail_replaced_before_it_was_durable",
+    "login_locked_out",
     "login_refused_by_the_source",
     "lone_voter_got_company",
     "lone_voter_has_a_learner",
@@ -190,6 +191,7 @@ const EXPECTED: &[&str] = &[
     "source_restored_from_a_copy",
     "source_resumed",
     "source_switched_to_lower_file_numbers",
+    "spare_used",
     "started_behind_a_seal",
     "started_far_ahead_of_the_index",
     "started_from_a_checkpoint",
@@ -263,6 +265,7 @@ const RARER: &[&str] = &[
     "emptied_node_votes",
     "learner_paced",
     "lease_missing",
+    "lockout_ended_by_the_operator",
     "lost_tail_noticed_in_the_file",
     "no_copy_is_left",
     "node_renumbered_again",
@@ -272,6 +275,7 @@ const RARER: &[&str] = &[
     "replaced_entry_came_back",
     "replica_refused_for_more_than_the_source_has",
     "replica_told_of_a_loss",
+    "spare_used_without_a_query",
 ];
 
 /// How many of the seeds should reach a probe.

@@ -47,6 +47,7 @@ pub use self::health::an_idle_node_does_no_work::{has_settled, holds_nothing, us
 pub use self::health::an_unreachable_node_is_reported::an_unreachable_node_is_reported;
 pub use self::health::memory_is_bounded::{credit_is_kept, memory_is_bounded};
 pub use self::ingest::a_commit_is_acknowledged::OwedAcks;
+pub use self::ingest::a_leader_gets_in::a_leader_gets_in;
 pub use self::ingest::a_refused_source_is_reported::{
     PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment,
     a_refused_source_is_reported, check_refusal_persists,

@@ -7,6 +7,12 @@ use super::{Target, syntax};
 pub enum Misbehavior {
     /// The source rejects the account. Existing connections continue.
     RefuseLogins,
+    /// Clients keep arriving, so the source refuses logins while all `clients` wait for semi-sync.
+    ConnectionLimit,
+    /// Clients run `GRANT`, so logins hang while a commit waits.
+    Grants,
+    /// A client sets `max_binlog_size` during rotations, so reading a global variable then hangs too.
+    SetGlobals,
     /// The source answers dump requests with an error.
     RefuseDumps,
     /// The source omits events, or sends them with a flipped bit.
@@ -29,6 +35,9 @@ pub enum Misbehavior {
 syntax! {
     Misbehavior, "fault";
     "source-refuses-logins" [] => RefuseLogins,
+    "source-limits-connections" [] => ConnectionLimit,
+    "source-runs-grants" [] => Grants,
+    "source-sets-globals" [] => SetGlobals,
     "source-refuses-dumps" [] => RefuseDumps,
     "source-garbles" [] => Garble,
     "source-live-reset" [] => LiveReset,

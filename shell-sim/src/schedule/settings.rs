@@ -61,6 +61,8 @@ settings! {
     stops_nodes = 0,
     /// 1: the leader holds a lease on the source.
     lease = 0,
+    /// 1: the voters keep spare connections to the source.
+    spare_connections = 0,
     /// The share of replies that the operator never gets, and so repeats a request that has succeeded.
     lost_reply_ppm = 0,
     /// 1: nodes serve replicas without a leader.

@@ -55,6 +55,13 @@ impl Locks {
         held.any(|(name, holder)| *holder == id && name.matches(':').count() == 1)
     }
 
+    /// Whether no session holds the lease, other than one that has timed out.
+    pub fn is_lease_free(&self, now_us: u64) -> bool {
+        self.sessions.iter().all(|(id, session)| {
+            !self.has_lease(*id) || now_us - session.active_us > session.idle_us_max
+        })
+    }
+
     /// Continues a statement that arrived at `since_us`. Panics if it is not one of the lease's.
     pub fn execute(&mut self, id: u64, sql: &str, since_us: u64, now_us: u64) -> Execution {
         self.sessions

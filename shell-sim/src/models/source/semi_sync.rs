@@ -61,6 +61,11 @@ impl SemiSync {
         !self.waits() || all - self.told < self.clients
     }
 
+    /// Whether a client waits for an acknowledgement, given `all` transactions so far.
+    pub fn is_any_waiting(&self, all: usize) -> bool {
+        self.waits() && self.told < all
+    }
+
     /// Whether all `all` transactions in the binlog are committed.
     pub fn nothing_prepared(&self, all: usize) -> bool {
         self.after_commit || self.told == all

@@ -1,6 +1,7 @@
 //! The oracles for what is stored from a source, and acknowledged to it.
 
 pub(crate) mod a_commit_is_acknowledged;
+pub(crate) mod a_leader_gets_in;
 pub(crate) mod a_refused_source_is_reported;
 pub(crate) mod a_valid_source_is_not_refused;
 pub mod acks_use_the_delivering_connection;

@@ -30,6 +30,25 @@ pub(super) fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     faults.collect()
 }
 
+/// Lets waiting commits keep logins out for the second half of the faults, in some schedules with semi-sync.
+pub(super) fn lockouts(seed: u64, settings: &mut Settings) -> Vec<Fault> {
+    let rng = &mut Rng::new(seed, "lockouts", 0);
+    if settings.clients == 0 || !rng.chance(SCHEDULES_PPM) {
+        return Vec::new();
+    }
+    settings.spare_connections = 1;
+    let how = *rng.pick(&[
+        Misbehavior::ConnectionLimit,
+        Misbehavior::Grants,
+        Misbehavior::SetGlobals,
+    ]);
+    let half_ms = settings.faults_ms / 2;
+    vec![
+        Fault::new(half_ms, half_ms, What::Misbehavior(how)),
+        Fault::new(half_ms + 1, 0, super::SOURCE_CUT),
+    ]
+}
+
 /// Lets the source misbehave. A refusal is followed by a broken connection, so that a node meets it.
 pub(super) fn of_the_source(rng: &mut Rng, at_ms: u64) -> Vec<Fault> {
     let how = *rng.pick(&[

@@ -94,6 +94,10 @@ impl Schedule {
             faults,
         };
         schedule.generate_upstream();
+        schedule
+            .faults
+            .extend(misbehavior::lockouts(seed, &mut schedule.settings));
+        schedule.faults.sort_by_key(|fault| fault.at_ms);
         schedule.generate_outage();
         schedule.generate_steady();
 

@@ -4,12 +4,12 @@ use kingbus_api::status::Status;
 use kingbus_base::types::Epoch;
 use kingbus_log::state::catalog::{Command, SourceDefinition};
 use kingbus_node::io::{Effect, Input, SourceEffect, SourceInput};
-use kingbus_source::{Failure, Retry};
+use kingbus_source::Failure;
 
 use super::dump::{acknowledge, dump_source, read_soon};
 use super::ingest::{close_link, current, open_link, permit_start, source_latency_us};
 use super::lease::may_dump;
-use super::servers::source_misbehaves;
+use super::spares::{Admission, HANG_POLL_US, admit_login, admit_spare};
 use super::wire::{step_session, watch_session};
 use crate::engine::trace::Note;
 use crate::engine::{AppliedEntry, Channel, Env, PerNode, Workload};
@@ -19,7 +19,7 @@ use crate::oracles::{
     Excuse, PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment, Verdict,
     a_refused_source_is_reported, acks_use_the_delivering_connection, the_source_is_understood,
 };
-use crate::schedule::{Fault, Misbehavior, Moment, What};
+use crate::schedule::{Fault, Moment, What};
 
 #[derive(Default)]
 pub(super) struct Connections {
@@ -196,11 +196,30 @@ impl Connections {
             fail_after(env, node, epoch, 0, "connection refused".into());
             return Ok(());
         };
-        if source_misbehaves(env, Misbehavior::RefuseLogins) {
-            env.probes.hit("login_refused_by_the_source");
-            fail_after(env, node, epoch, 0, access_denied());
-            return Ok(());
-        }
+        let admission =
+            admit_spare(env, node, history).unwrap_or_else(|| admit_login(env, history));
+        let old_facts = match admission {
+            Admission::Admitted => None,
+            Admission::Resumed(facts) => Some(facts),
+            Admission::Hangs => {
+                env.probes.hit("login_locked_out");
+                env.deliver(
+                    env.process(node),
+                    Channel::FromSource,
+                    HANG_POLL_US,
+                    move |this: &mut Self, env| this.log_in(env, node, epoch),
+                );
+                return Ok(());
+            }
+            Admission::Refused(failure) => {
+                env.probes.hit(match failure.lockout {
+                    Some(_) => "login_locked_out",
+                    None => "login_refused_by_the_source",
+                });
+                fail_after(env, node, epoch, 0, failure);
+                return Ok(());
+            }
+        };
         if !may_dump(env, node) {
             return Ok(());
         }
@@ -230,6 +249,7 @@ impl Connections {
         self.assessments[node] =
             has_begun.then(|| SourceAssessment::new(known, &exact, source.purged_from_files()));
         permit_start(env, &exact);
+        let facts = old_facts.unwrap_or(facts);
         deliver_facts(env, node, SourceInput::Established { epoch, facts });
         Ok(())
     }
@@ -290,7 +310,7 @@ pub(super) fn break_link(env: &mut Env<'_>, node: usize) {
     }
 }
 
-fn reachable_history(env: &Env<'_>, node: usize, source: u64) -> Option<usize> {
+pub(super) fn reachable_history(env: &Env<'_>, node: usize, source: u64) -> Option<usize> {
     let history = env.sources.of_number(source)?;
     (env.sources.history(history).up && !env.machine(node).source_unreachable).then_some(history)
 }
@@ -300,21 +320,17 @@ fn probe(env: &mut Env<'_>, node: usize, epoch: Epoch, source: u64) {
     let Some(history) = reachable_history(env, node, source) else {
         return;
     };
-    if !source_misbehaves(env, Misbehavior::RefuseLogins) {
-        let facts = reported(env.sources.history(history).facts());
-        deliver_facts(env, node, SourceInput::Probed { epoch, facts });
-    } else if epoch == Epoch(0) {
+    match admit_login(env, history) {
+        Admission::Admitted | Admission::Resumed(_) => {
+            let facts = reported(env.sources.history(history).facts());
+            deliver_facts(env, node, SourceInput::Probed { epoch, facts });
+        }
         // Only a follower is told of a refusal, because that proves the source to be alive.
-        let failed = SourceInput::Failed {
-            epoch,
-            failure: access_denied(),
-        };
-        env.input(
-            env.process(node),
-            Channel::FromSource,
-            0,
-            Input::Source(failed),
-        );
+        Admission::Refused(failure) if epoch == Epoch(0) => {
+            let failed = Input::Source(SourceInput::Failed { epoch, failure });
+            env.input(env.process(node), Channel::FromSource, 0, failed);
+        }
+        Admission::Refused(_) | Admission::Hangs => {}
     }
 }
 
@@ -332,13 +348,4 @@ fn deliver_facts(env: &mut Env<'_>, node: usize, input: SourceInput) {
         us,
         Input::Source(input),
     );
-}
-
-/// Returns what a node is told when the source rejects its account.
-fn access_denied() -> Failure {
-    Failure {
-        retry: Retry::Seldom,
-        answered: true,
-        .."1045: Access denied".into()
-    }
 }

@@ -11,6 +11,7 @@ use kingbus_source::lease::{Claim, Lease, LeaseReport, Permission, Standing, Ste
 use super::connection::{Connections, source_number};
 use super::ingest::source_latency_us;
 use super::servers::source_misbehaves;
+use super::spares::{Admission, admit_login};
 use crate::engine::{Channel, Env, ProcessId, Workload};
 use crate::models::source::{Execution, Locks};
 use crate::oracles::{Contest, Verdict};
@@ -96,6 +97,13 @@ pub(super) fn may_dump(env: &mut Env<'_>, node: usize) -> bool {
         .workload::<Leases>()
         .and_then(|leases| leases.nodes.get(&node));
     own.is_none_or(|own| own.holder.may_dump())
+}
+
+pub(super) fn is_lease_free(env: &Env<'_>, source: u64) -> bool {
+    let locks = env
+        .workload::<Leases>()
+        .and_then(|leases| leases.locks.get(&source));
+    locks.is_none_or(|locks| locks.is_lease_free(env.now_us))
 }
 
 /// Ends all sessions on a source.
@@ -238,7 +246,8 @@ impl Leases {
     fn ask(&mut self, env: &mut Env<'_>, holder: &mut Holder, is_reachable: bool) -> Option<Step> {
         let history = env.sources.of_number(holder.source);
         let is_up = is_reachable && history.is_some_and(|at| env.sources.history(at).up);
-        let may_log_in = !source_misbehaves(env, Misbehavior::RefuseLogins);
+        let may_log_in =
+            history.is_some_and(|at| matches!(admit_login(env, at), Admission::Admitted));
         let locks = self.locks.entry(holder.source).or_default();
         if is_up && may_log_in && holder.session.is_none() {
             self.last_session += 1;

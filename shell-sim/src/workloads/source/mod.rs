@@ -7,6 +7,7 @@ mod late_inputs;
 mod lease;
 mod operator;
 mod servers;
+mod spares;
 mod wire;
 
 pub use self::dump::give_chunks;
@@ -18,6 +19,9 @@ pub const WORKLOAD: Registration = Registration::new(|env| {
     }
     if env.settings.lease > 0 {
         env.add_workload(lease::Leases::default());
+    }
+    if env.settings.spare_connections > 0 {
+        env.add_workload(spares::Spares::default());
     }
     env.add_workload(connection::Connections::default());
     if env.settings.admin > 0 {

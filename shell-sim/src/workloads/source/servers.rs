@@ -4,6 +4,7 @@ use super::connection::break_link;
 use super::dump::{read_soon, wake_dumps};
 use super::lease::end_sessions;
 use super::operator::{configure_again, configure_now};
+use super::spares::close_spares;
 use crate::engine::trace::Note;
 use crate::engine::{Env, Workload};
 use crate::models::source::{Source, loaded};
@@ -31,7 +32,12 @@ impl Workload for Servers {
     fn strike(&mut self, env: &mut Env<'_>, fault: &Fault) -> Verdict {
         match fault.what {
             What::Misbehavior(
-                how @ (Misbehavior::RefuseLogins | Misbehavior::RefuseDumps | Misbehavior::Garble),
+                how @ (Misbehavior::RefuseLogins
+                | Misbehavior::RefuseDumps
+                | Misbehavior::Garble
+                | Misbehavior::ConnectionLimit
+                | Misbehavior::Grants
+                | Misbehavior::SetGlobals),
             ) => {
                 self.misbehaviors.push(how);
                 env.when_over(fault, move |this: &mut Self, _| {
@@ -203,6 +209,7 @@ fn source_down(env: &mut Env<'_>) {
     source.up = false;
     let number = source.number;
     end_sessions(env, number);
+    close_spares(env, number);
     env.note(Note::Source { up: false });
     for node in env.nodes.indexes() {
         let link = env.nodes[node].link.as_ref();
