@@ -18,6 +18,7 @@ mod slow_leader_disk;
 mod slow_links;
 mod source_commits;
 mod source_retry;
+mod spares;
 mod standalone;
 mod stop_check;
 mod support;

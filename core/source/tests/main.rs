@@ -12,5 +12,6 @@ mod server;
 mod session;
 mod streaming;
 mod switching;
+mod takeover;
 
 // `server` is also compiled into the instruction counts, where `binlog` is its sibling.

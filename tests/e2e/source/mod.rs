@@ -5,6 +5,7 @@ mod content;
 mod faults;
 mod history;
 mod lease;
+mod lockout;
 mod managed;
 mod session_modes;
 mod start;

@@ -280,6 +280,8 @@ impl Server {
         wait::until(
             &format!("{}: `{what}` succeeds", self.name),
             || match Conn::new(self.options()).and_then(&call) {
+                // On a full server, any other login occupies the administrator's connection for a moment.
+                Err(Error::MySqlError(error)) if error.code == 1040 => None,
                 Ok(result) => Some(result),
                 Err(Error::MySqlError(error)) if !SESSION_KILLED.contains(&error.code) => {
                     panic!("{}: `{what}` failed: {error}", self.name)

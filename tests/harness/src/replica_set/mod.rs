@@ -337,7 +337,11 @@ fn grant_failover_privileges(source: &Server) {
 
 /// Ends the replication connections to a server.
 pub fn kill_dump_threads(root: &mut Conn) {
-    let query = "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
+    kill_sessions(root, "command LIKE 'Binlog Dump%'");
+}
+
+fn kill_sessions(root: &mut Conn, condition: &str) {
+    let query = format!("SELECT id FROM information_schema.processlist WHERE {condition}");
     for id in root.query::<u64, _>(query).expect("the process list") {
         // It may have ended by itself.
         let _ = root.query_drop(format!("KILL {id}"));
@@ -361,6 +365,11 @@ impl FullSlots {
         held[0]
             .query_drop("SET GLOBAL max_connections = 1")
             .expect("a lower limit");
+        // The spare connections go first, or one would replace the dump.
+        kill_sessions(
+            &mut held[0],
+            &format!("user = '{REPL}' AND command = 'Sleep'"),
+        );
         kill_dump_threads(&mut held[0]);
         FullSlots(held)
     }
