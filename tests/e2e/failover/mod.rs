@@ -4,6 +4,7 @@
 mod automatic;
 mod canal;
 mod checks;
+mod commit_path;
 mod discovery;
 mod group;
 mod hooks;
@@ -55,4 +56,11 @@ fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "no `{part}` in: {text}");
     }
+}
+
+/// Reads a number from the environment.
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| {
+        text.parse().unwrap_or_else(|e| panic!("{name}: {e}"))
+    })
 }

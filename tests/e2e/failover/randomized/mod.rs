@@ -9,7 +9,6 @@ mod faults;
 mod habits;
 mod operator;
 
-use std::env;
 use std::time::{Duration, Instant};
 
 use kingbus_harness::check::{assert_same_data, wait_same_executed};
@@ -22,6 +21,7 @@ use rand::rngs::StdRng;
 
 use self::faults::Round;
 use self::habits::Habits;
+use super::setting;
 
 /// MySQL 5.7 cannot persist semi-sync, so it can acknowledge writes on its own after a restart.
 const VERSIONS: Versions = Versions::all(Version::V8_0).source_min(Version::V8_0);
@@ -85,10 +85,4 @@ fn no_fault_loses_a_commit_or_allows_two_writers() {
         wait_same_executed(source, server);
         assert_same_data(source, server);
     }
-}
-
-fn setting(name: &str, default: u64) -> u64 {
-    env::var(name).map_or(default, |text| {
-        text.parse().unwrap_or_else(|e| panic!("{name}: {e}"))
-    })
 }

@@ -18,6 +18,11 @@ pub const APP: &str = "app";
 /// Longer than any fault, so that a client is still there if its commit is acknowledged late.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// After this time, a request of [`Clients::arrive`] closes its connection.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+const MIGRATION_PAUSE: Duration = Duration::from_millis(200);
+
 const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
 
 /// `ER_OPTION_PREVENTS_STATEMENT`, which a read-only server returns.
@@ -77,6 +82,19 @@ impl Clients {
         };
         let threads = ports.iter().enumerate().map(spawn).collect();
         Clients { shared, threads }
+    }
+
+    /// Starts a request with its own connection at each interval, however many are still waiting. One more
+    /// client sends DDL and `GRANT`, for which [`APP`] needs the grant option.
+    pub fn arrive(port: u16, interval: Duration) -> Clients {
+        let mut clients = Clients::start(&[], Workload::Inserts, interval);
+        for client in [send_requests, migrate] {
+            let shared = Arc::clone(&clients.shared);
+            clients
+                .threads
+                .push(thread::spawn(move || client(port, &shared)));
+        }
+        clients
     }
 
     /// Returns the commits so far. The clients stall while it is held.
@@ -153,11 +171,47 @@ impl Drop for Clients {
 /// # Errors
 /// If the connection or the login fails.
 pub fn connect_as_app(port: u16) -> mysql::Result<Conn> {
+    connect(port, READ_TIMEOUT)
+}
+
+fn connect(port: u16, timeout: Duration) -> mysql::Result<Conn> {
     let options = OptsBuilder::new()
         .ip_or_hostname(Some("127.0.0.1"))
         .tcp_port(port);
     let options = options.user(Some(APP)).prefer_socket(false);
-    Conn::new(options.read_timeout(Some(READ_TIMEOUT)))
+    Conn::new(options.read_timeout(Some(timeout)))
+}
+
+fn send_requests(port: u16, shared: &Shared) {
+    thread::scope(|scope| {
+        for attempt in (1..).take_while(|_| !shared.end.load(Ordering::SeqCst)) {
+            scope.spawn(move || {
+                let mut conn = connect(port, REQUEST_TIMEOUT)?;
+                let server = conn.query_first("SELECT @@GLOBAL.port")?.expect("a port");
+                commit(&mut conn, server, 0, attempt, shared)
+            });
+            thread::sleep(shared.pause);
+        }
+    });
+}
+
+fn migrate(port: u16, shared: &Shared) {
+    let grant = format!("GRANT SELECT ON shop.* TO {APP}");
+    let statements = [
+        "CREATE TABLE IF NOT EXISTS shop.staging (id INT PRIMARY KEY)",
+        &grant,
+        "DROP TABLE IF EXISTS shop.staging",
+        &grant,
+    ];
+    let mut completed = 0;
+    while !shared.end.load(Ordering::SeqCst) {
+        thread::sleep(MIGRATION_PAUSE);
+        let statement = statements[completed % statements.len()];
+        if connect(port, REQUEST_TIMEOUT).is_ok_and(|mut conn| conn.query_drop(statement).is_ok()) {
+            completed += 1;
+        }
+    }
+    assert!(completed >= statements.len(), "the migration never ran");
 }
 
 fn run(client: usize, port: u16, shared: &Shared) {
@@ -175,25 +229,8 @@ fn write(mut conn: Conn, client: usize, attempt: &mut u64, shared: &Shared) -> m
     let server = conn.query_first("SELECT @@GLOBAL.port")?.expect("a port");
     while !shared.end.load(Ordering::SeqCst) {
         *attempt += 1;
-        let (attempt, started) = (*attempt, Instant::now());
-        match transact(&mut conn, shared.workload, client, attempt) {
-            Ok(id) => {
-                let ended = Instant::now();
-                let commit = Commit {
-                    id,
-                    client,
-                    attempt,
-                    server,
-                    started,
-                    ended,
-                };
-                shared
-                    .history
-                    .lock()
-                    .expect("no client has panicked")
-                    .commits
-                    .push(commit);
-            }
+        match commit(&mut conn, server, client, *attempt, shared) {
+            Ok(()) => {}
             // Like many connection pools, the client stays with a server that has become read-only.
             Err(mysql::Error::MySqlError(error)) if error.code == READ_ONLY => {
                 conn.query_drop("ROLLBACK")?
@@ -202,6 +239,29 @@ fn write(mut conn: Conn, client: usize, attempt: &mut u64, shared: &Shared) -> m
         }
         thread::sleep(shared.pause);
     }
+    Ok(())
+}
+
+/// Runs one transaction, and records it if it is acknowledged.
+fn commit(
+    conn: &mut Conn,
+    server: u16,
+    client: usize,
+    attempt: u64,
+    shared: &Shared,
+) -> mysql::Result<()> {
+    let started = Instant::now();
+    let id = transact(conn, shared.workload, client, attempt)?;
+    let ended = Instant::now();
+    let mut history = shared.history.lock().expect("no client has panicked");
+    history.commits.push(Commit {
+        id,
+        client,
+        attempt,
+        server,
+        started,
+        ended,
+    });
     Ok(())
 }
 
