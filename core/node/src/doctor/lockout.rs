@@ -47,8 +47,11 @@ fn warn_of_thread_pool(report: &mut Report, seen: &Observation) {
     let fix = match seen.variable("extra_port") {
         "" => "Set thread_handling = one-thread-per-connection in my.cnf, and restart the server.".to_owned(),
         "0" => "Set extra_port in my.cnf and restart the server. Then run `kingbus source set --port` with \
-                that port.".to_owned(),
-        port => format!("Connect to its extra_port: `kingbus source set --port {port}`."),
+                that port, which checks of /writer must name too.".to_owned(),
+        port => format!(
+            "Connect to its extra_port: `kingbus source set --port {port}`. Checks of /writer must then \
+             name that port too."
+        ),
     };
     report.warn(CHECK, text, &fix);
 }
