@@ -44,6 +44,11 @@ impl Reconciler {
         let Some(source) = view.source() else {
             return all;
         };
+        // Any other alert would give advice that trusts the log.
+        if let Some(text) = topology.recovery_conflict() {
+            add(Kind::FailoverBlocked, Some(text));
+            return all;
+        }
         add(Kind::FailoverBlocked, self.blocked_failover(view, &source));
         add(
             Kind::NoUsableCandidate,
@@ -76,7 +81,11 @@ impl Reconciler {
                 .filter_map(|one| id_conflict(view, one));
             all.extend(conflicts.take(CONFLICTS_MAX));
         }
+        all.extend(readiness::mismatches(topology));
         for (server, watch) in topology.others() {
+            if view.is_in_maintenance(server) && !topology.awaits_fence(server) {
+                continue;
+            }
             let texts = [
                 (
                     Kind::MultipleWritable,
@@ -181,6 +190,10 @@ impl Reconciler {
                     None if intents.blocks_writes() => format!(
                         "The source {source} is read-only, because its promotion is not complete. Making it \
                          writable by hand neither enables semi-sync nor stops its replication."
+                    ),
+                    None if topology.is_own_replica(seen) => format!(
+                        "The source {source} is a read-only replica of kingbus. Do not make it writable. Run \
+                         `kingbus source set` with the server that applications write to."
                     ),
                     None => {
                         format!("The source {source} is read-only, and no candidate is writable.")

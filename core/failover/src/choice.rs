@@ -11,7 +11,7 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, ChannelGoal, Operation, Phase, Stage};
 use serde::Serialize;
 
-use crate::checks::{self, Checks};
+use crate::checks::{self, Checks, series};
 use crate::liveness::Liveness;
 use crate::mysql::Privilege;
 use crate::precautions;
@@ -69,13 +69,14 @@ impl Chooser<'_> {
     /// Returns the source's problem and when it began.
     pub(crate) fn problem(&self) -> Option<(Problem, Tick)> {
         let (view, watch) = (self.topology.view, self.topology.source_watch()?);
-        if view.applied.catalog.paused {
+        if view.applied.catalog.paused || view.safeguards().is_source_unconfirmed {
             return None;
         }
         if view.is_refused {
             return Some((Problem::Refused, self.liveness.refused_at()?));
         }
-        if watch.is_silent() && view.stream == Stream::Down && view.voters_cannot_reach {
+        let is_gone = view.voters_cannot_reach || self.topology.is_source_replaced();
+        if watch.is_silent() && view.stream == Stream::Down && is_gone {
             return Some((
                 Problem::Unreachable,
                 watch.reach_since.max(self.liveness.alive_at()),
@@ -162,6 +163,8 @@ impl Chooser<'_> {
         let source_is_gone = topology
             .source_watch()
             .is_some_and(|watch| watch.is_silent() || watch.stalled_since().is_some());
+        let identity = topology.view.applied.catalog.identity.as_ref();
+        let source_series = identity.map(|identity| series(&identity.version));
         let ranked = topology.view.candidates().iter().filter_map(|candidate| {
             let server = candidate.definition.server();
             let seen = topology
@@ -198,7 +201,14 @@ impl Chooser<'_> {
                 failed_at,
                 lag,
             );
-            Some((rank, candidate.priority, server, promotes))
+            // Replication to an older series is not supported.
+            let own_series = series(&seen.version);
+            let preference = (
+                candidate.priority,
+                Some(own_series) != source_series,
+                own_series,
+            );
+            Some((rank, preference, server, promotes))
         });
         ranked
             .min()

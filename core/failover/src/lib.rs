@@ -12,10 +12,12 @@
 
 #![forbid(unsafe_code)]
 
+mod admission;
 mod alerts;
 mod checks;
 mod choice;
 mod hooks;
+mod integrity;
 mod liveness;
 mod loss;
 pub mod mysql;
@@ -23,13 +25,17 @@ mod plan;
 mod precautions;
 mod readiness;
 mod reconciler;
+mod recovery;
 mod servers;
 mod status;
+mod tables;
 mod task;
 mod topology;
 mod trials;
 mod view;
+mod visits;
 
+pub use admission::Role;
 pub use hooks::{HOOK_TIMEOUT_MS, Hook, HookEvent};
 pub use liveness::{GAP_MS_MAX, GAP_SEMI_SYNC_MS_MAX};
 pub use reconciler::{Output, Proposal, Reconciler, Request, Switchover};

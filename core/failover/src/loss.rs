@@ -17,6 +17,8 @@ impl Chooser<'_> {
             .source_watch()
             .and_then(|watch| watch.current())
         {
+            // It was emptied, and has committed nothing since.
+            Some(seen) if seen.executed.is_empty() => false,
             Some(seen) => seen.is_writable() && seen.semi_sync_gap_now(0).is_some(),
             None => !self.topology.view.intents.source.waits_forever,
         }

@@ -1,9 +1,11 @@
 //! Explains beforehand why a failure of the source would not end in a safe failover.
 
+use kingbus_api::alert::Kind;
 use kingbus_api::failover::{Check, CheckCode, Fence};
 
 use crate::checks;
 use crate::choice::Chooser;
+use crate::integrity::Mismatch;
 use crate::topology::Topology;
 use crate::view::Stream;
 
@@ -100,6 +102,12 @@ pub(crate) fn fence(topology: Topology<'_>) -> (Fence, Option<String>) {
     if view.hooks.fences {
         return (Fence::Hook, None);
     }
+    if view.applied.catalog.flavor().is_mariadb() {
+        let text = "A failover would lose the writes that a source acknowledges while it is cut off from \
+                    kingbus. On MariaDB, semi-sync does not stop them: KILL QUERY, which drivers send on a \
+                    query timeout, makes a waiting commit succeed. Configure a `fence` hook.";
+        return (Fence::None, Some(text.to_owned()));
+    }
     if view.intents.source.waits_forever {
         return (Fence::SemiSync, None);
     }
@@ -128,5 +136,29 @@ pub(crate) fn unfenced_sources(topology: Topology<'_>) -> impl Iterator<Item = C
             demoted.definition.server()
         ),
         forceable: true,
+    })
+}
+
+/// Returns an alert condition for each server that is not what the log takes it for.
+pub(crate) fn mismatches(topology: Topology<'_>) -> impl Iterator<Item = (Kind, String, String)> {
+    let view = topology.view;
+    let in_service = topology
+        .servers
+        .iter()
+        .filter(move |(server, _)| view.manages_servers() && !view.is_in_maintenance(server));
+    in_service.filter_map(move |(server, watch)| {
+        let mismatch = watch.mismatch?;
+        // Ingest reports any other problem of the source.
+        if view.is_source(server) != (mismatch == Mismatch::Replaced) {
+            return None;
+        }
+        let kind = match mismatch {
+            Mismatch::Replaced => Kind::NoWritable,
+            Mismatch::Unrelated | Mismatch::Reloading | Mismatch::MissingTables => {
+                Kind::CandidateIncomplete
+            }
+        };
+        let text = checks::mismatch_blocker(topology, server, mismatch).text;
+        Some((kind, server.to_string(), format!("{server}: {text}")))
     })
 }

@@ -10,12 +10,14 @@ use kingbus_base::version::Version;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server, Targets};
 use kingbus_log::state::intents::{Cause, Intents};
+use kingbus_log::state::safeguards::SafeguardChange;
 use serde::{Deserialize, Serialize};
 
+use crate::admission::Role;
 use crate::choice::{Chooser, Setbacks};
 use crate::hooks::{HOOK_TIMEOUT_MS, HookRuns};
 use crate::liveness::Liveness;
-use crate::mysql::VisitResult;
+use crate::mysql::{Observation, VisitResult};
 use crate::plan::{Planner, Progress, too_late_to_cancel};
 use crate::servers::{Reach, Servers};
 use crate::task::{Task, TaskResult};
@@ -70,6 +72,7 @@ pub enum Proposal {
     Source(Box<SourceDefinition>),
     /// Update the targets of an SRV name.
     Resolved(Server, Targets),
+    Safeguard(SafeguardChange),
 }
 
 /// An operator's request.
@@ -82,6 +85,8 @@ pub enum Request {
     Test(Box<SourceDefinition>),
     /// Abandon the switchover in progress. Needs cluster version 4.
     Cancel,
+    /// Check that this server fits the role. Needs cluster version 6.
+    Admit(Box<SourceDefinition>, Role),
 }
 
 /// The options of a switchover.
@@ -201,6 +206,21 @@ impl Reconciler {
                     .out
                     .push_back(self.trials.start(self.last_task, token, server));
             }
+            Request::Admit(definition, role) => {
+                let server = definition.server();
+                if view.is_source(&server)
+                    || server.is_service()
+                    || view.applied.executed.is_empty()
+                {
+                    self.refusal_to_admit(view, role, &server, None)
+                } else {
+                    self.last_task += 1;
+                    let output =
+                        self.trials
+                            .start_admission(self.last_task, token, definition, role);
+                    return self.out.push_back(output);
+                }
+            }
             Request::Cancel => match &view.intents.operation {
                 Some(operation) if operation.cause != Cause::Switchover => Some(Refusal::rejected(
                     "This is a failover, which would start again. Run `kingbus failover disable`, and then \
@@ -239,8 +259,9 @@ impl Reconciler {
     pub fn permits(&self, view: &View<'_>, number: u64) -> bool {
         let mut tasks = self
             .servers
-            .values()
-            .filter_map(|watch| watch.running.as_ref());
+            .iter()
+            .filter(|(server, _)| !view.is_in_maintenance(server))
+            .filter_map(|(_, watch)| watch.running.as_ref());
         let hook = self.hook.as_ref().and_then(|runs| runs.running);
         let is_running =
             tasks.any(|one| one.number == number) || hook.is_some_and(|(one, _)| one == number);
@@ -254,7 +275,17 @@ impl Reconciler {
             .as_mut()
             .filter(|runs| runs.running.is_some_and(|(one, _)| one == number));
         match (result, runs) {
-            (TaskResult::Visited(result), _) => self.visited(view, number, *result),
+            (TaskResult::Visited(mut result), _) => {
+                if let Ok(seen) = &mut result.observed {
+                    seen.resolve(&view.applied.executed);
+                }
+                let Some((token, server, role)) = self.trials.finish_admission(number) else {
+                    return self.visited(view, number, *result);
+                };
+                let refusal =
+                    self.refusal_to_admit(view, role, &server, result.observed.as_ref().ok());
+                self.out.push_back(Output::Answer(token, refusal));
+            }
             (TaskResult::Tested(result), _) => {
                 let stored = view.applied.executed.flavor();
                 self.out.extend(self.trials.finish(number, result, stored));
@@ -277,35 +308,17 @@ impl Reconciler {
         }
     }
 
-    fn visited(&mut self, view: &View<'_>, number: u64, result: VisitResult) {
-        let found = self.servers.iter_mut().find_map(|(server, watch)| {
-            let running = watch.running.take_if(|running| running.number == number)?;
-            Some((server, watch, running))
-        });
-        let Some((server, watch, running)) = found else {
-            return;
-        };
-        let (asked_at, rejected) = (running.at, watch.rejected.clone());
-        watch.record(running, result, view.now, &view.applied.executed);
-        if let Some((_, error)) = watch
-            .rejected
-            .as_ref()
-            .filter(|_| watch.rejected != rejected)
-        {
-            let text = format!("{server}: {error}");
-            self.out.push_back(Output::Log {
-                is_warning: true,
-                text,
-            });
-        }
-        if Some(server) == view.source().as_ref() {
-            match &watch.reach {
-                Reach::Observed => self.liveness.answered(view.now),
-                // The answer may have preceded a long wait for the next one.
-                Reach::Answered(_) => self.liveness.answered(asked_at),
-                Reach::Unknown | Reach::Silent(_) => {}
-            }
-        }
+    fn refusal_to_admit(
+        &self,
+        view: &View<'_>,
+        role: Role,
+        server: &Server,
+        seen: Option<&Observation>,
+    ) -> Option<Refusal> {
+        let objection = self.topology(view).objection(role, server, seen)?;
+        Some(Refusal::rejected(format!(
+            "{server} {objection} Nothing was changed."
+        )))
     }
 
     fn resolved(&mut self, view: &View<'_>, number: u64, result: Result<Targets, String>) {

@@ -9,9 +9,11 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server};
 use serde::Serialize;
 
+use crate::integrity::Mismatch;
 use crate::mysql::{
-    Action, ChangeError, LOCK_WAIT_TIMEOUT, Lock, Observation, Unobserved, VisitResult,
+    Action, ChangeError, LOCK_WAIT_TIMEOUT, Lock, Observation, Subject, Unobserved, VisitResult,
 };
+use crate::tables::{Comparison, Listing};
 
 /// Maximum number of watched servers: the source, the candidates and the former sources.
 pub const SERVERS_MAX: usize = 1 + 2 * CANDIDATES_MAX;
@@ -62,6 +64,13 @@ pub(crate) struct Watch {
     pub(crate) own_channel: Option<String>,
     /// Whether this leader has renewed the dates of the variables that kingbus has persisted there.
     pub(crate) is_redated: bool,
+    /// The verdict on its latest observation.
+    pub(crate) mismatch: Option<Mismatch>,
+    /// Whether this leader has seen a reset that is not in the log yet.
+    pub(crate) was_reset: bool,
+    /// Its tables, if it is the source.
+    pub(crate) listing: Option<Arc<Listing>>,
+    pub(crate) tables: Comparison,
 }
 
 /// How a server responded to the latest visit.
@@ -83,6 +92,7 @@ pub(crate) struct Running {
     pub(crate) at: Tick,
     /// Empty if the task only observes.
     pub(crate) actions: Vec<Action>,
+    pub(crate) lists_tables: bool,
 }
 
 impl Watch {
@@ -173,7 +183,6 @@ impl Watch {
     }
 
     fn observed(&mut self, mut seen: Observation, asked_at: Tick, now: Tick, store: &GtidSet) {
-        seen.resolve(store);
         self.set_reach(Reach::Observed, asked_at);
         let before = self.seen.as_ref();
         if before.is_none_or(|before| before.executed != seen.executed) {
@@ -184,6 +193,14 @@ impl Watch {
             self.is_redated = false;
         }
         let same_boot = before.filter(|before| before.boot == seen.boot);
+        // Few visits list the tables, so the outcome of the last attempt is carried over.
+        if seen.objects.take().is_none()
+            && let Some(error) = same_boot.and_then(|before| before.unchecked.get(&Subject::Tables))
+        {
+            seen.unchecked
+                .entry(Subject::Tables)
+                .or_insert_with(|| error.clone());
+        }
         if seen.binlog_filters.is_none() {
             seen.binlog_filters = same_boot.and_then(|before| before.binlog_filters.clone());
         }

@@ -9,6 +9,7 @@ use kingbus_log::state::intents::{Phase, Stage};
 use crate::checks::{self, Checks};
 use crate::choice::Chooser;
 use crate::hooks::HookEvent;
+use crate::integrity::Mismatch;
 use crate::precautions;
 use crate::readiness;
 use crate::reconciler::Reconciler;
@@ -58,6 +59,13 @@ impl Reconciler {
         status.source_read_only = !is_changing && source.is_some_and(|seen| !seen.is_writable());
         if view.source().is_some() {
             status.source_blockers = chooser.check_source(None).1.blockers;
+        }
+        if let Some(source) = view.source().filter(|_| topology.is_source_replaced()) {
+            status.source_warnings.push(checks::mismatch_blocker(
+                topology,
+                &source,
+                Mismatch::Replaced,
+            ));
         }
         status
             .source_warnings

@@ -8,6 +8,7 @@ use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{SemiSyncSettings, Stage};
 
+use crate::integrity::Mismatch;
 use crate::mysql::{Channel, Observation};
 use crate::servers::{Servers, Watch};
 use crate::view::{Replica, View};
@@ -64,7 +65,8 @@ impl<'a> Topology<'a> {
             .is_some_and(|group| Some(group.name.as_str()) == self.source_group())
     }
 
-    /// Returns the servers other than the source. Another address of the source is not one of them.
+    /// Returns the servers other than the source. Neither another address of the source nor an unrelated
+    /// server is one of them.
     pub(crate) fn others(
         &self,
     ) -> impl DoubleEndedIterator<Item = (&'a Server, &'a Watch)> + use<'a> {
@@ -74,7 +76,8 @@ impl<'a> Topology<'a> {
                 .seen
                 .as_ref()
                 .is_some_and(|seen| Some(seen.uuid) == uuid);
-            Some(*server) != source.as_ref() && !server.is_service() && !is_alias
+            let is_unrelated = watch.mismatch == Some(Mismatch::Unrelated);
+            Some(*server) != source.as_ref() && !server.is_service() && !is_alias && !is_unrelated
         })
     }
 
@@ -176,10 +179,7 @@ impl<'a> Topology<'a> {
             .servers
             .get(server)
             .and_then(|watch| watch.store_at_visits[0].as_ref());
-        let replicates = self.is_in_source_group(seen)
-            || self
-                .own_channel(server, seen)
-                .is_some_and(|one| one.is_connected && one.applier);
+        let replicates = self.is_in_source_group(seen) || self.is_replicating(server, seen);
         seen.executed.contains_set(&self.view.applied.executed)
             || replicates && earlier.is_some_and(|earlier| seen.executed.contains_set(earlier))
     }
@@ -288,12 +288,16 @@ impl<'a> Topology<'a> {
                 .servers
                 .get(server)
                 .is_some_and(|watch| watch.started_writable);
+        let mismatch = self.servers.get(server).and_then(|watch| watch.mismatch);
+        let is_out_of_service =
+            self.view.is_in_maintenance(server) || mismatch == Some(Mismatch::Reloading);
         let has_left = seen
             .group
             .as_ref()
             .is_some_and(|group| group.is_online == Some(false));
         seen.is_writable()
             && !has_left
+            && !is_out_of_service
             && (!is_rival || self.is_in_source_group(seen))
             && !self.awaits_fence(server)
             && !has_returned

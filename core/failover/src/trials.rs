@@ -6,17 +6,27 @@ use std::collections::{BTreeMap, VecDeque};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_binlog::Flavor;
 use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::failover_state::Server;
 use kingbus_source::Failure;
 use serde::Serialize;
 
+use crate::admission::Role;
+use crate::mysql::{Details, Visit};
 use crate::reconciler::Output;
 use crate::task::Task;
 
 const TRIALS_MAX: usize = 32;
 
-/// The token of each request, by the number of its task.
+/// The requests, by the number of their task.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Trials(BTreeMap<u64, u64>);
+pub(crate) struct Trials(BTreeMap<u64, Trial>);
+
+#[derive(Debug, Serialize)]
+struct Trial {
+    token: u64,
+    /// The server to admit, unless only the connection is tested.
+    admission: Option<(Server, Role)>,
+}
 
 impl Trials {
     pub(crate) fn start(
@@ -25,15 +35,46 @@ impl Trials {
         token: u64,
         server: Box<SourceDefinition>,
     ) -> Output {
+        let admission = None;
+        self.run(number, Trial { token, admission }, Task::Test(server))
+    }
+
+    pub(crate) fn start_admission(
+        &mut self,
+        number: u64,
+        token: u64,
+        definition: Box<SourceDefinition>,
+        role: Role,
+    ) -> Output {
+        let admission = Some((definition.server(), role));
+        let visit = Visit {
+            change: None,
+            details: Details::default(),
+        };
+        self.run(
+            number,
+            Trial { token, admission },
+            Task::Visit(definition, visit),
+        )
+    }
+
+    /// Returns the token and the subject of the request, if the visit was for one.
+    pub(crate) fn finish_admission(&mut self, number: u64) -> Option<(u64, Server, Role)> {
+        let trial = self.0.remove(&number)?;
+        let (server, role) = trial.admission?;
+        Some((trial.token, server, role))
+    }
+
+    fn run(&mut self, number: u64, trial: Trial, task: Task) -> Output {
         if self.0.len() >= TRIALS_MAX {
             let refusal = Refusal::new(
                 ErrorCode::TooManyRequests,
                 "Too many connection tests are running.",
             );
-            return Output::Answer(token, Some(refusal));
+            return Output::Answer(trial.token, Some(refusal));
         }
-        self.0.insert(number, token);
-        Output::Run(number, Task::Test(server))
+        self.0.insert(number, trial);
+        Output::Run(number, task)
     }
 
     pub(crate) fn finish(
@@ -43,12 +84,14 @@ impl Trials {
         stored: Option<Flavor>,
     ) -> Option<Output> {
         let refusal = judge_test(result, stored).err();
-        Some(Output::Answer(self.0.remove(&number)?, refusal))
+        Some(Output::Answer(self.0.remove(&number)?.token, refusal))
     }
 
     pub(crate) fn abandon(&mut self, out: &mut VecDeque<Output>) {
         let refusal = || Refusal::new(ErrorCode::NoLeader, "The leader changed. Try again.");
-        let tokens = std::mem::take(&mut self.0).into_values();
+        let tokens = std::mem::take(&mut self.0)
+            .into_values()
+            .map(|trial| trial.token);
         out.extend(tokens.map(|token| Output::Answer(token, Some(refusal()))));
     }
 }

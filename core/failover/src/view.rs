@@ -6,6 +6,7 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::{Candidate, Policy, Server};
 use kingbus_log::state::intents::Intents;
+use kingbus_log::state::safeguards::Safeguards;
 use serde::{Deserialize, Serialize};
 
 /// The node's state at one instant.
@@ -29,6 +30,8 @@ pub struct View<'a> {
     pub skips_acknowledgements: bool,
     /// Whether the source is refused because it has lost transactions.
     pub is_refused: bool,
+    /// Whether the source was read-only when ingest last queried it.
+    pub is_source_read_only: bool,
     /// When the source last answered this node's replication connection, or another voter.
     pub answered_at: Option<Tick>,
     /// Whether the other voters were asked to reach the source, and none of them did.
@@ -91,6 +94,19 @@ impl<'a> View<'a> {
             .map(SourceDefinition::server)
     }
 
+    pub(crate) fn is_source(&self, server: &Server) -> bool {
+        let source = self.applied.catalog.source.as_ref();
+        source.is_some_and(|source| source.host == server.host && source.port == server.port)
+    }
+
+    pub(crate) fn safeguards(&self) -> &'a Safeguards {
+        &self.applied.catalog.safeguards
+    }
+
+    pub(crate) fn is_in_maintenance(&self, server: &Server) -> bool {
+        self.safeguards().maintenance.contains(server)
+    }
+
     pub(crate) fn policy(&self) -> Policy {
         self.applied.catalog.failover_state.policy
     }
@@ -99,11 +115,13 @@ impl<'a> View<'a> {
         &self.applied.catalog.failover_state.candidates
     }
 
-    /// Whether the operator has given kingbus any server besides the source to look after.
+    /// Whether the operator has given kingbus any server besides the source to look after, or the source
+    /// depends on kingbus to become writable after a restart.
     pub(crate) fn manages_servers(&self) -> bool {
         let intents = self.intents;
         !self.candidates().is_empty()
             || !intents.demoted.is_empty()
+            || self.safeguards().is_role_unpersisted
             || intents.operation.is_some()
             || intents.promotion.is_some()
     }

@@ -79,6 +79,10 @@ pub const RESUME_SOURCE: Endpoint<(), (), (), Done> = at("POST /v1/source/resume
 pub const CANDIDATES: Endpoint<(), (), (), FailoverStatus> = at("GET /v1/source/candidates");
 pub const ADD_CANDIDATE: Endpoint<(), Precheck, NewCandidate, Done> =
     at("POST /v1/source/candidates");
+pub const START_MAINTENANCE: Endpoint<Id, (), (), Done> =
+    at("PUT /v1/source/candidates/{server}/maintenance");
+pub const END_MAINTENANCE: Endpoint<Id, (), (), Done> =
+    at("DELETE /v1/source/candidates/{server}/maintenance");
 pub const REMOVE_CANDIDATE: Endpoint<Id, (), (), Done> =
     at("DELETE /v1/source/candidates/{server}");
 pub const SET_FAILOVER: Endpoint<(), (), NewFailover, Done> = at("PUT /v1/source/failover");

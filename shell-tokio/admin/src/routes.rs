@@ -208,6 +208,16 @@ fn v1_routes() -> Vec<Route> {
             "Adds a failover candidate, or changes its settings",
         ),
         declared(
+            endpoints::START_MAINTENANCE,
+            failover::start_maintenance,
+            "Keeps kingbus from changing or promoting a candidate",
+        ),
+        declared(
+            endpoints::END_MAINTENANCE,
+            failover::end_maintenance,
+            "Ends a candidate's maintenance",
+        ),
+        declared(
             endpoints::REMOVE_CANDIDATE,
             failover::remove,
             "Removes a failover candidate (`HOST:PORT`)",

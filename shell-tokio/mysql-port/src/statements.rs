@@ -239,7 +239,10 @@ impl Port {
         };
         let change = source_settings::plan(named, &catalog, &self.keys)
             .map_err(|error| (1210, error.to_string()))?;
-        requests.change_source(change).await.map_err(refused)
+        requests
+            .admit_and_change_source(change)
+            .await
+            .map_err(refused)
     }
 
     /// Runs SHOW BINLOG EVENTS by dumping the events and describing each one.

@@ -230,6 +230,7 @@ impl<S: Subject> Player<S> {
             change,
             details: Details {
                 liveness: false,
+                tables: true,
                 sessions: true,
                 misdated: true,
                 follows_upgrade: true,

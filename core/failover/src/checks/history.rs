@@ -1,10 +1,13 @@
 //! Compares a candidate's transactions with the stored binlog.
 
-use kingbus_api::failover::CheckCode;
+use kingbus_api::failover::{Check, CheckCode};
 use kingbus_base::injected::{Bug, injected};
+use kingbus_log::state::failover_state::Server;
 
 use super::mariadb::can_refetch_own;
 use super::{Checker, gtids};
+use crate::integrity::Mismatch;
+use crate::topology::Topology;
 
 const SALVAGE: &str = "It may have the only copy of some transactions, so keep its data until you have \
     recovered them from its binlog or decided to discard them.";
@@ -56,5 +59,44 @@ impl Checker<'_> {
             );
             self.checks.block(CheckCode::PurgedGtids, text);
         }
+    }
+}
+
+pub(crate) fn mismatch_blocker(
+    topology: Topology<'_>,
+    server: &Server,
+    mismatch: Mismatch,
+) -> Check {
+    let (code, text) = match mismatch {
+        Mismatch::Replaced => (
+            CheckCode::WrongServer,
+            "Was emptied or replaced by another server. Run `kingbus switchover`. If you have restored all \
+             of its data, configure it again with `kingbus source set --force`.".to_owned(),
+        ),
+        Mismatch::Unrelated => (
+            CheckCode::WrongServer,
+            format!(
+                "Has no transaction in common with this stream, so kingbus does not change it. If the \
+                 address is wrong, run `kingbus candidates remove {server}`."
+            ),
+        ),
+        Mismatch::Reloading => (
+            CheckCode::Reloading,
+            "Was emptied or reloaded, so it may not have the data of its GTIDs. When the load has \
+             finished, make it a replica of kingbus.".to_owned(),
+        ),
+        Mismatch::MissingTables => (
+            CheckCode::MissingTables,
+            format!(
+                "Is missing databases or tables that the source has: {}. Reload it from a copy of the \
+                 source.",
+                topology.servers[server].tables.missing().join(", ")
+            ),
+        ),
+    };
+    Check {
+        code,
+        text,
+        forceable: mismatch == Mismatch::MissingTables,
     }
 }

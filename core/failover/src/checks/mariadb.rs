@@ -114,7 +114,7 @@ impl Checker<'_> {
 /// Whether a former source can replicate the transactions that it has cut from its binlog in crash recovery.
 /// Only a semi-sync replica in strict mode accepts its own `server_id`, and only a server that has been
 /// read-only since its start cannot have reused their GTIDs.
-pub(super) fn can_refetch_own(seen: &Observation) -> bool {
+pub(crate) fn can_refetch_own(seen: &Observation) -> bool {
     seen.is_mariadb()
         && seen.is_on(REPLICA_ENABLED)
         && seen.is_on("gtid_strict_mode")

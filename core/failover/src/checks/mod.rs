@@ -11,7 +11,9 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 
 pub(crate) use self::channels::obstacle_to_connect;
-pub(crate) use self::mariadb::unfenced_events;
+pub(crate) use self::history::mismatch_blocker;
+pub(crate) use self::mariadb::{can_refetch_own, unfenced_events};
+use crate::integrity::Mismatch;
 use crate::mysql::{ENABLED, Lock, Observation, Privilege, printable};
 use crate::topology::Topology;
 
@@ -31,9 +33,10 @@ const TO_ELECT: [Privilege; 2] = [
     Privilege::GroupReplicationAdmin,
 ];
 
-const RECOMMENDED: [Privilege; 3] = [
+const RECOMMENDED: [Privilege; 4] = [
     Privilege::Process,
     Privilege::Event,
+    Privilege::References,
     Privilege::ConnectionAdmin,
 ];
 
@@ -93,9 +96,22 @@ pub(crate) fn gtids(set: &GtidSet) -> String {
     printable(&set.to_string())
 }
 
+/// Returns the release series of a version, such as 8.4.
+pub(crate) fn series(version: &str) -> [u32; 2] {
+    let [major, minor, _] = kingbus_source::Release::of(version).0;
+    [major, minor]
+}
+
 /// Checks a candidate that is not the source.
 pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
     let mut checks = Checks::default();
+    if topology.view.is_in_maintenance(server) {
+        let text = format!(
+            "Is in maintenance. To end that, run `kingbus candidates maintenance {server} --end`."
+        );
+        checks.forbid(CheckCode::Maintenance, text);
+        return checks;
+    }
     let Some(seen) = topology.current(server) else {
         match topology.servers.get(server).and_then(|watch| watch.error()) {
             Some(error) => checks.forbid(
@@ -141,6 +157,15 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
             },
         );
         return checker.checks;
+    }
+    if let Some(mismatch) = topology.mismatch(server, seen) {
+        checker
+            .checks
+            .blockers
+            .push(mismatch_blocker(topology, server, mismatch));
+        if mismatch == Mismatch::Unrelated {
+            return checker.checks;
+        }
     }
     checker.history();
     checker.binlog();
@@ -245,7 +270,6 @@ impl Checker<'_> {
                 _ => checks.warn(CheckCode::BinlogFormat, text),
             }
         }
-        let series = |version: &str| kingbus_source::Release::of(version).0[..2].to_vec();
         if series(&seen.version) != series(&source.version) {
             let text = format!(
                 "Runs {}, and the source {}. Replication to an older series is not supported.",
@@ -431,8 +455,8 @@ impl Checker<'_> {
         }
         if let Some(grant) = self.missing_grant(&RECOMMENDED) {
             let text = format!(
-                "To find long transactions and scheduled events, and to fence a busy server, run this on the \
-                 source: {grant};"
+                "To find long transactions, scheduled events and missing tables, and to fence a busy server, \
+                 run this on the source: {grant};"
             );
             self.checks.warn(CheckCode::Privileges, text);
         }

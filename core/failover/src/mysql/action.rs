@@ -328,7 +328,7 @@ impl fmt::Display for Action {
             Action::Fence => f.write_str("make it read-only"),
             Action::Unfence => f.write_str("clear read_only"),
             Action::Persist(_) => f.write_str("persist its role if it has SET PERSIST"),
-            Action::Repersist(name) => write!(f, "renew the date of the persisted {name}"),
+            Action::Repersist(name) => write!(f, "persist the current {name}"),
             Action::Unpersist(name) => write!(f, "remove the persisted {name}"),
             Action::SetOffline(is_on) => write!(f, "set offline_mode to {}", on_off(*is_on)),
             Action::Kill(session) => write!(f, "kill session {session}"),

@@ -11,7 +11,7 @@ mod rows;
 pub use action::{Action, Dialect, StoreAccount, Threads};
 pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
 pub use observation::{
-    Channel, FOREVER_MS, Group, Lock, Observation, OpenWrites, Session, Subject,
+    Channel, FOREVER_MS, Group, Lock, ObjectName, Observation, OpenWrites, Session, Subject,
 };
 pub(crate) use observation::{ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 pub use privileges::Privilege;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::Flavor;
-use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_log::state::intents::{ChannelGoal, Persisted, SemiSyncSettings};
 use kingbus_source::Release;
 use serde::{Deserialize, Serialize};
@@ -73,8 +73,17 @@ pub struct Observation {
     pub open_writes: Option<OpenWrites>,
     /// A lock that another session was found to hold.
     pub lock: Option<Lock>,
+    /// The databases and tables that the account can see, if they were requested and the list is complete.
+    pub objects: Option<BTreeSet<ObjectName>>,
     /// What could not be read, each with the error.
     pub unchecked: BTreeMap<Subject, String>,
+}
+
+/// The name of a database or a table, in lower case.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ObjectName {
+    pub database: String,
+    pub table: Option<String>,
 }
 
 /// The InnoDB transactions that have written and not ended.
@@ -103,6 +112,7 @@ pub enum Subject {
     Membership,
     Transactions,
     Locks,
+    Tables,
 }
 
 impl Subject {
@@ -113,6 +123,7 @@ impl Subject {
             Subject::Membership => "group membership",
             Subject::Transactions => "open transactions",
             Subject::Locks => "locks",
+            Subject::Tables => "tables",
         }
     }
 }
@@ -198,6 +209,13 @@ impl Observation {
                 };
             }
         }
+    }
+
+    /// Whether it has executed a transaction, even one that MariaDB's position has passed.
+    pub fn has_gtid(&self, gtid: Gtid) -> bool {
+        let mut logged = self.binlog_state.ranges();
+        self.executed.contains(&gtid)
+            || logged.any(|(tsid, _, last)| tsid == gtid.tsid && last >= gtid.gno)
     }
 
     pub fn dialect(&self) -> Dialect {
@@ -342,7 +360,9 @@ impl Observation {
         let Some(semi_sync) = self.semi_sync() else {
             return Some("replication is asynchronous");
         };
-        if semi_sync.timeout_ms < FOREVER_MS {
+        if self.is_mariadb() {
+            Some("KILL QUERY makes a waiting commit succeed")
+        } else if semi_sync.timeout_ms < FOREVER_MS {
             Some("the semi-sync timeout is shorter than one hour")
         } else if !self.blocks_without_replica() {
             Some("commits do not wait while no semi-sync replica is connected")
@@ -357,8 +377,6 @@ impl Observation {
     pub fn semi_sync_gap(&self, kingbus: u64) -> Option<&'static str> {
         if let Some(gap) = self.semi_sync_gap_now(kingbus) {
             Some(gap)
-        } else if self.is_mariadb() && !self.semi_sync_survives_restart() {
-            Some("semi-sync was set with SET GLOBAL, and may not survive a restart")
         } else if !self.shows_origins() {
             Some("this server cannot show whether semi-sync survives a restart")
         } else if !self.semi_sync_survives_restart() {
@@ -392,6 +410,15 @@ impl Channel {
         ChannelGoal::Threads {
             receiver: self.receiver,
             applier: self.applier,
+        }
+    }
+}
+
+impl std::fmt::Display for ObjectName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.table {
+            Some(table) => write!(f, "{}.{table}", self.database),
+            None => f.write_str(&self.database),
         }
     }
 }

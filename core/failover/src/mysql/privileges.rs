@@ -24,6 +24,8 @@ pub enum Privilege {
     Process,
     /// To see scheduled events.
     Event,
+    /// To see which tables exist.
+    References,
     /// To elect the primary of a group.
     GroupReplicationAdmin,
 }
@@ -40,6 +42,7 @@ impl Privilege {
             Privilege::ConnectionAdmin => ("CONNECTION_ADMIN", true),
             Privilege::Process => ("PROCESS", false),
             Privilege::Event => ("EVENT", false),
+            Privilege::References => ("REFERENCES", false),
             Privilege::GroupReplicationAdmin => ("GROUP_REPLICATION_ADMIN", true),
         }
     }
@@ -72,6 +75,7 @@ impl Observation {
         let (name, is_in_super) = privilege.names();
         let has = |name| self.privileges.contains(name);
         has("ALL PRIVILEGES")
+            || privilege == Privilege::References && has("SELECT")
             || match self.is_mariadb() {
                 true => privilege.names_in_mariadb().split(", ").all(has),
                 false => has(name) || is_in_super && has("SUPER"),

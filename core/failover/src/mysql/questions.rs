@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::observation::{Channel, Group, Lock, Observation, Subject};
 use super::privileges::{Privilege, parse_grant};
-use super::rows::{channel, modern, named, open_writes, options, pairs, session};
+use super::rows::{channel, modern, named, object_name, open_writes, options, pairs, session};
 use super::{LOCK_WAIT_TIMEOUT, printable};
 
 /// The user-level lock that a session holds for as long as it may change the server.
@@ -83,6 +83,14 @@ const ENABLED_EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM 
 const EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
     WHERE STATUS IN ('SLAVESIDE_DISABLED', 'REPLICA_SIDE_DISABLED') LIMIT 5";
 
+/// Reading only names opens no table. A name that starts with `#` is a stray directory or belongs to a
+/// running `ALTER TABLE`.
+const OBJECTS: &str = "SELECT SCHEMA_NAME, '' FROM information_schema.schemata \
+    WHERE SCHEMA_NAME NOT LIKE '#%' AND SCHEMA_NAME NOT IN ('mysql', 'sys', 'performance_schema') \
+    UNION ALL SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables WHERE TABLE_NAME NOT LIKE '#%' \
+    AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema')";
+const OBJECTS_MAX: usize = 20_000;
+
 pub(crate) const SESSIONS_MAX: usize = 200;
 
 /// Killed sessions sort last, so a result without live sessions proves that there are none.
@@ -122,6 +130,8 @@ pub struct Details {
     pub backup_lock: bool,
     /// Whether the server still answers, if the logins to it are paused.
     pub liveness: bool,
+    /// The names of the databases and tables.
+    pub tables: bool,
 }
 
 /// A query about a server.
@@ -146,6 +156,8 @@ pub enum Question {
     Channels,
     /// Precedes the GTIDs, which therefore include every transaction that is no longer open.
     OpenWrites,
+    /// Precedes the GTIDs too, which therefore include the DDL of every table that is listed.
+    Tables,
     Gtids,
     Grants,
     Events,
@@ -179,7 +191,7 @@ impl Question {
     ];
 
     /// The other queries of an observation, in order.
-    pub(super) const STATE: [Question; 19] = [
+    pub(super) const STATE: [Question; 20] = [
         Question::Variables,
         Question::Persisted,
         Question::SetAtRuntime,
@@ -187,6 +199,7 @@ impl Question {
         Question::Grants,
         Question::Channels,
         Question::OpenWrites,
+        Question::Tables,
         Question::Gtids,
         Question::Events,
         Question::EnabledEvents,
@@ -256,6 +269,11 @@ impl Question {
             Question::Misdated if can_persist && details.misdated => MISDATED,
             Question::Channels => return Some(format!("SHOW {} STATUS", seen.dialect().replica())),
             Question::Gtids => "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged",
+            Question::Tables => {
+                return details
+                    .tables
+                    .then(|| format!("{OBJECTS} LIMIT {OBJECTS_MAX}"));
+            }
             Question::Grants => "SHOW GRANTS",
             Question::Events => EVENTS,
             Question::EnabledEvents if seen.is_on("event_scheduler") => ENABLED_EVENTS,
@@ -371,6 +389,7 @@ impl Question {
         Some(match self {
             Question::Persisted | Question::Misdated => Subject::PersistedVariables,
             Question::Events | Question::EnabledEvents => Subject::Events,
+            Question::Tables => Subject::Tables,
             Question::Membership => Subject::Membership,
             Question::Sessions | Question::OpenWrites => Subject::Transactions,
             Question::BackupLock | Question::XaStart | Question::XaEnd | Question::XaRollback => {
@@ -448,6 +467,11 @@ impl Question {
                 (seen.executed, seen.purged) = (executed.parse().ok()?, purged.parse().ok()?);
                 seen.replicated = replicated.concat().parse().ok()?;
             }
+            Question::Tables if rows.len() >= OBJECTS_MAX => {
+                let error = format!("there are {OBJECTS_MAX} or more");
+                seen.unchecked.insert(Subject::Tables, error);
+            }
+            Question::Tables => seen.objects = rows.iter().map(|row| object_name(row)).collect(),
             Question::Grants => {
                 seen.privileges = firsts()
                     .flat_map(|row| parse_grant(row))

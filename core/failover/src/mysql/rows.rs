@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 
 use super::action::{CONNECT_RETRY, RETRY_COUNT};
-use super::observation::{Channel, OpenWrites, Session};
+use super::observation::{Channel, ObjectName, OpenWrites, Session};
 use super::{printable, without_literals};
 
 /// `ER_ACCESS_DENIED_ERROR`, as a channel's status shows it.
@@ -115,6 +115,16 @@ pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         }
     }
     Some(channel)
+}
+
+pub(super) fn object_name(row: &[String]) -> Option<ObjectName> {
+    let [database, table] = row else {
+        return None;
+    };
+    Some(ObjectName {
+        database: database.to_lowercase(),
+        table: (!table.is_empty()).then(|| table.to_lowercase()),
+    })
 }
 
 pub(super) fn session(row: &[String]) -> Option<Session> {

@@ -4,9 +4,10 @@ use kingbus_api::failover::{CheckCode, Fence};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{ChannelGoal, Demoted, Promotion, SourceRecord, Stage};
+use tracing::debug;
 
 use super::Planner;
-use super::fence::has_xa;
+use super::fence::{has_xa, needs_eviction};
 use crate::checks;
 use crate::mysql::{Action, Observation};
 use crate::view::Stream;
@@ -25,7 +26,8 @@ impl Planner<'_> {
             return;
         };
         let record = &view.intents.source;
-        let has_restarted = record.boot.is_some_and(|boot| boot != seen.boot);
+        let has_restarted =
+            record.uuid == Some(seen.uuid) && record.boot.is_some_and(|boot| boot != seen.boot);
         let wanted = self
             .topology()
             .wanted_semi_sync(&source)
@@ -39,23 +41,30 @@ impl Planner<'_> {
             && seen.group.is_none();
         if !repairs {
             let next = self.source_record(&source, &seen);
-            if next != *record {
-                self.intents().source = next;
+            if next == *record {
+                return self.align_persisted_role(&source, &seen);
             }
-        } else if view.stream != Stream::Down
-            && !self.has_successor()
-            && self.fence_others(&source).is_none()
-        {
-            let intents = self.intents();
-            intents.last_id += 1;
-            intents.promotion = Some(Promotion {
-                id: intents.last_id,
-                stage: Stage::Promoting,
-                origin: None,
-                force: false,
-                persist: None,
-            });
-        } else if record.waits_forever && seen.semi_sync_gap(1).is_some() {
+            debug!(%source, record = ?next, gap = seen.semi_sync_gap(1), "recording the source");
+            self.intents().source = next;
+            return;
+        }
+        if view.stream != Stream::Down && !self.has_successor() {
+            let rival = self.fence_others(&source);
+            if rival.is_none() {
+                debug!(%source, writable = seen.is_writable(), "restoring the source after its restart");
+                let intents = self.intents();
+                intents.last_id += 1;
+                intents.promotion = Some(Promotion {
+                    id: intents.last_id,
+                    stage: Stage::Promoting,
+                    origin: None,
+                    force: false,
+                    persist: None,
+                });
+                return;
+            }
+        }
+        if record.waits_forever && seen.semi_sync_gap(1).is_some() {
             self.intents().source.waits_forever = false;
         }
     }
@@ -107,7 +116,7 @@ impl Planner<'_> {
         let target = intents.operation.as_ref().map(|operation| &operation.to);
         let others = self.topology().others().map(|(server, _)| server.clone());
         for server in others
-            .filter(|server| Some(server) != target)
+            .filter(|server| Some(server) != target && self.topology().may_change(server))
             .collect::<Vec<_>>()
         {
             let Some(seen) = self
@@ -130,7 +139,13 @@ impl Planner<'_> {
                         && self.topology().source_uuid().is_some()
                 }
             };
-            if must_fence && !self.fence(&server) || seen.is_writable() && demoted.is_some() {
+            if must_fence {
+                let is_fenced = self.fence(&server);
+                if !is_fenced {
+                    continue;
+                }
+            }
+            if seen.is_writable() && demoted.is_some() {
                 continue;
             }
             match (
@@ -164,10 +179,10 @@ impl Planner<'_> {
                 return;
             }
             (next.fence, next.offline) = (Fence::ReadOnly, demoted.offline || has_xa(seen));
-        } else if is_held && !self.keep_offline(demoted, seen) {
-            return;
+        } else if is_held && needs_eviction(seen) {
+            return self.keep_offline(demoted, seen);
         } else if demoted.offline && !is_held {
-            match self.settled(server) {
+            match self.settle(server) {
                 Some(seen) if seen.is_on("offline_mode") => {
                     self.change(server, &seen, vec![Action::SetOffline(false)])
                 }
@@ -180,6 +195,7 @@ impl Planner<'_> {
                 CheckCode::ErrantGtids,
                 CheckCode::LostGtids,
                 CheckCode::PurgedGtids,
+                CheckCode::MissingTables,
             ];
             let mut blockers = checks::candidate(self.topology(), server)
                 .blockers

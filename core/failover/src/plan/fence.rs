@@ -2,19 +2,12 @@
 
 use std::sync::Arc;
 
-use kingbus_api::failover::Fence;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Demoted, Persisted};
 
 use super::Planner;
-use crate::mysql::{Action, Observation, Privilege, SESSIONS_MAX};
-use crate::servers::Reach;
-
-/// An observation of another server is trusted for this long when the source is made writable.
-const RECENT_MS: u64 = 1_000;
-
-/// A step waits this long for a former source to become read-only before it relies on semi-sync alone.
-const EVICTION_MS_MAX: u64 = 4_000;
+use super::conditions::{WriteRisk, write_risk};
+use crate::mysql::{Action, Observation, SESSIONS_MAX};
 
 impl Planner<'_> {
     /// Makes a server read-only, and returns whether it is.
@@ -31,7 +24,7 @@ impl Planner<'_> {
             self.start_change(server, &seen, actions, false);
             return false;
         }
-        let Some(seen) = self.settled(server) else {
+        let Some(seen) = self.settle(server) else {
             return false;
         };
         if seen.is_fenced() {
@@ -108,72 +101,43 @@ impl Planner<'_> {
     }
 
     /// Disconnects the clients of such a server, and releases the XA statements that wait for semi-sync,
-    /// whose transactions nobody could end otherwise. Returns whether that is done, or impossible.
-    pub(super) fn keep_offline(&mut self, demoted: &Demoted, seen: &Observation) -> bool {
-        let is_due =
-            seen.can_go_offline() && (!seen.is_on("offline_mode") || seen.waiting_commits() > 0);
+    /// whose transactions nobody could end otherwise.
+    pub(super) fn keep_offline(&mut self, demoted: &Demoted, seen: &Observation) {
         let server = demoted.definition.server();
-        if is_due && self.settled(&server).is_some() {
+        if self.settle(&server).is_some() {
             let actions = self.evict(demoted, seen);
             self.change(&server, seen, actions);
         }
-        !is_due
     }
 
     /// Fences every server but `writer` and the source. Returns one that may still acknowledge writes.
     pub(super) fn fence_others(&mut self, writer: &Server) -> Option<Server> {
         let others = self.topology().others().map(|(server, _)| server.clone());
-        let others: Vec<Server> = others.filter(|server| server != writer).collect();
-        let rivals: Vec<Server> = others
-            .into_iter()
-            .filter(|server| !self.is_harmless(server))
-            .collect();
-        rivals.into_iter().next()
+        self.fence_all(others.filter(|server| server != writer).collect())
     }
 
-    /// Returns a former source that answers, and may still acknowledge writes.
-    pub(super) fn unfenced_predecessor(&mut self, writer: &Server) -> Option<Server> {
+    /// The same for the former sources that have not been read-only yet.
+    pub(super) fn fence_predecessors(&mut self, writer: &Server) -> Option<Server> {
         let topology = self.topology();
         let others = topology.others().map(|(server, _)| server.clone());
-        let former: Vec<Server> = others
-            .filter(|one| one != writer && topology.awaits_fence(one))
-            .collect();
-        former.into_iter().find(|server| !self.is_harmless(server))
+        let former = others.filter(|server| server != writer && topology.awaits_fence(server));
+        self.fence_all(former.collect())
     }
 
-    fn is_harmless(&mut self, server: &Server) -> bool {
-        let fence = self
-            .view
-            .intents
-            .demoted(server)
-            .map(|demoted| demoted.fence);
-        let Some(watch) = self.watch(server) else {
-            return false;
-        };
-        let seen = match (&watch.reach, watch.current()) {
-            (_, Some(seen)) => seen.clone(),
-            (Reach::Answered(_), None) => return fence != Some(Fence::None),
-            // A former source has whatever fence its operation established.
-            (Reach::Silent(_), None) => return true,
-            (Reach::Unknown | Reach::Observed, None) => return false,
-        };
-        // While a visit hangs, the server is as good as silent.
-        let is_recent =
-            self.view.ms_since(watch.finished_at) <= RECENT_MS || watch.running.is_some();
-        let can_evict = seen.can_go_offline()
-            && seen.has(Privilege::Process)
-            && watch.stalled_since().is_none();
-        let tries_to_fence = seen.is_writable() && can_evict && self.step_ms() < EVICTION_MS_MAX;
-        match fence {
-            _ if seen.group.is_some() => true,
-            Some(Fence::SemiSync) if seen.semi_sync_gap(0).is_none() && !tries_to_fence => {
-                is_recent
+    fn fence_all(&mut self, servers: Vec<Server>) -> Option<Server> {
+        let mut rival = None;
+        for server in servers {
+            let is_harmless = match write_risk(self.topology(), &server, self.step_ms()) {
+                WriteRisk::None => true,
+                WriteRisk::Unknown => false,
+                WriteRisk::LateChange => self.settle(&server).is_some(),
+                WriteRisk::Unfenced => self.fence(&server),
+            };
+            if !is_harmless {
+                rival.get_or_insert(server);
             }
-            Some(Fence::ReadOnly) | None if !seen.is_writable() => {
-                is_recent && self.settled(server).is_some()
-            }
-            Some(_) | None => self.fence(server),
         }
+        rival
     }
 
     /// Explains why a server is not read-only yet, and what to do about it.
@@ -186,6 +150,11 @@ impl Planner<'_> {
 /// Whether a server is known to have XA transactions that a fence would not stop.
 pub(super) fn has_xa(seen: &Observation) -> bool {
     seen.open_writes.is_some() && seen.may_commit_xa()
+}
+
+/// Whether a server that is kept offline still has clients or waiting commits that kingbus can end.
+pub(super) fn needs_eviction(seen: &Observation) -> bool {
+    seen.can_go_offline() && (!seen.is_on("offline_mode") || seen.waiting_commits() > 0)
 }
 
 fn fence_actions() -> [Action; 2] {

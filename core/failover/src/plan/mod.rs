@@ -3,16 +3,19 @@
 //! Every rule reads only committed intents, and has the same shape: if its goal is observed, move on;
 //! otherwise start the change that reaches it. So any rule can be interrupted and repeated.
 
+pub(crate) mod conditions;
 mod drift;
 mod fence;
 mod invariants;
 mod observe;
 mod operation;
+mod prepare;
 mod promotion;
 mod proof;
 mod redate;
 mod redirect;
 mod replication;
+mod safeguards;
 mod start;
 
 use std::sync::Arc;
@@ -25,7 +28,9 @@ use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Intents;
 use serde::Serialize;
+use tracing::debug;
 
+use self::conditions::Pace;
 pub(crate) use self::start::too_late_to_cancel;
 use crate::choice::Chooser;
 use crate::hooks::{HOOK_TIMEOUT_MS, Hook, HookEvent, HookRuns};
@@ -58,10 +63,7 @@ pub(crate) struct Progress {
     /// The servers for which an earlier leader may have started the `promote` hook.
     promoted_earlier: Vec<Server>,
     planned_at: Tick,
-    /// What the target has to reach next, and when that was the latest state.
-    mark: Option<(GtidSet, Tick)>,
-    /// When the target last reached a mark quickly.
-    near_at: Option<Tick>,
+    pace: Pace,
     /// When a long write was first seen on the source.
     long_write_since: Option<Tick>,
     has_rotated: bool,
@@ -137,13 +139,14 @@ impl<'a> Planner<'a> {
 
     fn reconcile(&mut self) {
         let intents = self.view.intents;
-        if !self.cancel_operation() && self.view.source().is_some() && self.view.manages_servers() {
-            match (&intents.operation, &intents.promotion) {
-                (Some(operation), _) => self.advance_operation(operation),
-                (None, _) if self.start_operation() => {}
-                (None, Some(promotion)) => self.advance_promotion(promotion),
-                (None, None) => self.watch_source(),
-            }
+        let is_canceled = self.cancel_operation();
+        if self.view.safeguards().is_source_unconfirmed {
+            self.confirm_source();
+            return self.refuse_request();
+        }
+        if !is_canceled && self.view.source().is_some() && self.view.manages_servers() {
+            self.record_quarantines();
+            self.advance();
             self.correct_drift();
             if self.is_calm() && self.next.is_none() {
                 self.redate_variables();
@@ -160,6 +163,21 @@ impl<'a> Planner<'a> {
             self.propose(Proposal::Source(Box::new(definition)));
         } else if let Some(next) = self.next.take().filter(|next| next != intents) {
             self.propose(Proposal::Intents(Box::new(next)));
+        }
+    }
+
+    fn advance(&mut self) {
+        let intents = self.view.intents;
+        if let Some(operation) = &intents.operation {
+            return self.advance_operation(operation);
+        }
+        let has_started = self.start_operation();
+        if has_started {
+            return;
+        }
+        match &intents.promotion {
+            Some(promotion) => self.advance_promotion(promotion),
+            None => self.watch_source(),
         }
     }
 
@@ -261,7 +279,7 @@ impl<'a> Planner<'a> {
 
     /// Returns a server's observation if nothing that kingbus started can still change it. Kills a
     /// session that an abandoned task has left behind.
-    fn settled(&mut self, server: &Server) -> Option<Arc<Observation>> {
+    fn settle(&mut self, server: &Server) -> Option<Arc<Observation>> {
         let watch = self.watch(server).filter(|watch| !watch.is_changing())?;
         let seen = watch.current()?.clone();
         match seen.lock_holder {
@@ -286,6 +304,9 @@ impl<'a> Planner<'a> {
         let Some(watch) = self.watch(server).filter(|watch| watch.running.is_none()) else {
             return;
         };
+        if !self.topology().may_change(server) {
+            return;
+        }
         let previous = watch
             .last_change
             .as_ref()
@@ -302,6 +323,13 @@ impl<'a> Planner<'a> {
             let texts: Vec<String> = actions.iter().take(8).map(Action::to_string).collect();
             self.log(false, format!("{server}: {}", texts.join(", ")));
         }
+        debug!(
+            %server,
+            ?actions,
+            writable = seen.is_writable(),
+            waiting_commits = seen.waiting_commits(),
+            "changing a server"
+        );
         let change = Change {
             boot: seen.boot,
             dialect: seen.dialect(),
@@ -313,7 +341,8 @@ impl<'a> Planner<'a> {
     }
 
     fn visit(&mut self, server: &Server, change: Option<Change>) {
-        let details = self.details(server);
+        let mut details = self.details(server);
+        details.tables &= change.is_none();
         let (Some(definition), Some(watch)) = (
             self.view.definition(server),
             self.state.servers.get_mut(server),
@@ -329,6 +358,7 @@ impl<'a> Planner<'a> {
         watch.running = Some(Running {
             number,
             at: self.view.now,
+            lists_tables: details.tables,
             actions: change
                 .iter()
                 .flat_map(|change| change.actions.clone())

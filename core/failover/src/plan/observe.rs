@@ -3,6 +3,7 @@
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Phase, Promotion, Stage};
+use tracing::debug;
 
 use super::Planner;
 use crate::mysql::Details;
@@ -45,14 +46,19 @@ impl Planner<'_> {
                     is_failing,
                 )
             });
-            let watch = self.state.servers.entry(server).or_insert_with(|| Watch {
-                writable_until: view.now,
-                ..Watch::default()
-            });
+            let watch = self
+                .state
+                .servers
+                .entry(server.clone())
+                .or_insert_with(|| Watch {
+                    writable_until: view.now,
+                    ..Watch::default()
+                });
             if let Some((errant, channel, is_failing)) = derived {
                 (watch.errant, watch.own_channel) = (errant, channel);
                 watch.failing_since = is_failing.then(|| watch.failing_since.unwrap_or(view.now));
             }
+            self.judge(&server);
         }
         let source = view
             .source()
@@ -67,6 +73,26 @@ impl Planner<'_> {
             } else {
                 liveness.lags(&seen.executed, watch.finished_at);
             }
+        }
+    }
+
+    fn judge(&mut self, server: &Server) {
+        let topology = self.topology();
+        let Some(seen) = topology.current(server).cloned() else {
+            return;
+        };
+        let mismatch = topology.mismatch(server, &seen);
+        if let Some(watch) = self.state.servers.get_mut(server)
+            && watch.mismatch != mismatch
+        {
+            debug!(
+                %server,
+                ?mismatch,
+                uuid = %seen.uuid,
+                executed = %seen.executed,
+                "judged a server's data"
+            );
+            watch.mismatch = mismatch;
         }
     }
 
@@ -163,7 +189,21 @@ impl Planner<'_> {
             liveness: self.is_alert() && (is_source || is_leaving),
             misdated: self.watch(server).is_some_and(|watch| !watch.is_redated),
             follows_upgrade: self.state.follows_upgrade,
+            tables: self.needs_tables(server),
         }
+    }
+
+    /// Listing the tables can be slow, so it is never done while writes are stopped.
+    fn needs_tables(&self, server: &Server) -> bool {
+        let view = self.view;
+        let operation = view.intents.operation.as_ref();
+        let takes_writes = view.stream != Stream::Down
+            && view.intents.promotion.is_none()
+            && operation.is_none_or(|operation| operation.phase == Phase::Preparing);
+        let requested_at = self.state.request.as_ref().map(|request| request.at);
+        takes_writes
+            && !view.candidates().is_empty()
+            && self.topology().is_listing_due(server, requested_at)
     }
 
     /// Whether the client sessions of this server can hold up a fence.

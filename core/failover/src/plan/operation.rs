@@ -4,20 +4,16 @@ use kingbus_api::failover::{CheckCode, Fence};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Phase, Stage};
+use tracing::debug;
 
 use super::Planner;
-use super::replication::unblock_applier;
 use crate::checks::{self, gtids, matters_when_following};
 use crate::hooks::{Hook, HookEvent, HookRuns};
-use crate::mysql::{Action, Privilege};
-use crate::precautions::busy;
+use crate::mysql::Action;
 use crate::servers::Reach;
 
-/// A switchover is abandoned if its target does not get near the source within this time.
-const PREPARE_MS_MAX: u64 = 60_000;
-
 /// The longest time for each of the two phases in which a live source takes no writes.
-const STALL_MS_MAX: u64 = 5_000;
+pub(super) const STALL_MS_MAX: u64 = 5_000;
 
 /// A group waits for running transactions before it changes its primary.
 const ELECTION_MS_MAX: u64 = 60_000;
@@ -28,22 +24,15 @@ const NO_PROGRESS_MS_MAX: u64 = 20_000;
 /// A server that the operation needs may be unobservable for this long.
 const UNOBSERVED_MS_MAX: u64 = 3_000;
 
-/// A target is near if it applies within this time what the source had. The limit grows while the
-/// switchover waits, so that a replica with a steady lag is accepted in the end.
-const NEAR_MS: u64 = 250;
-
-/// A switchover waits this long for a long write to end.
-const LONG_WRITE_MS_MAX: u64 = 2_000;
-
 /// Why an operation is abandoned.
-enum Setback {
+pub(super) enum Setback {
     /// The target is at fault, so another candidate is tried.
     Target(String),
     /// Any other reason.
     Other(String),
 }
 
-type Outcome = Result<(), Setback>;
+pub(super) type Outcome = Result<(), Setback>;
 
 impl Planner<'_> {
     pub(super) fn advance_operation(&mut self, operation: &Operation) {
@@ -190,185 +179,6 @@ impl Planner<'_> {
         (operation.promotes && !operation.force && !late.is_empty()).then(|| gtids(&late))
     }
 
-    /// Does everything that is possible while the source still takes writes.
-    fn prepare(&mut self, operation: &Operation) -> Outcome {
-        let is_live = operation.cause == Cause::Switchover;
-        let has_asked = self
-            .state
-            .hook
-            .as_ref()
-            .is_some_and(|runs| runs.hook == before_hook(operation));
-        // Writes must not stop for a promotion that cannot follow.
-        if is_live
-            && operation.promotes
-            && !operation.force
-            && let Some(rival) = self.unfenced_predecessor(&operation.to)
-        {
-            let error = self.fence_error(&rival);
-            return match self.step_ms() > STALL_MS_MAX {
-                true => Err(Setback::Other(format!(
-                    "{rival} may be writable, and cannot be made read-only: {error}"
-                ))),
-                false => Ok(()),
-            };
-        }
-        let is_ready = !is_live
-            || !(operation.promotes && self.awaits_earlier_hook())
-                & (self.is_target_near(operation)? || injected(Bug::WritesStoppedEarly))
-                & self.has_no_long_write(operation)?;
-        if operation.to != operation.origin && (is_ready || has_asked) {
-            match self.hook(before_hook(operation)) {
-                None => return Ok(()),
-                Some(Ok(())) => {}
-                Some(Err(error)) => {
-                    // A vetoed switchover must not delay a failover.
-                    if !is_live || !operation.promotes {
-                        self.state.setbacks.vetoed_at = Some(self.view.now);
-                    }
-                    return Err(Setback::Other(format!("The `before` hook failed: {error}")));
-                }
-            }
-        }
-        if !is_ready {
-            return Ok(());
-        }
-        let source = self.source();
-        let mut next = operation.clone();
-        if is_live {
-            let Some(seen) = self.settled(&source) else {
-                return Ok(());
-            };
-            // A source that is being promoted is as good as writable.
-            let is_ours = seen.group.is_none()
-                && (seen.is_writable() || self.view.intents.promotion.is_some());
-            next.unfence = is_ours.then(|| seen.persisted_read_only().unwrap_or_default());
-            next.phase = Phase::Fencing;
-        } else {
-            (next.phase, next.fence) = (Phase::Detached, self.fence_without_source());
-        }
-        self.intents().operation = Some(next);
-        Ok(())
-    }
-
-    /// Whether an earlier leader's `promote` hook could make the source writable again after its fence.
-    fn awaits_earlier_hook(&mut self) -> bool {
-        let waits = self.may_hook_linger();
-        if waits && !std::mem::replace(&mut self.state.progress.has_logged_wait, true) {
-            let text = "Waiting up to 30 s, because a `promote` hook from before this node's election or \
-                        restart may still be running";
-            self.log(false, text.to_owned());
-        }
-        waits
-    }
-
-    /// Returns what fences a source that is left without being made read-only.
-    fn fence_without_source(&self) -> Fence {
-        let intents = self.view.intents;
-        let was_never_promoted = intents.promotion.as_ref().is_some_and(|one| {
-            one.stage == Stage::Connecting || injected(Bug::LostReplyTakenForFailure)
-        });
-        let seen = self
-            .topology()
-            .source_watch()
-            .and_then(|watch| watch.seen.as_ref());
-        match intents.source.waits_forever {
-            _ if was_never_promoted && seen.is_none_or(|seen| !seen.is_writable()) => {
-                Fence::ReadOnly
-            }
-            true => Fence::SemiSync,
-            false => Fence::None,
-        }
-    }
-
-    /// Lets the target catch up, and returns whether the rest would take only a moment.
-    fn is_target_near(&mut self, operation: &Operation) -> Result<bool, Setback> {
-        let (to, now, step_ms) = (&operation.to, self.view.now, self.step_ms());
-        if step_ms
-            > PREPARE_MS_MAX + 2 * crate::HOOK_TIMEOUT_MS * u64::from(self.state.hook.is_some())
-        {
-            return Err(Setback::Target(format!(
-                "{to} did not catch up in time. {}",
-                self.lag_text(to)
-            )));
-        }
-        let Some(seen) = self.settled(to) else {
-            return Ok(false);
-        };
-        // A former source that restarts writable is a second writer, target or not.
-        let has_returned = self.view.intents.demoted(to).is_some() && seen.group.is_none();
-        if has_returned && seen.is_writable() && !self.topology().was_promoted(to, &seen) {
-            self.fence(to);
-            return Ok(false);
-        }
-        let may_rotate = operation.promotes && seen.has(Privilege::Reload);
-        if may_rotate && !self.state.progress.has_rotated {
-            // A rotation waits for a blocked applier, and holds the lock that unblocking it needs.
-            let may_apply = seen
-                .channels
-                .as_ref()
-                .is_none_or(|all| all.iter().any(|one| one.applier));
-            let mut actions = if may_apply {
-                unblock_applier(&seen)
-            } else {
-                Vec::new()
-            };
-            actions.push(Action::RotateBinlog);
-            self.change(to, &seen, actions);
-            self.state.progress.has_rotated =
-                self.watch(to).is_some_and(|watch| watch.is_changing());
-            return Ok(false);
-        }
-        let mut latest = self.view.applied.executed.clone();
-        if let Some(source) = self.topology().current(&self.source()) {
-            latest.union(&source.executed);
-        }
-        // A target that has everything needs no channel, but one that takes writes is about to.
-        let takes_writes = self
-            .topology()
-            .current(&self.source())
-            .is_some_and(|seen| seen.is_writable());
-        let needs_channel =
-            operation.promotes && (takes_writes || !seen.executed.contains_set(&latest));
-        if needs_channel && !self.topology().was_promoted(to, &seen) && !self.replicate(to, &seen) {
-            return Ok(false);
-        }
-        let near_ms = NEAR_MS + step_ms / 20;
-        let progress = &mut self.state.progress;
-        let (mark, at) = progress.mark.get_or_insert_with(|| (latest.clone(), now));
-        if seen.executed.contains_set(mark) && self.view.applied.executed.contains_set(mark) {
-            progress.near_at = (self.view.ms_since(*at) <= near_ms).then_some(now);
-            progress.mark = Some((latest, now));
-        }
-        Ok(progress
-            .near_at
-            .is_some_and(|at| self.view.ms_since(at) <= near_ms))
-    }
-
-    /// Returns whether the source can be fenced at once. It is not even tried behind a long write,
-    /// because all other writes would queue behind the attempt.
-    fn has_no_long_write(&mut self, operation: &Operation) -> Result<bool, Setback> {
-        let watch = self
-            .topology()
-            .source_watch()
-            .filter(|watch| watch.is_as_of(self.state.progress.since));
-        let Some(seen) = watch.and_then(|watch| watch.current()).cloned() else {
-            return Ok(false);
-        };
-        let Some(reason) = busy(&seen).filter(|_| !operation.force) else {
-            self.state.progress.long_write_since = None;
-            return Ok(true);
-        };
-        let since = *self
-            .state
-            .progress
-            .long_write_since
-            .get_or_insert(self.view.now);
-        if self.view.ms_since(since) < LONG_WRITE_MS_MAX {
-            return Ok(false);
-        }
-        Err(Setback::Other(format!("It is busy: {reason}")))
-    }
-
     /// Stops the writes on a live source, and stores the rest of its binlog.
     fn drain(&mut self, operation: &Operation) -> Outcome {
         let (source, to) = (self.source(), &operation.to);
@@ -404,7 +214,7 @@ impl Planner<'_> {
             .filter(|seen| seen.group.is_some())
             .cloned();
         if let Some(target) = target.filter(|seen| !seen.is_writable()) {
-            if self.settled(to).is_some() {
+            if self.settle(to).is_some() {
                 self.change(to, &target, vec![Action::ElectPrimary(target.uuid)]);
             }
             return Ok(());
@@ -412,7 +222,7 @@ impl Planner<'_> {
         let is_stopped = match operation.unfence {
             Some(_) => self.fence(&source),
             None => self
-                .settled(&source)
+                .settle(&source)
                 .is_some_and(|seen| is_grouped || !seen.is_writable()),
         };
         let watch = self
@@ -442,7 +252,11 @@ impl Planner<'_> {
         let (source, to) = (self.source(), &operation.to);
         let needs_hook =
             operation.promotes && operation.fence != Fence::ReadOnly && self.view.hooks.fences;
-        let is_applied = self.view.is_all_applied && self.has_everything(operation);
+        let is_applied = if self.view.is_all_applied {
+            self.apply_rest(operation)
+        } else {
+            false
+        };
         let rival = match operation.promotes && !operation.force {
             true => self.fence_others(to),
             false => None,
@@ -457,6 +271,12 @@ impl Planner<'_> {
         if let (true, None, Some(definition)) =
             (is_applied && is_judged, &rival, self.view.definition(to))
         {
+            debug!(
+                %to,
+                fence = ?operation.fence,
+                stored = %self.view.applied.executed,
+                "the target has caught up"
+            );
             self.next_source = Some(definition.clone());
             return Ok(());
         }
@@ -507,13 +327,13 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns whether the target has executed everything that it must have, and helps it if not.
-    fn has_everything(&mut self, operation: &Operation) -> bool {
+    /// Makes the target execute everything that it must have, and returns whether it has.
+    fn apply_rest(&mut self, operation: &Operation) -> bool {
         let to = &operation.to;
         let is_recent = self
             .watch(to)
             .is_some_and(|watch| watch.is_as_of(self.state.progress.since));
-        let Some(seen) = self.settled(to) else {
+        let Some(seen) = self.settle(to) else {
             return false;
         };
         let is_missing =
@@ -528,7 +348,7 @@ impl Planner<'_> {
         }
     }
 
-    fn lag_text(&self, to: &Server) -> String {
+    pub(super) fn lag_text(&self, to: &Server) -> String {
         let topology = self.topology();
         let Some(seen) = topology.current(to) else {
             return "It cannot be checked.".to_owned();
@@ -555,7 +375,7 @@ impl Planner<'_> {
     }
 }
 
-fn before_hook(operation: &Operation) -> Hook {
+pub(super) fn before_hook(operation: &Operation) -> Hook {
     Hook {
         event: HookEvent::Before,
         operation: operation.id,

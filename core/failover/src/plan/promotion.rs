@@ -4,6 +4,7 @@ use kingbus_api::failover::CheckCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Persisted, Promotion, Stage};
+use kingbus_log::state::safeguards::SafeguardChange;
 
 use super::Planner;
 use super::replication::unblock_applier;
@@ -50,11 +51,11 @@ impl Planner<'_> {
         if self.end_overdue_stage(promotion, &source) {
             return;
         }
-        let is_releasing = promotion.origin.is_some() && self.release_test_commit(&source);
+        let is_releasing = self.release_test_commit(promotion, &source);
         let settled = if is_releasing {
             None
         } else {
-            self.settled(&source)
+            self.settle(&source)
         };
         let result = match settled {
             Some(seen) if promotion.stage == Stage::Finishing => {
@@ -106,7 +107,12 @@ impl Planner<'_> {
             && self.view.intents.source.boot == Some(seen.boot);
         let is_streaming =
             self.view.stream != Stream::Down || is_known || injected(Bug::PromotedBehind);
-        let is_alone = !is_replacement || self.fence_others(source).is_none() || promotion.force;
+        let rival = if is_replacement {
+            self.fence_others(source)
+        } else {
+            None
+        };
+        let is_alone = rival.is_none() || promotion.force;
         if let Some(origin) = self.returned_origin(promotion, seen) {
             return Err(PromotionError::OriginReturned {
                 origin: origin.to_string(),
@@ -257,7 +263,10 @@ impl Planner<'_> {
 
     /// Lowers the count of acknowledgements if a stuck test commit waits for a replica that has gone, such
     /// as the previous leader. Returns whether that is needed.
-    fn release_test_commit(&mut self, source: &Server) -> bool {
+    fn release_test_commit(&mut self, promotion: &Promotion, source: &Server) -> bool {
+        if promotion.origin.is_none() {
+            return false;
+        }
         let Some((session, seen)) = self.stuck_test_commit(source) else {
             return false;
         };
@@ -377,6 +386,18 @@ impl Planner<'_> {
             return Ok(());
         }
         let is_ours = seen.is_writable() && !self.is_by_hook(promotion, seen);
+        let mut persist = promotion.persist;
+        if is_ours
+            && promotion.origin.is_some()
+            && seen.persisted.is_some()
+            && self.leaves_role_to_options()
+        {
+            if !self.view.safeguards().is_role_unpersisted {
+                self.propose_safeguard(SafeguardChange::RoleUnpersisted(true));
+                return Ok(());
+            }
+            persist = Some(Persisted::default());
+        }
         // Restoring a persisted ON would make the source read-only again.
         let to_restore = |wanted: Option<bool>, is| wanted != is && wanted != Some(true);
         let differs = |wanted: &Persisted| {
@@ -385,8 +406,7 @@ impl Planner<'_> {
                     || to_restore(wanted.super_read_only, is.super_read_only)
             })
         };
-        let mut actions: Vec<_> = promotion
-            .persist
+        let mut actions: Vec<_> = persist
             .filter(differs)
             .map(Action::Persist)
             .into_iter()
@@ -501,7 +521,7 @@ impl Planner<'_> {
             // A source that takes writes is left as it is, and alerts report what it is missing.
             let is_denied = self.watch(source).is_some_and(|watch| watch.is_denied());
             if let Some(seen) = self
-                .settled(source)
+                .settle(source)
                 .filter(|seen| is_denied && seen.is_writable())
             {
                 let record = self.source_record(source, &seen);

@@ -11,7 +11,7 @@ use kingbus_log::state::intents::Persisted;
 use super::Planner;
 use crate::mysql::{Action, ENABLED, Observation, Privilege, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 
-const ROLE: [&str; 2] = ["super_read_only", "read_only"];
+pub(super) const ROLE: [&str; 2] = ["super_read_only", "read_only"];
 const SEMI_SYNC: [&str; 4] = [TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT, ENABLED];
 
 impl Planner<'_> {
@@ -33,7 +33,7 @@ impl Planner<'_> {
 
     /// Returns whether nothing is left to do.
     fn redate(&mut self, server: &Server) -> bool {
-        let Some(seen) = self.settled(server) else {
+        let Some(seen) = self.settle(server) else {
             return false;
         };
         // The observation that showed a restart did not ask.

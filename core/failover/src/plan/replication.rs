@@ -88,7 +88,7 @@ impl Planner<'_> {
     /// Unblocks the applier of a former source. When it was attached, its dump thread for kingbus may
     /// still have counted as a semi-sync replica.
     pub(super) fn keep_applying(&mut self, server: &Server) {
-        let Some(seen) = self.settled(server) else {
+        let Some(seen) = self.settle(server) else {
             return;
         };
         let channel = self.topology().own_channel(server, &seen);
@@ -100,7 +100,7 @@ impl Planner<'_> {
 
     /// Puts a channel into the state that an intent demands, and returns whether that is over with.
     pub(super) fn reach_channel_goal(&mut self, server: &Server, goal: ChannelGoal) -> bool {
-        let Some(seen) = self.settled(server) else {
+        let Some(seen) = self.settle(server) else {
             return false;
         };
         let channel = self.topology().own_channel(server, &seen);

@@ -2,9 +2,11 @@
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_log::state::intents::Operation;
+use tracing::debug;
 
 use super::Planner;
 
+use crate::checks;
 use crate::choice::Verdict;
 use crate::precautions::busy;
 use crate::reconciler::Output;
@@ -26,6 +28,7 @@ impl Planner<'_> {
                 Verdict::NotDue | Verdict::Blocked(_) => return false,
             },
         };
+        self.log_choice(&operation);
         let intents = self.intents();
         intents
             .channels
@@ -33,6 +36,34 @@ impl Planner<'_> {
         (intents.last_id, intents.failure) = (operation.id, None);
         intents.operation = Some(operation);
         true
+    }
+
+    fn log_choice(&self, operation: &Operation) {
+        let topology = self.topology();
+        debug!(
+            id = operation.id,
+            to = %operation.to,
+            cause = ?operation.cause,
+            problem = ?self.chooser().problem(),
+            is_current = self.state.liveness.is_current(),
+            promotes = operation.promotes,
+            force = operation.force,
+            "starting an operation"
+        );
+        for candidate in self.view.candidates() {
+            let server = candidate.definition.server();
+            let seen = topology.current(&server);
+            debug!(
+                %server,
+                blockers = ?checks::candidate(topology, &server).blockers,
+                has_failed = self.chooser().has_failed(&server),
+                ahead = seen.map(|seen| topology.ahead(seen).count()),
+                missing = seen.map(|seen| topology.missing(seen).count()),
+                priority = candidate.priority,
+                version = seen.map(|seen| seen.version.as_str()),
+                "considered a candidate"
+            );
+        }
     }
 
     fn decide_request(&mut self) -> Option<Operation> {
@@ -114,6 +145,7 @@ impl Planner<'_> {
     pub(super) fn refuse_request(&mut self) {
         let refusal = match &self.view.intents.operation {
             _ if self.state.request.is_none() => return,
+            _ if let Some(text) = self.topology().recovery_conflict() => Refusal::rejected(text),
             Some(operation) => {
                 let text = format!(
                     "Operation {} is already switching to {}.",

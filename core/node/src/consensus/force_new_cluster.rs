@@ -7,6 +7,7 @@
 
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, SegmentId};
+use kingbus_base::version::Version;
 use kingbus_log::members::{Member, Members, Role};
 use kingbus_log::state::catalog::Command;
 use kingbus_log::{HardState, NewCluster, Recovered, SegmentStart, Writer};
@@ -46,7 +47,12 @@ pub fn force_new_cluster(
         data: data.into(),
         ..Entry::default()
     };
-    let version = Command::SetClusterVersion(new.version);
+    let mut version = new.version;
+    if applied.catalog.can_fail_over() {
+        // Only this version records that the servers have to confirm the source.
+        version = version.max(Version::SIXTH.min(config.supported_version));
+    }
+    let version = Command::SetClusterVersion(version);
     let commands = (1..).zip([&version].into_iter().chain(&new.commands));
     let mut entries = Vec::from_iter(
         commands.map(|(offset, command)| entry(offset, EntryType::EntryNormal, command.encode())),

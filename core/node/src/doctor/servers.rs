@@ -234,8 +234,8 @@ pub(super) fn check_failover(
             .map_or(Verdict::Warning, |_| Verdict::Failed);
         let risk = status.fence_risk.as_deref();
         let text = risk.unwrap_or("An unreachable source would not be fenced.");
-        let fix = "The semi-sync fence needs a persisted timeout of at least one hour, and kingbus as the \
-                   only semi-sync replica.";
+        let fix = "Configure a `fence` hook. On MySQL 8.0 and later, semi-sync is a fence too, with a \
+                   persisted timeout of at least one hour and kingbus as the only semi-sync replica.";
         report.add("fence", verdict, text, fix);
     }
     let fence = status.failover_fence.as_str();

@@ -4,7 +4,8 @@ use kingbus_api::refusal::ErrorCode;
 use kingbus_base::version::Version;
 use kingbus_failover::Request;
 use kingbus_log::state::catalog::Command;
-use kingbus_log::state::failover_state::{CANDIDATES_MAX, FailoverChange};
+use kingbus_log::state::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
+use kingbus_log::state::safeguards::SafeguardChange;
 
 use super::FailoverHandler;
 
@@ -12,6 +13,10 @@ impl FailoverHandler<'_> {
     /// Passes a request to the reconciler, if this node leads.
     pub(crate) fn request(&mut self, token: u64, request: Request) {
         if let Some(reason) = self.node.applied.catalog.stood_down {
+            // Configuring another source is a way out of that state.
+            if matches!(request, Request::Admit(..)) {
+                return self.request_handler().answer(token, None);
+            }
             let text = format!("This cluster has stood down: {reason}.");
             return self
                 .request_handler()
@@ -22,6 +27,39 @@ impl FailoverHandler<'_> {
             return self.request_handler().answer(token, Some(refusal));
         }
         self.step(|reconciler, view| reconciler.request(view, token, request));
+    }
+
+    /// Starts or ends the maintenance of a candidate or a former source.
+    pub(crate) fn set_maintenance(&mut self, token: u64, server: Server, is_on: bool) {
+        if !self.require_version(token, Version::SIXTH) {
+            return;
+        }
+        let catalog = &self.node.applied.catalog;
+        if is_on
+            && catalog
+                .source
+                .as_ref()
+                .is_some_and(|source| source.server() == server)
+        {
+            let text = format!("{server} is the source. Run `kingbus switchover` first.");
+            return self
+                .request_handler()
+                .refuse(token, ErrorCode::Rejected, &text);
+        }
+        if server.is_service() || !catalog.definitions().any(|known| known.server() == server) {
+            let text =
+                format!("{server} is not a candidate server. `kingbus candidates` lists them.");
+            return self
+                .request_handler()
+                .refuse(token, ErrorCode::NotFound, &text);
+        }
+        let number = self.requests.next_number(self.node);
+        let command = Command::Safeguard {
+            by: self.node.config.id.0,
+            number,
+            change: SafeguardChange::Maintenance(server, is_on),
+        };
+        self.request_handler().propose(token, number, &command);
     }
 
     /// Refuses a request unless every node understands `version`. Returns whether they do.

@@ -5,7 +5,7 @@ mod admin_requests;
 mod version2;
 
 use kingbus_api::alert::Kind;
-use kingbus_api::failover::FailoverStatus;
+use kingbus_api::failover::{Check, CheckCode, FailoverStatus};
 use kingbus_api::status::SourceStatus;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
@@ -14,6 +14,7 @@ use kingbus_log::state::catalog::Command;
 use kingbus_log::state::failover_state::{FailoverChange, Server};
 use kingbus_log::state::intents::Intents;
 use kingbus_log::state::meta::Change;
+use kingbus_log::state::safeguards::SafeguardChange;
 use serde::Serialize;
 
 use self::version2::VolatileIntents;
@@ -88,6 +89,14 @@ impl Failover {
         // Without candidates, only the replication connection looks at the source.
         status.source_read_only |=
             status.candidates.is_empty() && ingest.is_dumping() && ingest.read_only();
+        if ingest.is_source_incomplete() && !status.is_wrong_source() {
+            status.source_warnings.push(Check {
+                code: CheckCode::WrongServer,
+                text: "Is missing transactions that kingbus has stored. See `kingbus status`."
+                    .to_owned(),
+                forceable: false,
+            });
+        }
         status
     }
 
@@ -114,6 +123,7 @@ fn view<'a>(node: &'a NodeState, ingest: &Ingest, intents: &'a Intents) -> View<
         semi_sync_since: ingest.semi_sync_since(),
         skips_acknowledgements: ingest.skips_acknowledgements(),
         is_refused: ingest.refusal(node).is_some(),
+        is_source_read_only: ingest.read_only(),
         answered_at: ingest
             .answered_at()
             .filter(|at| *at > Tick(0) && !injected(Bug::ErrorTakenForSilence)),
@@ -216,6 +226,9 @@ impl FailoverHandler<'_> {
     /// Whether the applied state is the one that a proposal made now will be applied to.
     fn is_settled(&self) -> bool {
         let matters = |change: &Change| match change {
+            Change::Command(command) if let Command::Safeguard { change, .. } = &**command => {
+                !matches!(change, SafeguardChange::ExpectVoters(_))
+            }
             Change::Command(command) => matches!(
                 **command,
                 Command::SetSource { .. }
@@ -259,6 +272,11 @@ impl FailoverHandler<'_> {
                 });
                 next.iter().for_each(|command| self.propose(command));
             }
+            Output::Propose(Proposal::Safeguard(change)) => self.propose(&Command::Safeguard {
+                by: 0,
+                number: 0,
+                change,
+            }),
             Output::Propose(Proposal::Resolved(service, targets)) => {
                 let change = FailoverChange::Resolved(service, targets);
                 let before = &self.node.applied.catalog.failover_state;

@@ -57,6 +57,7 @@ impl IngestHandler<'_> {
             && self.node.disk.corrupt.is_none()
             && self.node.applied.catalog.source.is_some()
             && !self.node.applied.catalog.paused
+            && !self.node.applied.catalog.safeguards.is_source_unconfirmed
             && !self.node.applied.catalog.failover_state.is_detached();
         if wanted && matches!(self.ingest.state, State::Streaming(_) | State::Refused) {
             self.end_stand_down();
@@ -243,15 +244,15 @@ impl IngestHandler<'_> {
         self.update_facts_of_spare(&mut facts);
         self.resolve(&mut facts);
         self.source_reached();
-        self.ingest.answered_at = Some(self.node.now);
         self.ingest.server_uuid = Some(facts.server_uuid);
         self.ingest.server_id = facts.server_id;
         self.ingest.read_only = facts.read_only;
         self.ingest.watch.connected(&facts);
         if let Err(failure) = self.validate(&facts) {
-            let text = self.node.with_source_address(&failure.text);
-            return self.source_failed(Failure { text, ..failure });
+            return self.reject_source(&facts, failure);
         }
+        self.ingest.answered_at = Some(self.node.now);
+        self.ingest.is_source_incomplete = false;
         let begin = self.initial_purged(&facts);
         let skipped = self.skipped_gtids(&facts);
         self.ingest.source_executed = facts.executed.position();
@@ -391,6 +392,7 @@ impl IngestHandler<'_> {
                 self.ingest.error = None;
                 self.ingest.refusal = None;
                 self.ingest.answered_at = None;
+                self.ingest.is_source_incomplete = false;
                 self.ingest.retry_ms = RETRY_MS_MIN;
                 self.disconnect(State::None);
             }

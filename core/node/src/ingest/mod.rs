@@ -76,6 +76,7 @@ pub(crate) struct Ingest {
     purged: Option<(Tick, GtidSet)>,
     /// Why the source is refused, until the refusal has been written to the log.
     refusal: Option<Refusal>,
+    is_source_incomplete: bool,
     /// The transactions of its own that the source has, and when it was queried.
     source_gtids: Option<(GtidSet, Tick)>,
     /// Whether the connection uses semi-sync.

@@ -28,6 +28,11 @@ impl Ingest {
         logged.or(self.refusal.as_ref())
     }
 
+    /// Whether the server at the source's address was missing stored transactions at the last login.
+    pub(crate) fn is_source_incomplete(&self) -> bool {
+        self.is_source_incomplete
+    }
+
     /// Describes that refusal for operators.
     pub(super) fn refusal_text(&self, node: &NodeState) -> Option<String> {
         let refusal = self.refusal(node)?;
@@ -123,6 +128,23 @@ impl IngestHandler<'_> {
             }
             (Start::After(set), None) => check_can_resume(&set, facts),
             (Start::Earliest | Start::Now, None) => Ok(()),
+        }
+    }
+
+    /// Ends a connection whose server has failed validation.
+    pub(super) fn reject_source(&mut self, facts: &SourceFacts, failure: Failure) {
+        let applied = &self.node.applied;
+        let is_incomplete =
+            applied.file.is_some() && check_has_all(&applied.executed, facts).is_err();
+        let recorded = applied.catalog.failover_state.intents.source.uuid;
+        let is_replaced = is_incomplete && recorded.is_some_and(|uuid| uuid != facts.server_uuid);
+        let answered_at = self.ingest.answered_at;
+        let text = self.node.with_source_address(&failure.text);
+        self.source_failed(Failure { text, ..failure });
+        self.ingest.is_source_incomplete = is_incomplete;
+        // Another server's answer is no sign of life of the source.
+        if is_replaced {
+            self.ingest.answered_at = answered_at;
         }
     }
 

@@ -15,7 +15,7 @@ use kingbus_log::members::MemberChange;
 use kingbus_log::state::catalog::{Catalog, SourceDefinition, SourceUpdate};
 use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::consumers::ConsumerChange;
-use kingbus_log::state::failover_state::FailoverChange;
+use kingbus_log::state::failover_state::{FailoverChange, Server};
 use kingbus_log::state::index::{BinlogFile, ListedFile, Row};
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 use kingbus_log::state::streams::{Placement, RegistryChange};
@@ -86,6 +86,12 @@ pub enum AdminInput {
         token: u64,
         /// Must not be a switch.
         change: FailoverChange,
+    },
+    /// Start or end the maintenance of a candidate.
+    SetMaintenance {
+        token: u64,
+        server: Server,
+        is_on: bool,
     },
     /// Record the position of a row change consumer, or remove the consumer.
     Consume { token: u64, change: ConsumerChange },

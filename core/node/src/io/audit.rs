@@ -75,6 +75,10 @@ impl Action {
                 (TRANSFER, format!("leadership to node {to}"))
             }
             AdminInput::ChangeFailover { change, .. } => failover_change(change)?,
+            AdminInput::SetMaintenance { server, is_on, .. } => {
+                let verb = if *is_on { START } else { ("end", "Ended") };
+                (verb, format!("the maintenance of {server}"))
+            }
             AdminInput::Failover { request, .. } => match request {
                 Request::Switchover(switchover) if switchover.is_dry_run => return None,
                 Request::Switchover(switchover) => {
@@ -85,7 +89,7 @@ impl Action {
                 }
                 Request::SkipHook => (("skip", "Skipped"), "the failing hook".to_owned()),
                 Request::Cancel => (("cancel", "Canceled"), "the switchover".to_owned()),
-                Request::Test(_) => return None,
+                Request::Test(_) | Request::Admit(..) => return None,
             },
             AdminInput::SetLimits { limits, .. } => match limits {
                 Some(limits) => (SET, format!("the retention to {limits}")),

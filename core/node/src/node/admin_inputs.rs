@@ -141,6 +141,13 @@ impl Node {
             AdminInput::ChangeFailover { token, change } => {
                 self.failover_handler().change_failover(token, change);
             }
+            AdminInput::SetMaintenance {
+                token,
+                server,
+                is_on,
+            } => self
+                .failover_handler()
+                .set_maintenance(token, server, is_on),
             AdminInput::Failover { token, request } => match request {
                 Request::Switchover(Switchover {
                     to,
@@ -154,6 +161,7 @@ impl Node {
                     let version = match request {
                         Request::Switchover(_) | Request::SkipHook => Version::THIRD,
                         Request::Test(_) | Request::Cancel => Version::FOURTH,
+                        Request::Admit(..) => Version::SIXTH,
                     };
                     if self.failover_handler().require_version(token, version) {
                         self.execute_or_forward(token, LeaderRequest::Failover(request));

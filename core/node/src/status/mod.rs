@@ -195,20 +195,19 @@ impl Reporter<'_> {
         let source = catalog.source.as_ref()?.server();
         let is_fresh = self.freshness.is_recent(self.node);
         let is_blocked = catalog.failover_state.blocks_writes()
+            || catalog.distrusts_source()
             || catalog.stood_down.is_some()
             || self.failover.intents(self.node).blocks_writes();
         if !is_fresh || is_blocked || self.node.disk.corrupt.is_some() {
             return None;
         }
-        let is_read_only = match self
+        let is_ruled_out = match self
             .consensus
             .leader()
             .and_then(|leader| self.health.report_of(leader))
         {
             _ if self.consensus.is_leader() => {
-                self.failover
-                    .status(self.node, self.ingest)
-                    .source_read_only
+                self.failover.status(self.node, self.ingest).blocks_writes()
             }
             report => report
                 .and_then(|report| report.source.as_ref())
@@ -219,10 +218,10 @@ impl Reporter<'_> {
                         && reported
                             .failover_state
                             .as_ref()
-                            .is_some_and(|status| status.source_read_only)
+                            .is_some_and(|status| status.blocks_writes())
                 }),
         };
-        (!is_read_only).then(|| source.to_string())
+        (!is_ruled_out).then(|| source.to_string())
     }
 
     fn member_status(&self) -> Vec<MemberStatus> {

@@ -58,6 +58,7 @@ impl Requests {
             | AdminInput::TransferLeadershipTo { token, .. }
             | AdminInput::StepDown { token }
             | AdminInput::ChangeFailover { token, .. }
+            | AdminInput::SetMaintenance { token, .. }
             | AdminInput::Consume { token, .. }
             | AdminInput::ChangeCdc { token, .. }
             | AdminInput::ChangeRegistry { token, .. }

@@ -325,7 +325,7 @@ async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
         .with_defaults()
         .and_then(|new| source_settings::plan(new, &catalog, &port.keys));
     requests
-        .change_source(change.map_err(bad)?)
+        .admit_and_change_source(change.map_err(bad)?)
         .await
         .map_err(internal_error)?;
     let until = Instant::now() + STREAMING_MAX;

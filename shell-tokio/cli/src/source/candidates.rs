@@ -25,6 +25,8 @@ pub(crate) enum CandidatesCommand {
     Add(AddArgs),
     /// Remove a failover candidate
     Remove(RemoveArgs),
+    /// Keep kingbus from changing or promoting a candidate while you work on it
+    Maintenance(MaintenanceArgs),
 }
 
 #[derive(Debug, Args)]
@@ -41,7 +43,7 @@ pub struct AddArgs {
     server: Option<String>,
     #[command(flatten)]
     source: Box<SourceArgs>,
-    /// Store the settings even if the server rejects them
+    /// Store the settings even if the server rejects them or looks unrelated
     #[arg(long)]
     force: bool,
     /// Lower values are preferred [default: unchanged, or 100]
@@ -56,6 +58,18 @@ pub struct RemoveArgs {
     /// The candidate
     #[arg(value_name = "HOST[:PORT]")]
     server: String,
+}
+
+#[derive(Debug, Args)]
+pub struct MaintenanceArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// The candidate
+    #[arg(value_name = "HOST[:PORT]")]
+    server: String,
+    /// End the maintenance
+    #[arg(long)]
+    end: bool,
 }
 
 impl CandidatesCommand {
@@ -85,6 +99,17 @@ impl CandidatesCommand {
                 node.client()?
                     .call(&endpoints::REMOVE_CANDIDATE.of(server))?;
                 message("Removed the candidate.")
+            }
+            CandidatesCommand::Maintenance(MaintenanceArgs { node, server, end }) => {
+                let client = node.client()?;
+                if end {
+                    client.call(&endpoints::END_MAINTENANCE.of(&server))?;
+                    return message(&format!("Ended the maintenance of {server}."));
+                }
+                client.call(&endpoints::START_MAINTENANCE.of(&server))?;
+                message(&format!(
+                    "{server} is in maintenance. kingbus will not change or promote it."
+                ))
             }
         }
     }

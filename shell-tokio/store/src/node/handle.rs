@@ -342,6 +342,16 @@ impl NodeHandle {
             .await
     }
 
+    /// Starts or ends the maintenance of a candidate.
+    pub async fn set_maintenance(&self, server: Server, is_on: bool) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::SetMaintenance {
+            token,
+            server,
+            is_on,
+        })
+        .await
+    }
+
     /// Records a consumer's position, or removes the consumer.
     pub async fn consume(&self, change: ConsumerChange) -> Result<(), Refusal> {
         self.request(|token| AdminInput::Consume { token, change })

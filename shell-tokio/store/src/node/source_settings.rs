@@ -5,6 +5,7 @@ use std::time::Duration;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::Uuid;
+use kingbus_failover::{Request, Role};
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_platform::config::new_source::{NewSource, describe};
 use kingbus_platform::secret::Keys;
@@ -37,6 +38,23 @@ pub fn plan_named(
 }
 
 impl NodeHandle {
+    /// Fails if the leader objects to a server in this role. A check that cannot run is no objection.
+    pub async fn admit(&self, server: &SourceDefinition, role: Role) -> Result<(), Refusal> {
+        match self
+            .failover(Request::Admit(Box::new(server.clone()), role))
+            .await
+        {
+            Err(refusal) if refusal.code == ErrorCode::Rejected => Err(refusal),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Like [`change_source`](Self::change_source), unless the leader objects to the server.
+    pub async fn admit_and_change_source(&self, change: SourceChange) -> Result<(), Refusal> {
+        self.admit(&change.definition, Role::Source).await?;
+        self.change_source(change).await
+    }
+
     /// Refuses another stream's source.
     pub fn check_source(
         &self,

@@ -13,7 +13,7 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::SourceState;
 use kingbus_api::status::SourceStatus;
 use kingbus_base::invalid::InvalidValue;
-use kingbus_failover::{Request, Switchover};
+use kingbus_failover::{Request, Role, Switchover};
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
 use kingbus_platform::config::user_input;
 use tokio::time::{Instant, sleep};
@@ -107,6 +107,7 @@ pub(crate) async fn add(
     port.precheck(
         query,
         &candidate.definition,
+        Role::Candidate,
         stored.is_some() && !has_failed,
     )
     .await?;
@@ -218,6 +219,26 @@ pub(crate) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Star
             false => Ok(text),
         }
     })
+}
+
+pub(crate) async fn start_maintenance(
+    port: Port,
+    Path(named): Path<String>,
+) -> Result<Json<Done>, Response> {
+    let server = server(&named).map_err(bad_request)?;
+    info!("request to start the maintenance of {server}");
+    port.done(|node| async move { node.set_maintenance(server, true).await })
+        .await
+}
+
+pub(crate) async fn end_maintenance(
+    port: Port,
+    Path(named): Path<String>,
+) -> Result<Json<Done>, Response> {
+    let server = server(&named).map_err(bad_request)?;
+    info!("request to end the maintenance of {server}");
+    port.done(|node| async move { node.set_maintenance(server, false).await })
+        .await
 }
 
 pub(crate) async fn skip_hook(port: Port) -> Result<Json<Done>, Response> {

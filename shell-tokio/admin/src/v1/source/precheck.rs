@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_admin_api::source::Precheck;
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_failover::{Request, judge_test};
+use kingbus_failover::{Request, Role, judge_test};
 use kingbus_ingest::test_settings;
 use kingbus_log::state::catalog::SourceDefinition;
 use tracing::warn;
@@ -17,18 +17,36 @@ use crate::{Port, bad_request, node_refusal};
 pub(crate) type PrecheckQuery = Result<Query<Precheck>, QueryRejection>;
 
 impl Port {
-    /// Fails if the server rejects `new`, and `new` would replace settings that work.
+    /// Fails if the server does not fit the role, or rejects settings that would replace working ones.
     pub(crate) async fn precheck(
         &self,
         query: PrecheckQuery,
         new: &SourceDefinition,
+        role: Role,
         replaces_working: bool,
     ) -> Result<(), Response> {
         let Query(Precheck { force, strict }) =
             query.map_err(|rejection| bad_request(rejection.body_text()))?;
-        if force || !(strict || replaces_working) || new.server().is_service() {
+        if force || new.server().is_service() {
             return Ok(());
         }
+        if strict || replaces_working {
+            self.test_login(new, strict, replaces_working).await?;
+        }
+        let node = self.node().await.map_err(node_refusal)?;
+        node.admit(new, role).await.map_err(|Refusal { text, .. }| {
+            let text =
+                format!("{text} To configure it anyway, use --force, or ?force=true over HTTP.");
+            refused(StatusCode::CONFLICT, Refusal::rejected(text))
+        })
+    }
+
+    async fn test_login(
+        &self,
+        new: &SourceDefinition,
+        strict: bool,
+        replaces_working: bool,
+    ) -> Result<(), Response> {
         let node = self.node().await.map_err(node_refusal)?;
         let tested = match node.failover(Request::Test(Box::new(new.clone()))).await {
             Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {

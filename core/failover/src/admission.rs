@@ -1,0 +1,137 @@
+//! Decides whether a server that an operator names may be configured. Addresses get mistyped, and scripts
+//! are run again after a switchover.
+
+use kingbus_log::state::failover_state::Server;
+use serde::{Deserialize, Serialize};
+
+use crate::integrity::Mismatch;
+use crate::mysql::Observation;
+use crate::topology::Topology;
+use crate::view::Stream;
+
+/// What a server is to be configured as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Role {
+    Source,
+    Candidate,
+}
+
+/// Why it must not be. Each text follows the server's address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Objection {
+    #[error(
+        "is writable, has its own history and does not replicate from this stream, so it looks like the \
+         primary of another replica set. Check the address."
+    )]
+    ForeignPrimary,
+    #[error("is in maintenance. End that with `kingbus candidates maintenance --end` first.")]
+    Maintenance,
+    #[error("was emptied or reloaded, and may not have all of the data.")]
+    Reloading,
+    #[error("is missing tables that the source has. See `kingbus candidates`.")]
+    MissingTables,
+    #[error("is missing transactions of the current source, which is working. Check the address.")]
+    MissingTransactions,
+    #[error(
+        "is a replica of kingbus, and the current source is writable. To promote it, run `kingbus \
+         switchover`."
+    )]
+    OwnReplica,
+    #[error(
+        "is read-only and does not replicate, and the current source is writable. To promote it, run \
+         `kingbus switchover`."
+    )]
+    ReadOnly,
+    #[error(
+        "may have been replaced by a failover that the recovered log does not have. See `kingbus status`."
+    )]
+    Unconfirmed,
+}
+
+impl Topology<'_> {
+    /// `seen` is `None` if the server was not observed, which is no reason to object.
+    pub(crate) fn objection(
+        &self,
+        role: Role,
+        server: &Server,
+        seen: Option<&Observation>,
+    ) -> Option<Objection> {
+        match role {
+            Role::Candidate => self
+                .is_foreign_primary(server, seen?)
+                .then_some(Objection::ForeignPrimary),
+            Role::Source if self.view.is_source(server) => self.objection_to_same_source(server),
+            Role::Source if self.view.is_in_maintenance(server) => Some(Objection::Maintenance),
+            Role::Source => self.objection_to_new_source(server, seen?),
+        }
+    }
+
+    /// Shards that were split from one backup share their first GTIDs.
+    fn is_foreign_primary(&self, server: &Server, seen: &Observation) -> bool {
+        let is_known =
+            self.view.definition(server).is_some() || Some(seen.uuid) == self.source_uuid();
+        if is_known || !seen.is_writable() {
+            return false;
+        }
+        let was_source = !self.view.applied.executed.of_uuid(seen.uuid).is_empty();
+        let has_own_history = !was_source
+            && !seen.executed.of_uuid(seen.uuid).is_empty()
+            && !self.missing(seen).is_empty();
+        let is_standalone =
+            seen.group.is_none() && seen.channels.as_ref().is_some_and(Vec::is_empty);
+        self.mismatch(server, seen) == Some(Mismatch::Unrelated) || has_own_history && is_standalone
+    }
+
+    /// Configuring the source again would vouch for it.
+    fn objection_to_same_source(&self, source: &Server) -> Option<Objection> {
+        if self.recovery_conflict().is_some() {
+            return Some(Objection::Unconfirmed);
+        }
+        self.view
+            .safeguards()
+            .was_reset(source)
+            .then_some(Objection::Reloading)
+    }
+
+    fn objection_to_new_source(&self, server: &Server, seen: &Observation) -> Option<Objection> {
+        let view = self.view;
+        let mismatch = self.mismatch(server, seen);
+        match mismatch {
+            Some(Mismatch::Reloading | Mismatch::Replaced) => return Some(Objection::Reloading),
+            Some(Mismatch::MissingTables) => return Some(Objection::MissingTables),
+            Some(Mismatch::Unrelated) | None => {}
+        }
+        let is_alias = Some(seen.uuid) == self.source_uuid();
+        if is_alias || !self.is_source_working() {
+            return None;
+        }
+        if self.is_own_replica(seen) {
+            return Some(Objection::OwnReplica);
+        }
+        // A replica of the source, or a member of its group, can relay its binlog.
+        let may_relay = seen.group.is_some()
+            || seen
+                .channels
+                .as_ref()
+                .is_none_or(|all| all.iter().any(|channel| channel.receiver));
+        if may_relay && mismatch.is_none() {
+            return None;
+        }
+        if !seen.is_writable() && mismatch.is_none() {
+            return Some(Objection::ReadOnly);
+        }
+        // Ingest would refuse it too, but only after leaving a source whose clients depend on kingbus.
+        let is_in_commit_path = view.manages_servers() || view.semi_sync_since.is_some();
+        (is_in_commit_path && !self.missing(seen).is_empty())
+            .then_some(Objection::MissingTransactions)
+    }
+
+    fn is_source_working(&self) -> bool {
+        let view = self.view;
+        let is_writable = match self.source_seen().filter(|_| view.manages_servers()) {
+            Some(seen) => seen.is_writable(),
+            None => !view.is_source_read_only,
+        };
+        is_writable && view.stream != Stream::Down && !view.intents.blocks_writes()
+    }
+}
