@@ -30,6 +30,8 @@ mod servers;
 mod status;
 mod tables;
 mod task;
+#[cfg(test)]
+mod tests;
 mod topology;
 mod trials;
 mod view;

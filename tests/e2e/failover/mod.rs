@@ -9,6 +9,7 @@ mod discovery;
 mod group;
 mod hooks;
 mod impaired;
+mod integrity;
 mod operator_safety;
 mod ordinary_servers;
 mod randomized;

@@ -171,6 +171,14 @@ impl Server {
         self.wait_ready();
     }
 
+    /// Replaces the data of a stopped server with that of a new one, as the loss of its volume does.
+    pub fn wipe(&self) {
+        let data = self.directory.join("data");
+        fs::remove_dir_all(&data).expect("it has data");
+        copy_directory(&template::directory(self.version, &[]), &data)
+            .expect("a copy of the template");
+    }
+
     fn wait_ready(&mut self) {
         let log = self.directory.join("error.log");
         let opts = self.options();

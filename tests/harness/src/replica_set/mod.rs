@@ -331,7 +331,7 @@ fn grant_failover_privileges(source: &Server) {
         false => "SUPER",
     };
     source.run(&[&format!(
-        "GRANT RELOAD, PROCESS, EVENT, {admin} ON *.* TO '{REPL}'@'%'"
+        "GRANT RELOAD, PROCESS, EVENT, REFERENCES, {admin} ON *.* TO '{REPL}'@'%'"
     )]);
 }
 

@@ -1,0 +1,310 @@
+//! Tests what counts as evidence against a server, or against a recovered log.
+
+use super::*;
+use crate::admission::{Objection, Role};
+use crate::choice::Problem;
+use crate::integrity::Mismatch::{self, MissingTables, Reloading, Unrelated};
+use crate::mysql::ObjectName;
+
+#[test]
+fn candidate_is_ruled_out_only_on_evidence() {
+    let cases: &[Case<Option<Mismatch>>] = &[
+        ("healthy", |_| {}, None),
+        ("stopped", |set| set.see(2, detach), None),
+        ("unrelated", |set| set.see(2, unrelated), Some(Unrelated)),
+        ("emptied", |set| set.see(2, empty), Some(Reloading)),
+        ("loading", |set| set.see(2, loading), Some(Reloading)),
+        (
+            "empty from the start",
+            |set| {
+                set.forget(2);
+                set.see(2, empty);
+            },
+            None,
+        ),
+        (
+            "loading when it is added",
+            |set| {
+                set.forget(2);
+                set.see(2, loading);
+            },
+            Some(Reloading),
+        ),
+        (
+            "loaded and replicating",
+            |set| {
+                set.see(2, loading);
+                set.see(2, |seen| seen.purged = gtids(1, 10));
+            },
+            None,
+        ),
+        (
+            "its binlog has expired",
+            |set| {
+                set.see(2, detach);
+                set.see(2, |seen| {
+                    detach(seen);
+                    seen.purged = gtids(1, 10);
+                });
+            },
+            None,
+        ),
+        (
+            "crashed",
+            |set| {
+                set.see(2, |seen| {
+                    detach(seen);
+                    seen.boot = 1;
+                    seen.executed = gtids(1, 9);
+                })
+            },
+            None,
+        ),
+        (
+            "errant under the previous leader, and no longer",
+            |set| {
+                record_divergence(set);
+                set.see(2, detach);
+            },
+            Some(Reloading),
+        ),
+        (
+            "its errant GTID was added to the source",
+            |set| {
+                record_divergence(set);
+                set.node.applied.executed.union(&gtids(2, 1));
+                set.see(2, errant);
+            },
+            None,
+        ),
+        (
+            "a table stays absent",
+            |set| compare(set, "REFERENCES", &[false; 3]),
+            Some(MissingTables),
+        ),
+        (
+            "a table comes and goes",
+            |set| compare(set, "REFERENCES", &[false, false, true, false]),
+            None,
+        ),
+        (
+            "a table was restored",
+            |set| compare(set, "REFERENCES", &[false, false, false, true]),
+            None,
+        ),
+        (
+            "tables are invisible",
+            |set| compare(set, "EVENT", &[false; 3]),
+            None,
+        ),
+    ];
+    check(cases, |set| {
+        let mismatch = set.reconciler.servers[&db(2)].mismatch;
+        let may_change = set.ask(|topology| topology.may_change(&db(2)));
+        assert_eq!(may_change, matches!(mismatch, None | Some(MissingTables)));
+        mismatch
+    });
+}
+
+#[test]
+fn source_is_gone_if_another_server_without_its_data_answers() {
+    let cases: &[Case<Option<Problem>>] = &[
+        ("the same server", |_| {}, None),
+        (
+            "an empty volume",
+            |set| set.see(1, empty),
+            Some(Problem::Unreachable),
+        ),
+        (
+            "a complete copy",
+            |set| {
+                set.see(1, |seen| {
+                    promote(seen);
+                    seen.uuid = uuid(9);
+                })
+            },
+            None,
+        ),
+        (
+            "it is back",
+            |set| {
+                set.see(1, empty);
+                set.see(1, promote);
+            },
+            None,
+        ),
+    ];
+    check(cases, |set| {
+        set.node.stream = Stream::Down;
+        let view = set.node.view();
+        let problem = set.reconciler.chooser(&view).problem();
+        assert_eq!(
+            set.reconciler.status(&view).blocks_writes(),
+            problem.is_some()
+        );
+        problem.map(|(problem, _)| problem)
+    });
+}
+
+#[test]
+fn working_source_is_not_left_for_a_server_that_delivers_nothing() {
+    let cases: &[Case<Option<Objection>>] = &[
+        ("our replica", |_| {}, Some(Objection::OwnReplica)),
+        (
+            "a former source",
+            |set| set.see(2, detach),
+            Some(Objection::ReadOnly),
+        ),
+        (
+            "unrelated",
+            |set| set.see(2, unrelated),
+            Some(Objection::MissingTransactions),
+        ),
+        (
+            "loading",
+            |set| set.see(2, loading),
+            Some(Objection::Reloading),
+        ),
+        (
+            "in maintenance",
+            |set| set.start_maintenance(2),
+            Some(Objection::Maintenance),
+        ),
+        ("promoted by hand", |set| set.see(2, promote), None),
+        (
+            "the source is down",
+            |set| set.node.stream = Stream::Down,
+            None,
+        ),
+        ("the source is read-only", |set| set.see(1, detach), None),
+        (
+            "a relay",
+            |set| {
+                set.see(2, |seen| {
+                    seen.channels.as_mut().expect("a replica")[0].source_uuid = Some(uuid(1));
+                })
+            },
+            None,
+        ),
+    ];
+    check(cases, |set| objection(set, Role::Source, 2));
+}
+
+#[test]
+fn primary_of_another_replica_set_is_no_candidate() {
+    let cases: &[Case<bool>] = &[
+        ("a replica", |_| {}, false),
+        ("empty", |set| set.see(2, empty), false),
+        ("errant", |set| set.see(2, errant), false),
+        ("unrelated", |set| set.see(2, unrelated), true),
+        (
+            "split from the same backup",
+            |set| {
+                set.see(2, |seen| {
+                    unrelated(seen);
+                    seen.executed.union(&gtids(1, 5));
+                })
+            },
+            true,
+        ),
+    ];
+    check(cases, |set| objection(set, Role::Candidate, 9).is_some());
+}
+
+#[test]
+fn servers_outrank_a_recovered_log() {
+    let cases: &[Case<bool>] = &[
+        ("nothing has changed", |_| {}, false),
+        ("not checked yet", |set| set.forget(2), true),
+        ("another is writable", |set| set.see(2, promote), true),
+        ("another has written", |set| set.see(2, errant), true),
+        (
+            "it had diverged before",
+            |set| {
+                record_divergence(set);
+                set.see(2, errant);
+            },
+            false,
+        ),
+        ("the source is a replica", |set| set.see(1, |_| {}), true),
+        (
+            "the source restarted read-only",
+            |set| set.see(1, detach),
+            false,
+        ),
+        ("the source is down", |set| lose(set, 1), false),
+        ("a candidate is down", |set| lose(set, 2), false),
+        (
+            "a candidate is down, and the source read-only",
+            |set| {
+                lose(set, 2);
+                set.see(1, detach);
+            },
+            true,
+        ),
+    ];
+    check(cases, |set| {
+        set.node.applied.catalog.safeguards.is_source_unconfirmed = true;
+        set.ask(|topology| topology.recovery_conflict().is_some())
+    });
+}
+
+/// Asks about what was observed on db2, under the address of the server `id`.
+fn objection(set: &Fixture, role: Role, id: u8) -> Option<Objection> {
+    let seen = set.reconciler.servers[&db(2)].seen.as_deref();
+    set.ask(|topology| topology.objection(role, &db(id), seen))
+}
+
+fn lose(set: &mut Fixture, id: u8) {
+    set.forget(id);
+    set.visit(id, VisitResult::interrupted(false, ""));
+}
+
+fn record_divergence(set: &mut Fixture) {
+    set.see(2, errant);
+    let reason = set.ask(|topology| topology.quarantine(&db(2), topology.current(&db(2))?));
+    let safeguards = &mut set.node.applied.catalog.safeguards;
+    safeguards
+        .quarantined
+        .insert(db(2), reason.expect("it has diverged"));
+    set.forget(2);
+}
+
+/// Lists the source and db2 once for each entry, which says whether db2 has the source's table.
+fn compare(set: &mut Fixture, privilege: &str, rounds: &[bool]) {
+    let table = ObjectName {
+        database: "shop".to_owned(),
+        table: Some("orders".to_owned()),
+    };
+    for has_table in rounds {
+        set.see(1, |seen| {
+            promote(seen);
+            seen.objects = Some([table.clone()].into());
+        });
+        set.see(2, |seen| {
+            seen.privileges = [privilege.to_owned()].into();
+            seen.objects = Some(has_table.then(|| table.clone()).into_iter().collect());
+        });
+    }
+}
+
+fn unrelated(seen: &mut Observation) {
+    promote(seen);
+    seen.executed = gtids(2, 7);
+}
+
+fn empty(seen: &mut Observation) {
+    promote(seen);
+    seen.uuid = uuid(9);
+    seen.executed = GtidSet::new();
+}
+
+fn loading(seen: &mut Observation) {
+    promote(seen);
+    seen.purged = gtids(1, 10);
+}
+
+fn errant(seen: &mut Observation) {
+    detach(seen);
+    seen.executed.union(&gtids(2, 1));
+}

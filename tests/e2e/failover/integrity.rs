@@ -1,0 +1,240 @@
+//! Tests that neither an address nor a GTID set is taken for the data.
+
+use std::fs;
+use std::process::Command;
+
+use kingbus_harness::check::{follow, wait_same_executed};
+use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::Version::{self, Maria11_8, V5_7, V8_0, V8_4};
+use kingbus_harness::mysqld::{REPL, SEMI_SYNC, Server};
+use kingbus_harness::replica_set::{Layout, ReplicaSet};
+use kingbus_harness::wait;
+
+use super::{assert_contains, wait_writable, wait_writer, write};
+
+#[test]
+fn slow_mistakes_do_no_harm_on_mysql() {
+    mistakes_do_no_harm(V8_4);
+}
+
+#[test]
+fn slow_mistakes_do_no_harm_on_mysql_5_7() {
+    mistakes_do_no_harm(V5_7);
+}
+
+#[test]
+fn slow_mistakes_do_no_harm_on_mariadb() {
+    mistakes_do_no_harm(Maria11_8);
+}
+
+#[test]
+fn slow_emptied_mysql_source_is_replaced() {
+    emptied_source_is_replaced(V8_4);
+}
+
+#[test]
+fn slow_emptied_mariadb_source_is_replaced() {
+    emptied_source_is_replaced(Maria11_8);
+}
+
+#[test]
+fn slow_options_decide_how_a_source_restarts_only_under_promote() {
+    let mut set = start(Versions::all(V8_4).source_min(V8_0), 1);
+    set.servers[1].set_flags(&[SEMI_SYNC, "--super-read-only"]);
+    set.source(&["switch"]);
+    set.wait_source(1);
+    for promotes in [true, false] {
+        let policy = ["failover", "enable", "--after", "1h", "--promote"];
+        set.follower()
+            .eventually(&policy[..4 + usize::from(promotes)]);
+        let query = "SELECT COUNT(*) FROM performance_schema.persisted_variables \
+                     WHERE VARIABLE_NAME LIKE '%read_only'";
+        let persisted = if promotes { 0 } else { 2 };
+        wait::until("the persisted role follows the policy", || {
+            (set.servers[1].row(query) == Some(persisted)).then_some(())
+        });
+        set.cluster.nodes[0].stop();
+        set.servers[1].kill();
+        set.servers[1].resume();
+        assert_eq!(set.servers[1].is_read_only(), promotes);
+        set.cluster.nodes[0].start();
+        wait_writable(&set, &[1]);
+        write(&set.servers[1]);
+    }
+}
+
+#[test]
+fn slow_recovery_from_an_old_copy_keeps_the_real_source() {
+    let mut set = start(Versions::all(V8_4), 1);
+    enable_failover(&set, "1h");
+    let data = set.cluster.nodes[0].data();
+    let copy = set.scratch.path().join("copy");
+    set.cluster.nodes[0].stop();
+    let copied = Command::new("cp").arg("-a").args([&data, &copy]).status();
+    assert!(copied.expect("cp runs").success());
+    // The servers agree with this log, so nobody has to confirm it.
+    recover(&mut set);
+    set.wait_ready(1);
+    set.source(&["switch"]);
+    write(&set.servers[1]);
+
+    set.cluster.nodes[0].stop();
+    set.servers[0].kill();
+    set.servers[0].resume();
+    fs::remove_dir_all(&data).expect("it exists");
+    fs::rename(&copy, &data).expect("it exists");
+    recover(&mut set);
+    set.wait_alert("no-successor", &format!("{} is writable", set.address(1)));
+    wait_writer(&set, None);
+    assert_contains(&refusal(&set, "set", &set.servers[0]), &["recovered log"]);
+    assert_contains(
+        &set.source_fails(&["switch", "--force"]),
+        &["recovered log"],
+    );
+    assert_eq!(set.writable(), [1]);
+    set.configure("set", 1);
+    wait_writer(&set, Some(1));
+    write(&set.servers[1]);
+}
+
+fn mistakes_do_no_harm(version: Version) {
+    let versions = Versions::all(version);
+    let set = start(versions, 3);
+    let source = &set.servers[0];
+    let candidate = &set.servers[1];
+    set.follower().wait_output(&["candidates"], "ready");
+    let output = enable_failover(&set, "1h");
+    assert_eq!(
+        output.contains("KILL QUERY"),
+        source.version().is_mariadb(),
+        "{output}"
+    );
+    assert_contains(
+        &refusal(&set, "set", candidate),
+        &["is a replica of kingbus"],
+    );
+
+    let other = versions.start_candidate(&set.scratch, "other", &[]);
+    other.run(&[&format!("GRANT ALL ON *.* TO '{REPL}'@'%'")]);
+    assert_contains(&refusal(&set, "add", &other), &["another replica set"]);
+    assert_contains(&refusal(&set, "set", &other), &["Check the address"]);
+    let port = other.port().to_string();
+    set.source(&[
+        "add",
+        "--host",
+        "127.0.0.1",
+        "--port",
+        &port,
+        "--user",
+        REPL,
+        "--force",
+    ]);
+    set.wait_alert("candidate-incomplete", "no transaction in common");
+
+    source.run(&[
+        "SET sql_log_bin = 0",
+        "CREATE TABLE shop.older (id INT PRIMARY KEY)",
+    ]);
+    assert_contains(
+        &set.source_fails(&["switch", &set.address(1)]),
+        &["shop.older"],
+    );
+    wait_writer(&set, Some(0));
+
+    reload(&set, 1);
+    set.source(&["switch"]);
+    set.wait_source(1);
+    assert_contains(&refusal(&set, "set", source), &["is read-only"]);
+    write(candidate);
+    assert!(!other.is_read_only());
+}
+
+fn emptied_source_is_replaced(version: Version) {
+    let mut set = start(Versions::all(version), 3);
+    enable_failover(&set, "1h");
+    set.servers[0].kill();
+    set.servers[0].wipe();
+    set.servers[0].resume();
+    wait_writer(&set, None);
+    set.servers[0].run(&[
+        "SET sql_log_bin = 0",
+        &format!("GRANT ALL ON *.* TO '{REPL}'@'%'"),
+    ]);
+    enable_failover(&set, "1s");
+    wait_writer(&set, Some(1));
+    write(&set.servers[1]);
+    wait_writable(&set, &[1]);
+    // An emptied MariaDB keeps its identity, which is its server ID.
+    if set.servers[0].version().is_mariadb() {
+        set.wait_check(0, "blockers", "lost_gtids");
+    } else {
+        set.wait_check(0, "blockers", "reloading");
+    }
+    reload(&set, 0);
+}
+
+/// Follows "Reload a server" in docs/guides/candidates.md, but ends the maintenance before it replicates.
+fn reload(set: &ReplicaSet, at: usize) {
+    let source = &set.servers[1 - at];
+    let server = &set.servers[at];
+    let command = ["candidates", "maintenance", &set.address(at), "--end"];
+    set.follower().eventually(&command[..3]);
+    set.wait_check(at, "blockers", "maintenance");
+    let dump = set.scratch.path().join("copy.sql");
+    source.back_up(&dump);
+    let statements = fs::read(&dump).expect("a dump");
+    fs::write(&dump, [b"SET sql_log_bin = 0;\n", &statements[..]].concat()).expect("a dump");
+    server.run_translated(&[
+        "STOP REPLICA",
+        "RESET REPLICA ALL",
+        "SET GLOBAL rpl_semi_sync_source_enabled = OFF",
+        "SET GLOBAL read_only = OFF",
+        "RESET BINARY LOGS AND GTIDS",
+    ]);
+    server.run_file(&dump);
+    set.follower().eventually(&command);
+    set.wait_check(at, "blockers", "reloading");
+    assert_contains(
+        &set.source_fails(&["switch", &set.address(at), "--force"]),
+        &["reloaded"],
+    );
+    assert!(!server.is_read_only());
+    follow(server, &set.cluster.ports()[..1]);
+    write(source);
+    wait_same_executed(source, server);
+    set.wait_ready(at);
+    wait_writable(set, &[1 - at]);
+}
+
+fn start(versions: Versions, nodes: usize) -> ReplicaSet {
+    let set = ReplicaSet::start(
+        "integrity",
+        Layout {
+            nodes,
+            versions,
+            ..Layout::PAIR
+        },
+    );
+    set.wait_ready(1);
+    set
+}
+
+fn enable_failover(set: &ReplicaSet, after: &str) -> String {
+    set.source(&["failover", "--after", after, "--promote"])
+}
+
+fn refusal(set: &ReplicaSet, verb: &str, server: &Server) -> String {
+    let port = server.port().to_string();
+    set.source_fails(&[verb, "--host", "127.0.0.1", "--port", &port, "--user", REPL])
+}
+
+fn recover(set: &mut ReplicaSet) {
+    let node = &mut set.cluster.nodes[0];
+    let config = node.config().display().to_string();
+    let (text, succeeded) = node.command(
+        &["recover", "--config", &config, "--force-new-cluster"],
+        None,
+    );
+    assert!(succeeded, "{text}");
+    node.start();
+}
