@@ -18,6 +18,9 @@ pub const ROOT: &str = "root";
 
 pub const FOREIGN_CHANNEL: &str = "reports";
 
+/// The primary of another replica set, which is not part of the fleet.
+pub const UNRELATED_HOST: &str = "other-shard";
+
 /// A server's zero-based index, which is also that of its source history. It prints as its host name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServerId(pub usize);

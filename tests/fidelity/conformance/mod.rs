@@ -3,6 +3,7 @@
 //!
 //! `KINGBUS_CONFORMANCE_SEEDS=1..20` plays those seeds instead of the gate's sequence.
 
+mod cancel;
 mod model;
 mod player;
 mod real;

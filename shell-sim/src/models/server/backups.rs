@@ -1,4 +1,4 @@
-//! Models the locks that backup tools take on a whole server.
+//! Models the locks that backup tools take on a whole server, and the loading of a dump.
 
 use kingbus_failover::mysql::Lock;
 use kingbus_source::Reply;
@@ -7,6 +7,23 @@ use super::commits::Work;
 use super::{Server, SessionId, Version, error, syntax_error};
 
 impl Server {
+    /// Starts loading a dump with the GTIDs that it has, which sets `gtid_purged` before the first row.
+    pub fn begin_load(&mut self) {
+        self.assign("super_read_only", "OFF");
+        self.channels.clear();
+        self.purged = self.executed.clone();
+        self.filtered = self.executed.clone();
+    }
+
+    pub fn end_load(&mut self) {
+        self.filtered.subtract(&self.purged);
+        self.assign("super_read_only", "ON");
+    }
+
+    pub fn was_loaded(&self) -> bool {
+        !self.purged.is_empty()
+    }
+
     /// Whether some session holds this lock.
     pub fn is_locked(&self, lock: Lock) -> bool {
         self.sessions.values().any(|one| one.lock == Some(lock))

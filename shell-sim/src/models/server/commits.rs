@@ -194,12 +194,30 @@ impl Server {
         self.is_mariadb() && self.waiting_commits() > 1 && self.variable(WAIT_POINT) == "AFTER_SYNC"
     }
 
+    /// Executes `KILL QUERY` for a commit that waits for semi-sync. MariaDB then reports success.
+    pub fn cancel_commit(&mut self, id: SessionId) {
+        let work = self
+            .sessions
+            .get(&id)
+            .and_then(|session| session.work.as_ref());
+        if let Some(&Work::Committing(commit)) = work
+            && self.is_interruptible(commit)
+        {
+            self.executed.add(commit.gtid);
+            let session = self.session(id);
+            session.committed = Some(commit.gtid);
+            session.wrote_ms = None;
+            self.finish(id, Reply::Done);
+            self.settle();
+        }
+    }
+
     /// On MariaDB, `KILL` ends the wait for an acknowledgement, but not the wait for an earlier commit.
-    fn is_interrupted(&self, id: SessionId, commit: Commit) -> bool {
+    fn is_interruptible(&self, commit: Commit) -> bool {
         let is_earlier =
             |work: &Work| matches!(work, Work::Committing(other) if other.end < commit.end);
         let is_queued = self.is_commit_queued() && self.works().any(is_earlier);
-        self.is_mariadb() && self.sessions[&id].is_killed && !is_queued
+        self.is_mariadb() && !is_queued
     }
 
     pub(super) fn begin_work(
@@ -265,7 +283,7 @@ impl Server {
                 Ok(Work::Flushing { holds_lock: true })
             }
             Work::Flushing { holds_lock: true } => self.flush(id),
-            Work::Committing(commit) if self.is_interrupted(id, commit) => {
+            Work::Committing(commit) if session.is_killed && self.is_interruptible(commit) => {
                 self.executed.add(commit.gtid);
                 Err(Reply::Done)
             }

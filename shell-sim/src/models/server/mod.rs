@@ -182,9 +182,11 @@ pub struct Server {
     /// The GTIDs in the binlog.
     logged: GtidSet,
     executed: GtidSet,
+    /// `gtid_purged`, as the last load has set it.
+    purged: GtidSet,
     /// The transactions up to MariaDB's `gtid_slave_pos`.
     replicated: GtidSet,
-    /// The executed transactions whose rows a filter has dropped.
+    /// The executed transactions whose rows a filter has dropped, or that are not loaded yet.
     filtered: GtidSet,
     /// `Rpl_semi_sync_source_status`.
     is_semi_sync_active: bool,
@@ -215,6 +217,7 @@ impl Server {
             binlog: Vec::new(),
             logged: GtidSet::new(),
             executed: GtidSet::new(),
+            purged: GtidSet::new(),
             replicated: GtidSet::new(),
             filtered: GtidSet::new(),
             is_semi_sync_active: false,
@@ -338,7 +341,7 @@ impl Server {
         &self.executed
     }
 
-    /// Returns the executed transactions whose rows a filter has dropped.
+    /// Returns the executed transactions whose rows a filter has dropped, or that are not loaded yet.
     pub fn filtered(&self) -> &GtidSet {
         &self.filtered
     }

@@ -81,8 +81,11 @@ impl Server {
         {
             rows(
                 &["executed", "purged"],
-                vec![vec![self.executed.to_string(), String::new()]],
+                vec![vec![self.executed.to_string(), self.purged.to_string()]],
             )
+        } else if starts("SELECT SCHEMA_NAME, '' FROM information_schema.schemata ") {
+            let names = [["d", ""], ["d", "t"]].map(|row| row.map(str::to_owned).to_vec());
+            rows(&["SCHEMA_NAME", ""], names.to_vec())
         } else if sql == "SHOW GRANTS" {
             self.grants(id)
         } else if starts(

@@ -5,12 +5,12 @@ use kingbus_api::alert::{AlertStatus, Kind, Severity};
 use kingbus_api::states::SourceState;
 use kingbus_api::status::Status;
 
-use super::Facts;
 use super::hooks_are_steps::HookRuns;
+use super::{Facts, has_semi_sync_fence};
 use crate::engine::Env;
-use crate::models::fleet::{Host, Quirk, ServerId};
+use crate::models::fleet::{Host, Quirk, ServerId, UNRELATED_HOST};
 use crate::oracles::{Verdict, source_lag};
-use crate::workloads::failover::{FENCE_HOOK, semi_sync_variables};
+use crate::workloads::failover::{FAILOVER_MS, FENCE_HOOK, semi_sync_variables};
 
 const ORACLE: &str = "failover_converges";
 
@@ -72,9 +72,26 @@ impl Convergence {
             || is(Kind::CandidateDiverged)
                 && any(&|host| !stored.contains_set(&host.mysql.received()))
             || is(Kind::ReplicaIdConflict) && any(&|host| host.has(Quirk::SameServerId))
-            || is(Kind::CandidateNotReplicating)
-            || is(Kind::SourceMisconfigured)
+            || is(Kind::CandidateIncomplete) && alert.text.starts_with(UNRELATED_HOST)
+            || is(Kind::CandidateIncomplete)
+                && any(&|host| host.mysql.was_loaded() && is_stopped_replica(host))
+            || is(Kind::CandidateNotReplicating) && any(&is_stopped_replica)
+            || is(Kind::CandidateLagging)
+                && any(&|host| !host.mysql.executed().contains_set(stored))
+            || is(Kind::SourceMisconfigured) && lacks_fence(env)
     }
+}
+
+fn is_stopped_replica(host: &Host) -> bool {
+    let mut channels = host.mysql.channels.iter();
+    !host.mysql.is_writable() && !channels.any(|channel| channel.is_connected && channel.applier)
+}
+
+/// Whether the primary has no fence, or a server that is gone may have been replaced without one.
+fn lacks_fence(env: &Env<'_>) -> bool {
+    let has_lost_server = env.servers.hosts.iter().any(|host| !host.mysql.is_up());
+    let is_exposed = has_lost_server || !has_semi_sync_fence(env, env.servers.primary);
+    is_exposed && FENCE_HOOK.get(env.settings) == 0
 }
 
 fn check_status(env: &Env<'_>, hooks: &HookRuns, status: &Status) -> Verdict {
@@ -107,6 +124,17 @@ fn check_servers(env: &mut Env<'_>, facts: &Facts) -> Verdict {
     require!(waits != wanted.is_empty(), "semi-sync is toggled");
     for (name, value) in wanted {
         require!(host.mysql.variable(name) == value, "{name} has changed");
+    }
+    // Under --promote, the option file decides, because the server may have been replaced when it starts.
+    let mut options = host.mysql.options.variables.iter();
+    let is_configured_read_only = options.any(|(name, _)| name.ends_with("read_only"));
+    if FAILOVER_MS.get(env.settings) > 0 && is_configured_read_only {
+        let is_safe = host.mysql.starts_read_only() || facts.excuses_missing_privileges(env);
+        require!(
+            is_safe,
+            "{primary} would restart writable in spite of its options"
+        );
+        return Ok(());
     }
     // A promoted server starts writable, and an abandoned switchover leaves the source as it was.
     let started_writable = host.has(Quirk::StartsWritable) && !host.has(Quirk::PersistsReadOnly);

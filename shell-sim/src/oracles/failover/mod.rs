@@ -13,6 +13,7 @@ macro_rules! require {
 
 pub mod failover_converges;
 pub mod hooks_are_steps;
+pub mod mistakes_do_no_harm;
 pub mod no_errant_transaction_spreads;
 pub mod no_side_effects;
 pub mod no_write_is_lost;
@@ -197,10 +198,9 @@ fn must_wait(env: &Env<'_>, server: ServerId) -> bool {
     waits && !has_rival && env.servers[server].mysql.group.is_none()
 }
 
+/// MySQL 5.7 forgets it in a restart, and a client of MariaDB can pass it with `KILL QUERY`.
 fn has_semi_sync_fence(env: &Env<'_>, server: ServerId) -> bool {
-    let host = &env.servers[server];
-    let starts_waiting = server == ServerId::FIRST || host.has(Quirk::SemiSyncEnabled);
-    must_wait(env, server) && (host.can_persist() || host.mysql.is_mariadb() && starts_waiting)
+    must_wait(env, server) && env.servers[server].can_persist()
 }
 
 /// Measures, tick by tick, for how long a condition has held.

@@ -112,6 +112,8 @@ impl Fences {
 
     pub fn check_promotion(&mut self, env: &Env<'_>, facts: &Facts, promoted: ServerId) -> Verdict {
         let has_hook = FENCE_HOOK.get(env.settings) > 0;
+        // kingbus cannot make a server that restarts writable wait for the other fences.
+        let has_restarted_writable = self.forgotten(promoted).before.is_some();
         for server in env.servers.ids().filter(|server| *server != promoted) {
             let exposure = &mut self.servers[server.0];
             let contact = &facts.contacts[server.0];
@@ -132,7 +134,8 @@ impl Fences {
             require!(was_lost, "{event}, and was never unreachable");
             require!(!has_hook, "{event} by the hook");
             if !waits {
-                require!(!facts.is_noticed(server), "{event}, and is reachable again");
+                let had_to_wait = facts.is_noticed(server) && !has_restarted_writable;
+                require!(!had_to_wait, "{event}, and is reachable again");
                 exposure.no_fence.before = Some(env.oracles.history.executed().clone());
             }
         }

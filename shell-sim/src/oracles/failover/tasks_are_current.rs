@@ -9,7 +9,7 @@ use kingbus_log::state::intents::{Phase, Stage};
 
 use super::Facts;
 use crate::engine::{Env, PerNode};
-use crate::models::fleet::{Host, ServerId};
+use crate::models::fleet::{Host, ServerId, UNRELATED_HOST};
 use crate::models::server::SessionId;
 use crate::oracles::Verdict;
 
@@ -76,7 +76,9 @@ impl RunningTasks {
     pub fn finished(&mut self, node: usize, number: u64) -> Option<ServerId> {
         let running = self.nodes[node].remove(&number)?;
         match running.task {
-            Task::Visit(server, _) if running.is_current => Some(ServerId::at(&server.host)),
+            Task::Visit(server, _) if running.is_current && server.host != UNRELATED_HOST => {
+                Some(ServerId::at(&server.host))
+            }
             _ => None,
         }
     }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use kingbus_api::status::Status;
 use kingbus_source::Reply;
 
-use super::CLIENT_TIMEOUT_MS;
 use super::checks::{Checks, checks};
+use super::{CANCELS, CLIENT_TIMEOUT_MS};
 use crate::engine::trace::Note;
 use crate::engine::{Env, PerNode, Workload};
 use crate::models::fleet::{APPLICATION, ServerId};
@@ -51,6 +51,10 @@ impl Applications {
     pub fn tick(&mut self, env: &mut Env<'_>) -> Verdict {
         self.waiting.retain(|&(server, session), deadline_us| {
             let host = &mut env.servers[server];
+            if env.now_us > *deadline_us && host.is_running() && CANCELS.get(env.settings) > 0 {
+                env.probes.hit("commit_canceled");
+                host.mysql.cancel_commit(session);
+            }
             if host.is_running()
                 && let Some(reply) = host.mysql.reply(session)
             {

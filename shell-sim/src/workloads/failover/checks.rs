@@ -51,6 +51,7 @@ impl Workload for Checks {
             Some(Mishap::LongWrite | Mishap::IdleTransaction | Mishap::IdleAdministrator) => Ok(()),
             Some(Mishap::Quirk(_) | Mishap::ErrantWrite | Mishap::Conflict) => Ok(()),
             Some(Mishap::Rotate | Mishap::Switchover(_)) => Ok(()),
+            Some(Mishap::SetAsSource | Mishap::Mistype) => Ok(()),
             Some(Mishap::Xa) => self.disturb(env, fault.for_ms + XA_RECOVERY_MS),
             Some(_) | None => self.disturb(env, fault.for_ms),
         }
@@ -177,6 +178,20 @@ impl Checks {
     /// Whether the faults are over, including hooks and transactions that have outlasted their phase.
     pub fn is_healed(&self, env: &Env<'_>) -> bool {
         env.timeline.is_healed() && env.now_us > self.facts.disturbed_us
+    }
+
+    /// Whether the primary has been the source, without a fault or operation, long enough to be noticed.
+    pub fn is_steady(&self, env: &Env<'_>) -> bool {
+        let Facts {
+            intents,
+            tenure,
+            disturbed_us,
+            ..
+        } = &self.facts;
+        let is_calm = intents.operation.is_none() && intents.promotion.is_none();
+        let is_noticed = env.now_us > tenure.since_us.max(*disturbed_us) + NOTICE_MS * 1_000;
+        let is_streaming = leader(env).is_some_and(|node| env.nodes[node].link.is_some());
+        is_calm && is_noticed && is_streaming && env.servers[self.facts.source].mysql.is_writable()
     }
 
     pub fn has_converged(&self) -> bool {

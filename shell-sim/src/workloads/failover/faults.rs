@@ -1,9 +1,9 @@
 //! Declares and injects the faults of the MySQL servers.
 
-use super::SERVERS;
 use super::applications::{write_in_transaction, write_slowly};
 use super::checks::{Checks, checks};
 use super::operator::{Operator, switch_over};
+use super::{SERVERS, mistakes};
 
 use crate::engine::{Env, Workload};
 use crate::models::fleet::{APPLICATION, Host, KINGBUS, Outage, Quirk, ROOT, ServerId};
@@ -51,6 +51,12 @@ pub(super) enum Mishap {
     /// The applier fails at its next transaction.
     Conflict,
     Rotate,
+    /// The operator loads a dump into it, without a maintenance mark.
+    Reload,
+    /// The operator runs `source set` for it, as a script from before a switchover would.
+    SetAsSource,
+    /// The operator means it, but adds the primary of another replica set with `--force`.
+    Mistype,
     /// To this server, or from the primary to the best one. With 1, the old source is attached.
     Switchover(u64),
     Quirk(Quirk),
@@ -101,6 +107,9 @@ syntax! {
     "errant-write" [] => ErrantWrite,
     "conflict" [] => Conflict,
     "rotate" [] => Rotate,
+    "reload" [] => Reload,
+    "set-as-source" [] => SetAsSource,
+    "mistype" [] => Mistype,
     "switchover" ["attach" attach] => Switchover(attach),
     else Quirk(Quirk),
 }
@@ -171,6 +180,10 @@ fn is_admissible(env: &Env<'_>, server: ServerId, mishap: Mishap) -> bool {
         // Without the recommended privileges, kingbus can neither see nor stop it.
         Mishap::Xa => is_standalone && !host.has(Quirk::MinimalGrants),
         Mishap::FillDisk | Mishap::ReadLock | Mishap::BackupLock => is_standalone,
+        Mishap::Reload => mistakes::can_reload(env, server),
+        Mishap::SetAsSource | Mishap::Mistype => {
+            operator.is_done(env) && !env.oracles.history.executed().is_empty()
+        }
         Mishap::Rotate => host.mysql.waiting_commits() == 0,
         Mishap::Quirk(quirk) => host.has(quirk),
         _ => true,
@@ -214,6 +227,9 @@ fn strike(env: &mut Env<'_>, fault: &Fault, server: ServerId, mishap: Mishap) {
                 channel.has_conflict = true;
             }
         }
+        Mishap::Reload => mistakes::reload(env, fault, server),
+        Mishap::SetAsSource => mistakes::set_as_source(env, server),
+        Mishap::Mistype => mistakes::add_unrelated_server(env),
         Mishap::Rotate => host.administer("FLUSH LOCAL BINARY LOGS"),
         Mishap::Switchover(attach) => {
             let to = Some(server).filter(|server| *server != env.servers.primary);

@@ -89,6 +89,26 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
     } else if rng.chance(130_000) {
         crate::workloads::streams::run_in_a_moving_stream(schedule, rng);
     }
+    add_people(schedule);
+}
+
+/// Adds clients that cancel, and an operator's mistakes.
+fn add_people(schedule: &mut Schedule) {
+    let rng = &mut Rng::new(schedule.seed, "people", 0);
+    CANCELS.set(&mut schedule.settings, rng.below(2));
+    let end_ms = schedule.settings.faults_ms;
+    let mut generator = Generator {
+        schedule,
+        rng,
+        now_ms: 0,
+        is_mixed: false,
+    };
+    for (mistake, for_ms) in [("reload", 12_000), ("mistype", 0), ("set-as-source", 0)] {
+        if generator.rng.chance(250_000) {
+            generator.now_ms = generator.rng.range(FIRST_FAULT_MS, end_ms);
+            generator.add(None, &format!("mysql db N {mistake}"), &[for_ms]);
+        }
+    }
 }
 
 fn settings(rng: &mut Rng) -> Settings {

@@ -8,6 +8,7 @@ mod generate;
 mod group;
 mod hooks;
 mod ingest;
+mod mistakes;
 mod operator;
 mod receivers;
 mod servers;
@@ -33,6 +34,7 @@ pub const WORKLOAD: Registration = Registration {
         HOOK_FAULT_PPM,
         BROKEN_AFTER_HOOK,
         CLIENT_TIMEOUT_MS,
+        CANCELS,
     ],
     faults: Some(FaultSyntax::of::<faults::ServerFault>().enabled_by(SERVERS.name)),
     probes: PROBES,
@@ -52,7 +54,7 @@ pub const FAILOVER_STREAM: Setting = setting("failover_stream", 0, 1);
 /// 1: they form a replication group.
 pub(crate) const GROUP: Setting = setting("group", 0, 1);
 /// The delay of an automatic failover, or 0 for none.
-const FAILOVER_MS: Setting = setting("failover_ms", 1_000, 60_000);
+pub(crate) const FAILOVER_MS: Setting = setting("failover_ms", 1_000, 60_000);
 /// 1: a source that has failed becomes a replica.
 const ATTACHES: Setting = setting("attaches", 0, 1);
 pub(crate) const PROMOTE_HOOK: Setting = setting("promote_hook", 0, 1);
@@ -63,6 +65,8 @@ const HOOK_FAULT_PPM: Setting = setting("hook_fault_ppm", 0, 1_000_000);
 const BROKEN_AFTER_HOOK: Setting = setting("broken_after_hook", 0, 1);
 /// After this time an application gives up a write and reconnects.
 const CLIENT_TIMEOUT_MS: Setting = setting("client_timeout_ms", 600_000, 600_000);
+/// 1: it sends `KILL QUERY` first, as many drivers do.
+const CANCELS: Setting = setting("cancels", 0, 1);
 
 const PROBES: &[(&str, Rate)] = &[
     ("step_preparing", Expected),
@@ -103,6 +107,10 @@ const PROBES: &[(&str, Rate)] = &[
     ("promote_hook_ran", Expected),
     ("xa_phase_waits", Expected),
     ("operator_intervened", Expected),
+    ("commit_canceled", Expected),
+    ("server_reloaded", Expected),
+    ("unrelated_server_visited", Expected),
+    ("old_command_refused", Expected),
     ("candidate_refused", Rare),
     ("excused_no_fence", Excuse(30_000)),
     ("excused_forgotten_fence", Excuse(10_000)),
@@ -133,6 +141,7 @@ fn start(env: &mut Env<'_>) {
     env.add_workload(receivers::Receivers::default());
     env.add_workload(applications::Applications::new(env.seed));
     env.add_workload(operator::Operator::default());
+    env.add_workload(mistakes::Mistakes::default());
 }
 
 /// Hits a probe, so that a fault which waits for it can strike this server.

@@ -178,7 +178,7 @@ fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
     env.probes.hit("operator_intervened");
 }
 
-fn definition(server: ServerId) -> SourceDefinition {
+pub(super) fn definition(server: ServerId) -> SourceDefinition {
     SourceDefinition {
         user: KINGBUS.to_owned(),
         ..crate::models::operator::server(server.to_string(), &Default::default())
