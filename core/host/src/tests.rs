@@ -2,7 +2,7 @@
 
 use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::states::SourceState;
-use kingbus_api::streams::{CopyStatus, CopySummary, STREAMS_MAX, SourceSummary};
+use kingbus_api::streams::{CopyDetails, CopyStatus, CopySummary, STREAMS_MAX, SourceSummary};
 use kingbus_base::types::{NodeId, StreamId};
 use kingbus_binlog::gtid::Uuid;
 use kingbus_log::state::streams::{Registry, RegistryChange, Rejection, Stream};
@@ -312,6 +312,17 @@ fn trailer_has_what_version_4_cannot_decode() {
     assert_eq!(Report::decode(&sent.encode()), Some(sent));
     let from_old = postcard::to_stdvec(&old).expect("encoded");
     assert_eq!(Report::decode(&from_old), Some(old));
+
+    let sent = with(vec![alert(Kind::SlowLink), alert(Kind::VotersMissing)]);
+    let bytes = sent.encode();
+    let (_, trailer): (Report, Vec<(CopyDetails, Vec<Alert>)>) =
+        postcard::from_bytes(&bytes).expect("decoded");
+    assert_eq!(
+        trailer[0].1,
+        [alert(Kind::SlowLink)],
+        "version 5 reads this far"
+    );
+    assert_eq!(Report::decode(&bytes), Some(sent));
 }
 
 #[test]

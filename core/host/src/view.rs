@@ -78,28 +78,47 @@ impl Saved {
 }
 
 /// What follows a report, where a node of cluster version 4 ignores it: for each copy in order, its
-/// details and the alerts that such a node cannot decode.
+/// details and its alerts of version 5.
 type Trailer = Vec<(CopyDetails, Vec<Alert>)>;
+
+/// What follows the [`Trailer`]: the later alerts. Each is encoded separately, so that a node skips only
+/// those that it does not know.
+type LaterAlerts = Vec<(StreamId, Vec<u8>)>;
 
 impl Report {
     pub fn encode(&self) -> Vec<u8> {
         let mut report = self.clone();
         let mut trailer = Trailer::with_capacity(report.copies.len());
-        for copy in report.copies.values_mut() {
+        let mut later = LaterAlerts::new();
+        for (id, copy) in &mut report.copies {
+            for alert in copy
+                .alerts
+                .extract_if(.., |alert| alert.kind.version() > Version::FIFTH)
+            {
+                later.push((
+                    *id,
+                    postcard::to_stdvec(&alert).expect("an alert can be encoded"),
+                ));
+            }
             let newer = copy
                 .alerts
                 .extract_if(.., |alert| alert.kind.version() > Version::FOURTH);
             trailer.push((copy.details, newer.collect()));
         }
-        postcard::to_stdvec(&(report, trailer)).expect("a report can be encoded")
+        postcard::to_stdvec(&(report, trailer, later)).expect("a report can be encoded")
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Report> {
         let (mut report, rest) = postcard::take_from_bytes::<Report>(bytes).ok()?;
-        let trailer: Trailer = postcard::from_bytes(rest).unwrap_or_default();
+        let (trailer, rest) = postcard::take_from_bytes::<Trailer>(rest).unwrap_or_default();
         for (copy, (details, alerts)) in report.copies.values_mut().zip(trailer) {
             copy.details = details;
             copy.alerts.extend(alerts);
+        }
+        for (id, bytes) in postcard::from_bytes::<LaterAlerts>(rest).unwrap_or_default() {
+            if let Some(copy) = report.copies.get_mut(&id) {
+                copy.alerts.extend(postcard::from_bytes::<Alert>(&bytes));
+            }
         }
         Some(report)
     }
