@@ -79,3 +79,18 @@ groups:
             The replica with server ID {{ $labels.server_id }} has not caught up for
             {{ $value | humanizeDuration }}
           description: "It reads too slowly or has stopped reading. Check its network, relay log space and applier."
+      # Once the old source is attached again, no other alert shows that it failed.
+      - alert: KingbusFailover
+        expr: sum by (job, stream) (increase(kingbus_failovers_total[15m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ with $labels.stream }}Stream {{ . }}: {{ end }}A failover has replaced the source"
+          description: "`kingbus failover{{ with $labels.stream }} --stream {{ . }}{{ end }}` shows its cause, downtime and loss."
+      - alert: KingbusPanic
+        expr: increase(kingbus_panics_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A task on {{ $labels.instance }} has panicked"
+          description: "Report the panic and its backtrace from the server log."

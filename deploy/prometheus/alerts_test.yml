@@ -97,3 +97,27 @@ tests:
             exp_annotations:
               summary: "The replica with server ID 7 has not caught up for 12m 0s"
               description: "It reads too slowly or has stopped reading. Check its network, relay log space and applier."
+  - interval: 1m
+    input_series:
+      - series: 'kingbus_failovers_total{job="kingbus", instance="a:9306", stream="shop"}'
+        values: "0 0 1x30"
+      - series: 'kingbus_panics_total{job="kingbus", instance="a:9306"}'
+        values: "0 0 1x30"
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: KingbusFailover
+        exp_alerts:
+          - exp_labels: { severity: warning, job: kingbus, stream: shop }
+            exp_annotations:
+              summary: "Stream shop: A failover has replaced the source"
+              description: "`kingbus failover --stream shop` shows its cause, downtime and loss."
+      - eval_time: 20m
+        alertname: KingbusFailover
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: KingbusPanic
+        exp_alerts:
+          - exp_labels: { severity: warning, job: kingbus, instance: "a:9306" }
+            exp_annotations:
+              summary: "A task on a:9306 has panicked"
+              description: "Report the panic and its backtrace from the server log."

@@ -12,6 +12,7 @@ pub mod dump;
 pub mod dump_errors;
 pub mod facts;
 pub mod failover;
+pub mod failover_stats;
 pub mod gtid_position;
 pub mod input;
 pub mod inspection;

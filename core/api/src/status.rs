@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::alert::AlertStatus;
 use super::cdc::{QueryServerStatus, SinkStatus};
 use super::failover::{self, FailoverStatus};
+use super::failover_stats::FailoverStats;
 use super::report::NodeReport;
 use super::retention::Limits;
 use super::schema::SchemaStatus;
@@ -68,6 +69,9 @@ pub struct Status {
     /// has lost contact with the leader.
     #[serde(default)]
     pub writer: Option<String>,
+    /// The lag of the candidates, and the failovers that this node has led.
+    #[serde(default)]
+    pub failover_stats: FailoverStats,
     /// Describes a recent cluster ID mismatch and how to fix it. This happens when one cluster is
     /// told to add a node that belongs to another.
     pub stranger: Option<String>,

@@ -41,6 +41,8 @@ string_enum! {
         Source = "source",
         /// The steps of a failover or switchover.
         Failover = "failover",
+        /// The cause, duration, choice and loss of a failover or switchover.
+        Summary = "summary",
         /// Purges and repairs.
         Binlog = "binlog",
         /// An alert was raised or has cleared.
@@ -60,7 +62,7 @@ pub struct TimelineEvent {
     pub node: u64,
     /// Increases with each event of `node`. The two together identify the event.
     pub id: u64,
-    /// `cluster`, `source`, `failover`, `binlog`, `alert` or `operator`.
+    /// `cluster`, `source`, `failover`, `summary`, `binlog`, `alert` or `operator`.
     pub kind: EventKind,
     /// `critical`, `warning` or `notice`.
     pub severity: Severity,

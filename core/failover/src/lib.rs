@@ -18,6 +18,7 @@ mod checks;
 mod choice;
 mod hooks;
 mod integrity;
+mod lag;
 mod liveness;
 mod loss;
 pub mod mysql;
@@ -29,6 +30,7 @@ mod recovery;
 mod servers;
 mod status;
 mod tables;
+mod summary;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -39,9 +41,11 @@ mod visits;
 
 pub use admission::Role;
 pub use hooks::{HOOK_TIMEOUT_MS, Hook, HookEvent};
+pub use lag::LagMonitor;
 pub use liveness::{GAP_MS_MAX, GAP_SEMI_SYNC_MS_MAX};
 pub use reconciler::{Output, Proposal, Reconciler, Request, Switchover};
 pub use servers::SERVERS_MAX;
+pub use summary::{Summarizer, Summary};
 pub use task::{Task, TaskResult};
 pub use trials::judge_test;
 pub use view::{HookOptions, LoginRules, Replica, Stream, View};

@@ -81,6 +81,8 @@ pub enum Event {
     SourceError(String),
     /// The failover reconciler has done or found something.
     Failover { is_warning: bool, text: String },
+    /// A failover or switchover has ended under this leader.
+    FailoverSummary { is_warning: bool, text: String },
     /// The disk's state changed. A disk that is healthy at startup is not reported.
     DiskChanged {
         state: DiskState,

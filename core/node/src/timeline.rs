@@ -44,6 +44,11 @@ impl Observer {
                 true => warning(EventKind::Failover, text.clone()),
                 false => notice(EventKind::Failover, text.clone()),
             },
+            Event::FailoverSummary {
+                is_warning: true,
+                text,
+            } => warning(EventKind::Summary, text.clone()),
+            Event::FailoverSummary { text, .. } => notice(EventKind::Summary, text.clone()),
             Event::Purged(file) if self.is_leader => notice(
                 EventKind::Binlog,
                 format!("The binlog before {file} was purged."),

@@ -100,6 +100,7 @@ fn corruption_found(node: u64, text: &str) -> Alert {
 fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
     Status {
         writer: None,
+        failover_stats: Default::default(),
         node,
         role: NodeRole::Corrupt,
         leader: None,

@@ -2,6 +2,7 @@
 //! intents, and passes its tasks to the shell.
 
 mod admin_requests;
+mod monitoring;
 mod version2;
 
 use kingbus_api::alert::Kind;
@@ -17,6 +18,7 @@ use kingbus_log::state::meta::Change;
 use kingbus_log::state::safeguards::SafeguardChange;
 use serde::Serialize;
 
+use self::monitoring::Monitoring;
 use self::version2::VolatileIntents;
 use crate::admin::{RequestHandler, Requests};
 use crate::consensus::{Confirmation, Consensus};
@@ -31,6 +33,7 @@ pub(crate) struct Failover {
     reconciler: Reconciler,
     volatile: VolatileIntents,
     term: Option<u64>,
+    monitoring: Monitoring,
 }
 
 impl Failover {
@@ -199,6 +202,7 @@ impl FailoverHandler<'_> {
             ));
         }
         failover.term = term;
+        failover.summarize(node, self.ingest, self.out);
         if term.is_some() {
             let mut is_settled = self.is_settled();
             if is_settled && let Some(command) = self.failover.volatile.synchronize(node) {

@@ -219,6 +219,7 @@ impl Node {
         if self.replication.links().is_any_saturated() {
             self.ingest.discard_slow_probes();
         }
+        self.failover.sample_lag(&self.state, &self.ingest);
         let conditions = self.reporter().alert_conditions();
         self.health.update_alerts(&self.state, conditions);
         let role = self.membership.role(&self.state, &self.consensus);

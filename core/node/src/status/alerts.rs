@@ -114,6 +114,7 @@ impl Reporter<'_> {
                 add(Kind::NotArchived, text.to_owned());
             }
             all.extend(self.failover.alerts(self.node, self.ingest));
+            all.extend(self.failover.lag_alerts(self.node, self.ingest));
             all.extend(self.health.cdc.alerts(&self.node.applied));
         }
         all.extend(self.errant_gtid_alerts());

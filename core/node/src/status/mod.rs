@@ -83,6 +83,7 @@ impl Reporter<'_> {
                 .map_or(0, |(_, at)| (self.node.now.0 - at.0) * TICK_MS),
             source: self.source_status(),
             writer: self.writer(),
+            failover_stats: self.failover.stats(self.node, self.ingest),
             stranger: self.peers.cluster_mismatch(self.node).map(|(_, text)| text),
             impostor: self.peers.identity_mismatch(self.node),
             members: self.member_status(),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
+use kingbus_api::alert::Kind;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::status::Status;
 use kingbus_base::types::{NodeId, SegmentId, TICK_MS};
@@ -140,6 +141,12 @@ impl Cluster {
             AdminEffect::Status { status, .. } => *status,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Returns the text of an alert, if this node shows it.
+    pub fn alert(&mut self, id: u64, kind: Kind) -> Option<String> {
+        let mut alerts = self.status(id).alerts.into_iter();
+        Some(alerts.find(|alert| alert.name == kind.name())?.text)
     }
 
     /// Requests a membership change on a node and waits one second for the result.

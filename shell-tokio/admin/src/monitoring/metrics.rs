@@ -92,6 +92,7 @@ pub(crate) fn of_stream(
     disconnected_replicas(page, status);
     consumers(page, status);
     super::cdc_metrics::add(page, status);
+    super::failover_metrics::add(page, status);
     archive(page, gauges);
     corruption(page, &status.disk);
 }
@@ -498,7 +499,14 @@ mod tests {
             "disk": { "state": "ok", "segment": 1 },
             "nodes": [{ "node": 1, "address": "", "silent_ms": 0, "report": report }],
         });
-        serde_json::from_value(status).expect("a status")
+        let mut status: Status = serde_json::from_value(status).expect("a status");
+        status.source.failover_state = Some(Default::default());
+        let stats = json!({
+            "candidates": [{ "server": "db2:3306", "replicating": true, "lag_ms": 2500 }],
+            "failovers": 1, "switchovers": 0, "abandoned": 0, "last_downtime_ms": 6000,
+        });
+        status.failover_stats = serde_json::from_value(stats).expect("statistics");
+        status
     }
 
     fn scrape() -> String {
@@ -557,6 +565,7 @@ mod tests {
         let text = scrape();
         assert!(text.contains("\nkingbus_log_bytes_total 5000000000\n"));
         assert!(text.contains("server_id=\"9\"} 1.5\n"));
+        assert!(text.contains("candidate_lag_seconds{server=\"db2:3306\"} 2.5\n"));
         assert!(text.contains("disconnected_seconds{server_id=\"8\"} 70\n"));
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct EventsArgs {
     /// Show the events since this time, such as "2 hours ago" or "2026-12-22 10:00" (UTC)
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Show only these kinds, separated by commas: cluster, source, failover, binlog, alert, operator
+    /// Show only these comma-separated kinds: cluster, source, failover, summary, binlog, alert, operator
     #[arg(long, value_name = "KINDS")]
     kind: Option<String>,
     /// Show at most this many of the newest events [default: 50, or all with --since]

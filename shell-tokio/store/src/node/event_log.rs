@@ -63,6 +63,11 @@ pub fn write(event: &Event) {
             text,
         } => warn!("failover: {text}"),
         Event::Failover { text, .. } => info!("failover: {text}"),
+        Event::FailoverSummary {
+            is_warning: true,
+            text,
+        } => warn!("failover summary: {text}"),
+        Event::FailoverSummary { text, .. } => info!("failover summary: {text}"),
         Event::PurgeBlocked(text) => warn!("disk: {text}"),
         Event::Corrupt(range) if range.lost => {
             error!(

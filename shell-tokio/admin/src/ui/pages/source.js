@@ -1,10 +1,12 @@
 // Shows the source, the failover policy and the candidates, with the controls that change them.
 
 import { pause, resume, switchOver } from '../actions.js';
+import { get } from '../api.js';
 import * as cluster from '../cluster.js';
 import { badge, banner, button, facts, h, message, mono, muted, panel, render, table } from '../dom.js';
 import { capitalize, duration, position } from '../format.js';
 import { command } from '../scope.js';
+import { eventTable } from './events.js';
 
 /** @import { Schema } from '../api.js' */
 /** @import { Status } from '../cluster.js' */
@@ -24,13 +26,18 @@ const STEPS = [
  * @returns {import('../main.js').Page}
  */
 export function sourcePage({ isAdmin }) {
-  const element = h('div', { class: 'stack' });
+  const current = h('div', { class: 'stack' });
+  const history = h('div');
   return {
-    element,
-    show: (status) => render(element,
+    element: h('div', { class: 'stack' }, current, history),
+    show: (status) => render(current,
       h('div', {}, operationPanel(status)),
       h('div', { class: 'pair' }, replicationPanel(status, isAdmin), failoverPanel(status)),
       candidatesPanel(status, isAdmin)),
+    async load() {
+      const events = await get('/v1/events', { kind: 'summary', limit: '5' });
+      render(history, events.length > 0 && panel('Failover history', null, eventTable(events)));
+    },
   };
 }
 

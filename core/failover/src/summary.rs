@@ -1,0 +1,287 @@
+//! Sums up each failover and switchover: its cause, its duration, the chosen server and what may be lost.
+//!
+//! Every node follows the intents, so that the leader that ends an operation knows when it began. Only the
+//! leader that began it has seen the servers at that time.
+
+use kingbus_api::failover_stats::FailoverStats;
+use kingbus_base::types::{TICK_MS, Tick};
+use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::intents::{Cause, Operation, Phase, Stage};
+use serde::Serialize;
+
+use crate::checks;
+use crate::choice::Problem;
+use crate::reconciler::Reconciler;
+use crate::topology::Topology;
+use crate::view::View;
+
+/// Maximum number of candidates that a summary compares with the chosen one.
+const RIVALS_MAX: usize = 3;
+
+#[derive(Debug, Default, Serialize)]
+pub struct Summarizer {
+    current: Option<Record>,
+    stats: FailoverStats,
+}
+
+/// The account of one failover or switchover.
+#[derive(Debug)]
+pub struct Summary {
+    /// False only for a switchover that has completed.
+    pub is_warning: bool,
+    pub text: String,
+}
+
+/// What this node has seen of an operation, and of those that replace a new source that has failed.
+#[derive(Debug, Serialize)]
+struct Record {
+    id: u64,
+    from: Server,
+    to: Server,
+    is_switchover: bool,
+    cause: &'static str,
+    choice: String,
+    loss: Loss,
+    started: Tick,
+    writes_stopped: Option<Tick>,
+    writes_resumed: Option<Tick>,
+    /// Whether this node led at the start. Otherwise the times are lower bounds.
+    led_start: bool,
+    /// Whether it led at the latest step. A node that replays its log must not report old operations.
+    leads: bool,
+}
+
+/// Why acknowledged writes are or are not at risk, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+enum Loss {
+    Drained,
+    Group,
+    SemiSync,
+    Unprotected,
+    Discarded,
+    Forced,
+}
+
+impl Summarizer {
+    /// Follows the intents, and on the leader returns the summary of an operation that has ended. Call it
+    /// before the reconciler acts on `view`.
+    pub fn observe(
+        &mut self,
+        reconciler: &Reconciler,
+        view: &View<'_>,
+        leads: bool,
+    ) -> Option<Summary> {
+        let ended = self.current.take_if(|record| record.has_ended(view));
+        if let Some(operation) = &view.intents.operation {
+            let record = self
+                .current
+                .get_or_insert_with(|| Record::new(reconciler, view, operation, leads));
+            record.follow(view, operation);
+        }
+        if let Some(record) = &mut self.current {
+            record.leads = leads;
+            if view.intents.promotion.as_ref().is_some_and(|promotion| {
+                promotion.id == record.id && promotion.stage == Stage::Finishing
+            }) {
+                record.writes_resumed.get_or_insert(view.now);
+            }
+        }
+        let ended = ended.filter(|record| record.leads && leads)?;
+        Some(self.finish(&ended, view))
+    }
+
+    /// Whether it is following no operation.
+    pub fn is_idle(&self) -> bool {
+        self.current.is_none()
+    }
+
+    /// Returns the counts, without the candidates.
+    pub fn stats(&self) -> FailoverStats {
+        self.stats.clone()
+    }
+
+    fn finish(&mut self, record: &Record, view: &View<'_>) -> Summary {
+        let Record {
+            id,
+            from,
+            to,
+            cause,
+            choice,
+            ..
+        } = record;
+        let (kind, completed) = if record.is_switchover {
+            ("Switchover", &mut self.stats.switchovers)
+        } else {
+            ("Failover", &mut self.stats.failovers)
+        };
+        let title = format!("{kind} from {from} to {to} (operation {id})");
+        let duration = record.seconds(view.ms_since(record.started));
+        if view.source().as_ref() != Some(to) || from == to {
+            self.stats.abandoned += 1;
+            let failure = view.intents.failure.as_deref().unwrap_or_default();
+            let text = format!("{title} was abandoned after {duration}. Cause: {cause}. {failure}");
+            return Summary {
+                is_warning: true,
+                text: text.trim_end().to_owned(),
+            };
+        }
+        *completed += 1;
+        let stopped = record.writes_stopped.unwrap_or(record.started);
+        let resumed = record.writes_resumed.unwrap_or(view.now);
+        let downtime_ms = resumed.0.saturating_sub(stopped.0) * TICK_MS;
+        self.stats.last_downtime_ms = Some(downtime_ms);
+        Summary {
+            is_warning: !record.is_switchover,
+            text: format!(
+                "{title} took {duration}. Cause: {cause}. Write downtime: {}. Data loss: {}. Choice: \
+                 {choice}.",
+                record.seconds(downtime_ms),
+                record.loss.text()
+            ),
+        }
+    }
+}
+
+impl Record {
+    fn new(reconciler: &Reconciler, view: &View<'_>, operation: &Operation, leads: bool) -> Record {
+        let problem = reconciler.chooser(view).problem();
+        let led_start = leads && reconciler.watched() > 0;
+        let is_named = reconciler.request.as_ref().is_some_and(|request| {
+            request.operation == Some(operation.id) && request.switchover.to.is_some()
+        });
+        let choice = if !led_start {
+            "made by an earlier leader".to_owned()
+        } else if is_named {
+            "named by the operator".to_owned()
+        } else if !operation.promotes {
+            "promoted by another tool or by its group".to_owned()
+        } else {
+            comparison(reconciler.topology(view), &operation.to)
+        };
+        Record {
+            id: operation.id,
+            from: operation.origin.clone(),
+            to: operation.to.clone(),
+            is_switchover: operation.cause == Cause::Switchover,
+            cause: cause_text(operation, problem.map(|(problem, _)| problem)),
+            choice,
+            loss: Loss::of(view, operation),
+            started: view.now,
+            writes_stopped: problem.map(|(_, since)| since),
+            writes_resumed: None,
+            led_start,
+            leads,
+        }
+    }
+
+    fn follow(&mut self, view: &View<'_>, operation: &Operation) {
+        if operation.id != self.id {
+            self.choice = format!("a fallback, because the promotion of {} failed", self.to);
+            self.id = operation.id;
+            self.to = operation.to.clone();
+            // A new source whose promotion never began has taken no writes.
+            if operation.cause != Cause::Unusable || operation.force {
+                self.loss = self.loss.max(Loss::of(view, operation));
+            }
+        }
+        if operation.phase > Phase::Preparing || operation.cause != Cause::Switchover {
+            self.writes_stopped.get_or_insert(view.now);
+        }
+    }
+
+    fn has_ended(&self, view: &View<'_>) -> bool {
+        let intents = view.intents;
+        let Some(operation) = &intents.operation else {
+            return intents.promotion.is_none();
+        };
+        let is_fallback =
+            operation.origin == self.from && view.source().as_ref() != Some(&self.from);
+        operation.id != self.id && !is_fallback
+    }
+
+    fn seconds(&self, ms: u64) -> String {
+        let bound = if self.led_start { "" } else { "at least " };
+        format!("{bound}{:.1} s", ms as f64 / 1e3)
+    }
+}
+
+impl Loss {
+    fn of(view: &View<'_>, operation: &Operation) -> Loss {
+        let source = &view.intents.source;
+        match operation.cause {
+            _ if operation.force => Loss::Forced,
+            Cause::Switchover => Loss::Drained,
+            Cause::Unreachable if source.group.is_some() && !operation.promotes => Loss::Group,
+            Cause::Unreachable if source.waits_forever => Loss::SemiSync,
+            Cause::Unreachable => Loss::Unprotected,
+            Cause::Unusable => Loss::Discarded,
+        }
+    }
+
+    fn text(self) -> &'static str {
+        match self {
+            Loss::Drained => "none, because the old source was drained",
+            Loss::Group => "none, because the group had every commit",
+            Loss::SemiSync => "none, because commits waited for kingbus",
+            Loss::Unprotected => "possible, because commits could succeed without kingbus",
+            Loss::Discarded => "possible, if the old source took writes after it became unusable",
+            Loss::Forced => "possible, because --force was given",
+        }
+    }
+}
+
+fn cause_text(operation: &Operation, problem: Option<Problem>) -> &'static str {
+    match (problem, operation.cause) {
+        (Some(Problem::Unreachable), _) => "the source was unreachable",
+        (Some(Problem::Stalled), _) => "the source could not write its binlog",
+        (Some(Problem::Refused), _) => "the source had lost transactions",
+        (Some(Problem::Demoted), _) => "the source was read-only or had left its group",
+        (None, Cause::Switchover) if operation.promotes => "an operator's request",
+        (None, Cause::Switchover) => "a change of the writable server",
+        (None, Cause::Unreachable) => "the source was unavailable",
+        (None, Cause::Unusable) => "the source was unusable",
+    }
+}
+
+/// Describes the chosen candidate beside the others.
+fn comparison(topology: Topology<'_>, chosen: &Server) -> String {
+    let rivals: Vec<String> = topology
+        .others()
+        .filter(|(server, _)| *server != chosen)
+        .filter_map(|(server, _)| describe(topology, server))
+        .take(RIVALS_MAX)
+        .collect();
+    if rivals.is_empty() {
+        return "the only candidate".to_owned();
+    }
+    let chosen = describe(topology, chosen).unwrap_or_else(|| chosen.to_string());
+    format!("{chosen} over {}", rivals.join(", "))
+}
+
+/// Returns the main facts by which a candidate is ranked, or `None` if the server is not one.
+fn describe(topology: Topology<'_>, server: &Server) -> Option<String> {
+    let priority = topology
+        .view
+        .applied
+        .catalog
+        .failover_state
+        .candidate(server)?
+        .priority;
+    if let Some(blocker) = checks::candidate(topology, server).blockers.first() {
+        return Some(format!("{server} (blocked: {})", blocker.code));
+    }
+    let seen = topology.current(server)?;
+    let progress = match (topology.ahead(seen).count(), topology.missing(seen).count()) {
+        (0, 0) => "up to date".to_owned(),
+        (0, missing) => format!("missing GTIDs: {missing}"),
+        (ahead, _) => format!("GTIDs ahead of kingbus: {ahead}"),
+    };
+    let priority = match priority {
+        u32::MAX => "last".to_owned(),
+        number => number.to_string(),
+    };
+    Some(format!(
+        "{server} ({}, priority {priority}, {progress})",
+        seen.version
+    ))
+}
