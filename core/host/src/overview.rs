@@ -16,7 +16,9 @@ use kingbus_log::members::configured;
 use crate::view::{Endpoints, UNREACHABLE_AFTER_MS, View};
 
 /// The alerts that every stream on a node would raise for the same cause.
-const OF_NODES: [Kind; 8] = [
+const OF_NODES: [Kind; 10] = [
+    Kind::ConfigMismatch,
+    Kind::RepeatedPanics,
     Kind::AddressMismatch,
     Kind::NodeUnreachable,
     Kind::DiskFull,

@@ -85,6 +85,20 @@ pub struct NodeOptions {
     /// The CRC32C of the peer address that this node advertises.
     #[serde(default)]
     pub address_crc: Option<u32>,
+    /// `None` in a named stream, which leaves the comparison of the nodes to the default one.
+    pub shared: Option<SharedSettings>,
+}
+
+/// The shell's settings that must be the same on all nodes. A hook may name its own host, so only its
+/// presence matters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedSettings {
+    pub archive_url_crc: Option<u32>,
+    /// The CRC32C of the fingerprint of the key that encrypts.
+    pub archive_key_crc: Option<u32>,
+    pub archive_keep_s: Option<u64>,
+    pub has_hook_command: bool,
+    pub has_hook_url: bool,
 }
 
 /// For each of [`AmbiguousKeys::NAMES`], whether its value is ambiguous.
@@ -126,6 +140,7 @@ impl Default for NodeOptions {
             logins: LoginRules::default(),
             ambiguous: AmbiguousKeys::default(),
             address_crc: None,
+            shared: None,
         }
     }
 }

@@ -12,6 +12,7 @@ mod failover;
 mod follower_acks;
 mod health;
 mod leader;
+mod lost_protection;
 mod recording;
 mod retention;
 mod slow_leader_disk;

@@ -13,6 +13,7 @@ mod cdc;
 mod growth;
 pub(crate) mod replica_roster;
 pub(crate) mod round_trip;
+pub(crate) mod settings;
 
 use std::collections::BTreeMap;
 
@@ -114,6 +115,7 @@ pub(crate) struct Health {
     conditions: BTreeMap<(Kind, String), (Tick, String)>,
     growth: Growth,
     timings: PeerTimings,
+    settings: settings::SettingsCheck,
     pub(crate) roster: ReplicaRoster,
     /// The latest report of a leader's schema tracker.
     pub(crate) schema: Option<Box<SchemaReport>>,

@@ -243,6 +243,8 @@ impl Node {
         );
         self.health
             .announce_roster(&self.state, &self.consensus, &self.peers, &mut self.out);
+        self.health
+            .exchange_settings(&self.state, &self.consensus, &self.peers, &mut self.out);
         // These need the set of tracked members to be current.
         self.membership_handler().notify_unreachable();
         self.membership_handler().promote_caught_up();

@@ -152,6 +152,7 @@ impl Node {
                     self.health.roster.adopt(entries);
                 }
             }
+            ControlMessage::Settings(settings) => self.health.record_settings(from, settings),
             ControlMessage::Cdc(report) => {
                 if self.consensus.leader() == Some(from) {
                     self.health.cdc.record(report);

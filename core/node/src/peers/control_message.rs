@@ -26,6 +26,7 @@ use crate::consensus::envelope::Envelope;
 use crate::consensus::{Consensus, EntryId};
 use crate::health::replica_roster::RosterEntry;
 use crate::health::round_trip::Ping;
+use crate::health::settings::Settings;
 use crate::io::Effect;
 use crate::state::{Effects, NodeState};
 
@@ -88,6 +89,8 @@ pub(crate) enum ControlMessage {
     LogEnd(u64, EntryId),
     /// Reply to `TryReach`: a spare connection works, and the lease is free. Since version 6.
     HasSpare,
+    /// The sender's settings that must be the same on all nodes. Since version 6.
+    Settings(Settings),
 }
 
 impl ControlMessage {

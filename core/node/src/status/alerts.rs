@@ -107,6 +107,9 @@ impl Reporter<'_> {
             if let Some(text) = self.older_members() {
                 add(Kind::OlderVersion, text);
             }
+            if let Some(text) = self.health.settings_mismatch(self.node) {
+                add(Kind::ConfigMismatch, text);
+            }
             if let Some(text) = self.health.roster.alert_text() {
                 add(Kind::ReplicaDisconnected, text);
             }

@@ -23,10 +23,11 @@ use std::path::{Path, PathBuf};
 
 use kingbus_api::input::position::{Position, parse_gtids};
 use kingbus_api::retention::Limits;
+use kingbus_base::checksum::crc32c;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::catalog::Start;
-use kingbus_node::config::NodeOptions;
+use kingbus_node::config::{NodeOptions, SharedSettings};
 use kingbus_protocol::compression::{Algorithms, CompressionSettings};
 
 pub use self::admin_endpoint::AdminEndpoint;
@@ -272,7 +273,22 @@ impl Config {
         text: &str,
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Config, ConfigError> {
-        file::parse(file, text, renewal::Files::default(), env)
+        let mut config = file::parse(file, text, renewal::Files::default(), env)?;
+        config.options.shared = Some(config.shared_settings());
+        Ok(config)
+    }
+
+    fn shared_settings(&self) -> SharedSettings {
+        let archive = self.archive.as_ref();
+        let key = archive.and_then(|archive| archive.keys.first());
+        SharedSettings {
+            archive_url_crc: archive
+                .map(|archive| crc32c(archive.url.trim_end_matches('/').as_bytes())),
+            archive_key_crc: key.map(|key| crc32c(key.fingerprint().as_bytes())),
+            archive_keep_s: archive.and_then(|archive| archive.keep_s),
+            has_hook_command: self.hooks.command.is_some(),
+            has_hook_url: self.hooks.url.is_some(),
+        }
     }
 
     /// Returns this node's ID in the stream's Raft group.

@@ -41,6 +41,7 @@ impl Config {
         };
         // The registry issues the member IDs.
         config.options.rejoins = false;
+        config.options.shared = None;
         config.options.logins.is_private = !self.replicas.all_streams;
         config.admin.readers.retain(|reader| reader.stream == *name);
         config.admin.readers.shrink_to_fit();

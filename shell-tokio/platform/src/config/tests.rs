@@ -429,3 +429,20 @@ fn source_starts_at_the_earliest_unless_told() {
     assert_eq!(start(&format!("start = \"{set}\"")), after);
     assert!(source("").expect("one").semi_sync);
 }
+
+#[test]
+fn archive_and_hooks_are_compared_between_nodes() {
+    let shared = |section: &str| {
+        let text = format!(
+            "data = '/d'\n[replicas]\nlisten = 'a:1'\nuser = 'u'\npassword = 'p'\n{section}"
+        );
+        Config::parse(Path::new("f"), &text, &|_| None)
+            .expect("valid")
+            .options
+            .shared
+    };
+    let archive = shared("[archive]\nurl = 's3://b/one'");
+    assert_eq!(archive, shared("[archive]\nurl = 's3://b/one/'"));
+    assert_ne!(archive, shared("[archive]\nurl = 's3://b/two'"));
+    assert_ne!(shared(""), shared("[hooks]\ncommand = 'true'"));
+}

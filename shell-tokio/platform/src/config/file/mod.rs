@@ -110,6 +110,7 @@ pub(super) fn parse(
         address_crc: cluster
             .as_ref()
             .map(|cluster| crc32c(cluster.nodes[&cluster.id].as_bytes())),
+        shared: None,
         has_archive: file.archive.is_some(),
         requires_archive: file
             .archive

@@ -1,0 +1,58 @@
+//! Tests the alerts for a cluster that works, but is less safe than its operator believes.
+
+use kingbus_api::alert::Kind;
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_log::members::MemberChange;
+use kingbus_node::config::{NodeOptions, SharedSettings};
+use kingbus_node::io::{AdminInput, Input};
+
+use crate::support::nodes::Cluster;
+
+fn set_archives(cluster: &mut Cluster, url_crcs: [Option<u32>; 3]) {
+    for (id, archive_url_crc) in (1..).zip(url_crcs) {
+        let options = NodeOptions {
+            shared: Some(SharedSettings {
+                archive_url_crc,
+                ..SharedSettings::default()
+            }),
+            ..NodeOptions::default()
+        };
+        let limits = Default::default();
+        cluster.tell(id, Input::Admin(AdminInput::Configured { limits, options }));
+    }
+}
+
+#[test]
+fn learner_without_the_archive_raises_an_alert() {
+    let mut cluster = Cluster::founded();
+    cluster.change(1, MemberChange::Demote(NodeId(3))).unwrap();
+    set_archives(&mut cluster, [Some(7), Some(7), None]);
+    cluster.wait(25_000);
+    assert_eq!(cluster.alert(1, Kind::ConfigMismatch), None);
+    for (third, expected) in [
+        (None, "archive.url is not set on node 3"),
+        (Some(8), "on nodes 1, 2 and another on node 3"),
+    ] {
+        set_archives(&mut cluster, [Some(7), Some(7), third]);
+        cluster.wait(20_000);
+        let text = cluster.alert(3, Kind::ConfigMismatch).expect("an alert");
+        assert!(text.ends_with(expected), "{text}");
+    }
+    set_archives(&mut cluster, [Some(7); 3]);
+    cluster.wait(12_000);
+    assert_eq!(cluster.alert(1, Kind::ConfigMismatch), None);
+}
+
+#[test]
+fn settings_are_not_sent_to_an_older_node() {
+    let mut cluster = Cluster {
+        old_binary: Some((3, Version::FIFTH)),
+        ..Cluster::default()
+    }
+    .found();
+    set_archives(&mut cluster, [Some(7); 3]);
+    cluster.wait(10_000);
+    let sent = cluster.machines[&1].control_messages.concat();
+    assert!(!String::from_utf8_lossy(&sent).contains("archive.url"));
+}
