@@ -3,14 +3,16 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kingbus_base::types::TICK_MS;
+use kingbus_base::types::{StreamId, TICK_MS};
 use kingbus_ingest::Connector;
 use kingbus_mysql_port::Registry;
-use kingbus_node::io::{Effect, Event, Input, PeerInput};
+use kingbus_node::io::{AdminInput, Effect, Event, Input, PeerInput};
 use kingbus_node::links::LINK_TICKS;
 use kingbus_node::{Node, Ticker};
+use kingbus_platform::metrics::counters::PANICS;
 use kingbus_platform::os;
 use kingbus_server::StoredAccounts;
 use kingbus_store::disk::Disk;
@@ -151,6 +153,7 @@ impl Driver {
             self.ticks += 1;
             if self.ticks % CLOCK_TICKS == 1 {
                 self.step(Input::Clock(os::unix_time()))?;
+                self.report_panics()?;
             }
             if self.ticks.is_multiple_of(LINK_TICKS) {
                 for state in self.outlets.peers.links() {
@@ -165,6 +168,16 @@ impl Driver {
             if !self.outlets.disk.tick() {
                 return Err(DriverError::DiskGone);
             }
+        }
+        Ok(())
+    }
+
+    /// The default stream reports for the whole process. A task could not, because it might be the one
+    /// that panics.
+    fn report_panics(&mut self) -> Result<(), DriverError> {
+        let total = PANICS.load(Ordering::Relaxed);
+        if total > 0 && self.outlets.requests.stream == StreamId::DEFAULT {
+            self.step(Input::Admin(AdminInput::Panics(total)))?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! Lines that do not fit in its queue are dropped and counted. A line that keeps repeating is
 //! summarized once a minute with a count.
 
-use std::backtrace::{Backtrace, BacktraceStatus};
+use std::backtrace::Backtrace;
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::OnceLock;
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use kingbus_base::text::printable;
 use kingbus_platform::config::Log;
+use kingbus_platform::metrics::counters::PANICS;
 use kingbus_platform::os::timestamp;
 use tracing::{Level, error};
 use tracing_subscriber::fmt::MakeWriter;
@@ -80,21 +81,17 @@ pub fn start(log: &Log) {
     log_panics(writer.thread().id());
 }
 
-/// Sends panics to the server log, in its format and with the span of the task.
+/// Counts panics, and sends them to the server log with a backtrace and the span of the task.
 fn log_panics(writer: ThreadId) {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        PANICS.fetch_add(1, Ordering::Relaxed);
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("unnamed");
         if thread.id() == writer || !tracing::enabled!(Level::ERROR) {
             return default_hook(panic);
         }
-        let backtrace = Backtrace::capture();
-        if backtrace.status() == BacktraceStatus::Captured {
-            error!("thread '{name}' {panic}\n{backtrace}");
-        } else {
-            error!("thread '{name}' {panic}");
-        }
+        error!("thread '{name}' {panic}\n{}", Backtrace::force_capture());
         // The process may be about to exit.
         flush();
     }));
@@ -335,18 +332,22 @@ mod tests {
                 json: true,
                 ..Log::default()
             });
-            panic!("the panic under test");
+            assert!(std::panic::catch_unwind(|| panic!("the panic under test")).is_err());
+            return assert_eq!(PANICS.load(Ordering::Relaxed), 1);
         }
         let output = std::process::Command::new(std::env::current_exe().expect("a path"))
             .args(["panic_is_one_line_of_the_json_log", "--nocapture"])
             .env("PANIC_UNDER_TEST", "1")
             .env_remove(VARIABLE)
+            .env_remove("RUST_BACKTRACE")
             .output()
             .expect("it runs");
         let line: serde_json::Value = serde_json::from_slice(&output.stderr).expect("JSON");
         let message = line["message"].as_str().expect("a message");
         assert_eq!(line["level"], "ERROR");
         assert!(message.contains("panicked at") && message.contains("under test"));
+        assert!(message.contains("logging::log_panics"), "no backtrace");
+        assert!(output.status.success());
     }
 
     #[test]

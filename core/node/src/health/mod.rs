@@ -11,6 +11,7 @@
 
 mod cdc;
 mod growth;
+mod panics;
 pub(crate) mod replica_roster;
 pub(crate) mod round_trip;
 pub(crate) mod settings;
@@ -120,6 +121,7 @@ pub(crate) struct Health {
     /// The latest report of a leader's schema tracker.
     pub(crate) schema: Option<Box<SchemaReport>>,
     pub(crate) cdc: cdc::CdcHealth,
+    pub(crate) panics: panics::Panics,
     /// Why archiving is failing, if this node is the leader.
     archive_error: Option<String>,
     /// The archived objects that are lost or corrupt.

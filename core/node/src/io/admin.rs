@@ -164,6 +164,8 @@ pub enum AdminInput {
     OfferLeadership(NodeId),
     /// Get a GTID set that includes everything that any node has served so far.
     Served { token: u64 },
+    /// The number of panics since the process started. There is no response.
+    Panics(u64),
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.

@@ -120,6 +120,7 @@ impl Action {
             | AdminInput::StepDown { .. }
             | AdminInput::Archive { .. }
             | AdminInput::ArchiveCorruption(_)
+            | AdminInput::Panics(_)
             | AdminInput::SchemaReport(_)
             | AdminInput::CdcReport(_)
             | AdminInput::Place(..)

@@ -73,6 +73,9 @@ impl Reporter<'_> {
         if let Some(text) = self.retention.blocked_reason() {
             add(Kind::PurgeBlocked, text);
         }
+        if let Some(text) = self.health.panics.alert_text(self.node) {
+            add(Kind::RepeatedPanics, text);
+        }
         let ambiguous = self.node.config.options.ambiguous.names().join(", ");
         if !ambiguous.is_empty() {
             let text =

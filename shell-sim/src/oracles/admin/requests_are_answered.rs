@@ -38,6 +38,7 @@ impl Requests {
             | AdminInput::Configured { .. }
             | AdminInput::Archive { .. }
             | AdminInput::ArchiveCorruption(_)
+            | AdminInput::Panics(_)
             | AdminInput::SchemaReport(_)
             | AdminInput::CdcReport(_)
             | AdminInput::Place(..)

@@ -11,7 +11,7 @@ use kingbus_api::states::{NodeRole, SourceState};
 use kingbus_api::status::{DiskStatus, Status};
 use kingbus_platform::metrics::counters::{
     ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVED_BYTES, ArchiveGauges, CACHE_BYTES, CLIENTS,
-    READ_BYTES, REASONS, REFUSED, SENT_BYTES, TOKEN_REASONS, TOKENS_REFUSED,
+    PANICS, READ_BYTES, REASONS, REFUSED, SENT_BYTES, TOKEN_REASONS, TOKENS_REFUSED,
 };
 use kingbus_platform::metrics::exposition::Exposition;
 use kingbus_platform::metrics::histogram::{COMMIT, SYNC};
@@ -42,6 +42,11 @@ pub(crate) fn of_node(page: &mut Exposition, status: &Status) {
     if let Some(free) = own.and_then(|own| own.report.as_ref()?.free_bytes) {
         page.one("disk_free_bytes", "Free disk space", free);
     }
+    page.counter(
+        "panics_total",
+        "Panics in any task",
+        PANICS.load(Ordering::Relaxed),
+    );
     clients(page);
     admin_port(page);
     archive_traffic(page);

@@ -52,3 +52,6 @@ pub const REASONS: [&str; 3] = ["login", "certificate", "connections"];
 
 /// Rejections per reason.
 pub static REFUSED: [AtomicU64; REASONS.len()] = [const { AtomicU64::new(0) }; REASONS.len()];
+
+/// Panics in any thread or task.
+pub static PANICS: AtomicU64 = AtomicU64::new(0);
