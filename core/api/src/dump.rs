@@ -53,10 +53,21 @@ pub struct DumpRequest {
     /// transaction wherever the stream skips ahead. Never set for MySQL protocol clients.
     pub clock: bool,
     pub gaps: Gaps,
-    /// The node's own scan, which pins no binlog and is not listed as a client.
-    pub is_background: bool,
+    pub reader: ReaderKind,
     /// Send no transaction outside this set.
     pub only: Option<GtidSet>,
+}
+
+/// Who reads a dump.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReaderKind {
+    /// It pins binlog, and is listed with the replicas.
+    #[default]
+    Client,
+    /// The node's own scan, which does neither.
+    Background,
+    /// It pins binlog, but has a status of its own: what it has read may not be delivered.
+    Sink,
 }
 
 /// What a dump does where the file that it names is only partly stored.
@@ -153,7 +164,7 @@ impl DumpRequest {
             checksum: true,
             clock: false,
             gaps: Gaps::Ignore,
-            is_background: false,
+            reader: ReaderKind::Client,
             only: None,
             name: None,
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use kingbus_api::dump::{DumpRequest, Gaps};
+use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
 use kingbus_base::types::{DiskId, Epoch, Index, ReplicaId, SegmentId, Span, Term};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::applied::Applied;
@@ -176,7 +176,7 @@ impl Model {
                 checksum: true,
                 clock: false,
                 gaps: Gaps::Refuse,
-                is_background: false,
+                reader: ReaderKind::Client,
                 only: None,
                 name: None,
             },

@@ -1,6 +1,6 @@
 //! Decides where and how a consumer's stream starts, and finds the GTID set for an SCN.
 
-use kingbus_api::dump::{DumpRequest, Gaps};
+use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::FoundTransaction;
 use kingbus_api::status::Status;
@@ -225,7 +225,7 @@ pub fn request(client: &str, executed: GtidSet, non_block: bool) -> DumpRequest 
         checksum: true,
         clock: true,
         gaps: Gaps::Refuse,
-        is_background: false,
+        reader: ReaderKind::Client,
         only: None,
         name: None,
     }

@@ -1,7 +1,7 @@
 //! Tests that recordings round-trip and that corruption or divergence is detected.
 
 use bytes::Bytes;
-use kingbus_api::dump::{DumpRequest, Gaps};
+use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
 use kingbus_api::facts::SourceFacts;
 use kingbus_api::retention::Limits;
 use kingbus_base::sealed::Sealed;
@@ -155,7 +155,7 @@ fn every_input() -> Vec<Input> {
         checksum: true,
         clock: false,
         gaps: Gaps::Refuse,
-        is_background: false,
+        reader: ReaderKind::Client,
         only: None,
         name: None,
     };

@@ -1,7 +1,7 @@
 //! Models a replica that connects to any serving node, requests the transactions that it is
 //! missing, and verifies what it receives.
 
-use kingbus_api::dump::{DumpRequest, Gaps};
+use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
 use kingbus_base::types::{Coordinate, Index, ReplicaId};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
@@ -265,7 +265,7 @@ impl Replica {
             checksum: self.checksum(),
             clock: false,
             gaps: Gaps::Refuse,
-            is_background: false,
+            reader: ReaderKind::Client,
             only: None,
             name: None,
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kingbus_api::dump::{DumpRequest, Gaps};
+use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -251,7 +251,7 @@ impl Port {
         let request = DumpRequest {
             place: Some(rows.place()),
             gaps: Gaps::Announce,
-            is_background: false,
+            reader: ReaderKind::Client,
             ..DumpRequest::from_file("SHOW BINLOG EVENTS", "")
         };
         let mut memory = share.reservation(EVENTS_ALLOWANCE_BYTES);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, ReaderKind};
 use kingbus_api::dump_errors::{DumpError, FATAL_ERROR_READING_BINLOG, purged_text};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, ReplicaId, Span};
@@ -27,7 +27,7 @@ impl Replicas {
     /// Returns the first entry that any replica needs, or the maximum index if there are no
     /// replicas.
     pub(crate) fn needs(&self) -> Index {
-        let needs = self.clients().map(Cursor::needs);
+        let needs = self.pinning().map(Cursor::needs);
         needs.min().unwrap_or(Index(u64::MAX))
     }
 
@@ -38,16 +38,23 @@ impl Replicas {
 
     /// Returns the oldest entry needed and the client that needs it.
     pub(crate) fn slowest_client(&self) -> Option<(Index, &str)> {
-        let needs = self.clients();
+        let needs = self.pinning();
         let needs = needs.map(|cursor| (cursor.needs(), &*cursor.request.client));
         needs.min()
     }
 
-    /// Returns the cursors of all dumps except background scans.
+    /// Returns the cursors that are listed as replicas.
     pub(crate) fn clients(&self) -> impl Iterator<Item = &Cursor> {
         self.cursors
             .values()
-            .filter(|cursor| !cursor.request.is_background)
+            .filter(|cursor| cursor.request.reader == ReaderKind::Client)
+    }
+
+    /// Returns the cursors that keep binlog from being purged.
+    fn pinning(&self) -> impl Iterator<Item = &Cursor> {
+        self.cursors
+            .values()
+            .filter(|cursor| cursor.request.reader != ReaderKind::Background)
     }
 
     /// Returns the number of dumps.

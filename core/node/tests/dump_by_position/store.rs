@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_api::dump::{DumpRequest, Gaps};
+use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_base::types::{Coordinate, Epoch, Index, ReplicaId, SegmentId, Span, TICK_MS};
@@ -79,7 +79,7 @@ impl Asked {
             by_gtid,
             server_id: 9,
             gaps: Gaps::Refuse,
-            is_background: false,
+            reader: ReaderKind::Client,
             ..any
         }
     }

@@ -1,6 +1,6 @@
 //! Runs a dump to its end and checks the result.
 
-use kingbus_api::dump::{DumpRequest, Gaps};
+use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
 use kingbus_base::types::{Index, ReplicaId};
 use kingbus_binlog::event::{Checksum, Header, Rotate, kind};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
@@ -48,7 +48,7 @@ impl Dump {
                 checksum: true,
                 clock: false,
                 gaps: Gaps::Refuse,
-                is_background: false,
+                reader: ReaderKind::Client,
                 only: None,
                 name: None,
             },

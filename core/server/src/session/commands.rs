@@ -1,6 +1,6 @@
 //! Executes the commands of a logged-in client.
 
-use kingbus_api::dump::{DumpRequest, Gaps};
+use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
 use kingbus_api::dump_errors::FATAL_ERROR_READING_BINLOG;
 
 use super::super::answer::{self, Answer, StatementContext};
@@ -229,7 +229,7 @@ impl Session {
             checksum: checksum.is_some_and(|name| name.eq_ignore_ascii_case("CRC32")),
             clock: false,
             gaps,
-            is_background: false,
+            reader: ReaderKind::Client,
             only: None,
             name: self.registration.as_ref().and_then(|own| own.name()),
         };

@@ -234,3 +234,14 @@ export function replicaState(replica) {
   if (replica.state === 'locating') return ['notice', 'Locating'];
   return ['ok', 'Streaming'];
 }
+
+/** @type {Record<string, Tone>} */
+const SINK_TONES = { running: 'ok', retrying: 'warning', stopped: 'critical', live: 'ok', stale: 'warning' };
+
+/**
+ * @param {string} state Of a sink or one of its tables.
+ * @returns {State}
+ */
+export function sinkState(state) {
+  return [SINK_TONES[state] ?? 'notice', capitalize(state)];
+}

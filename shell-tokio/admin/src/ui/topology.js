@@ -38,8 +38,9 @@ export class Topology {
       ...others.filter((one) => cluster.replicaState(one)[0] !== 'ok').map(replicaCard),
       ...others.filter((one) => cluster.replicaState(one)[0] === 'ok').map(replicaCard),
     ];
-    // The archive's position is stored like a consumer's.
-    const consumers = status.consumers.filter((one) => one.name !== 'archive').map(consumerCard);
+    // The positions of the archive and the sinks are stored like a consumer's.
+    const builtIn = ['archive', ...status.sinks.map((sink) => sink.name)];
+    const consumers = status.consumers.filter((one) => !builtIn.includes(one.name)).map(consumerCard);
     const nodes = status.nodes.map((node) => card(nodeCard(node, status), { 'data-is-node': node.node }));
     render(this.#columns,
       h('div', {},
@@ -48,6 +49,7 @@ export class Topology {
       h('div', {}, h('h3', {}, 'Nodes'), nodes),
       h('div', {},
         group('Replicas', readers, '#/replicas'),
+        status.sinks.length > 0 && group('Sinks', status.sinks.map(sinkCard), '#/sinks'),
         consumers.length > 0 && group('Consumers', consumers, '#/replicas')));
     this.#drawEdges();
   }
@@ -216,5 +218,18 @@ function consumerCard(consumer) {
     title: consumer.name,
     state: ['notice', 'Consumer'],
     details: [`lag ${count(consumer.behind, 'transaction')}`],
+  };
+}
+
+/**
+ * @param {Schema<'SinkStatus'>} sink
+ * @returns {Card}
+ */
+function sinkCard(sink) {
+  return {
+    title: sink.name,
+    state: cluster.sinkState(sink.state),
+    details: [`lag ${count(sink.lag_transactions, 'transaction')}`],
+    node: sink.node ?? undefined,
   };
 }

@@ -8,7 +8,7 @@ mod stream;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, ReaderKind};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::schema::NameOrigin;
 use kingbus_api::search::SearchKey;
@@ -65,7 +65,7 @@ pub struct Reader {
     pub consumer: Option<String>,
     /// Whether it stops at the end of the binlog.
     pub ends: bool,
-    pub is_background: bool,
+    pub kind: ReaderKind,
     /// Disconnects it, if it stalls while others need its memory.
     pub disconnect: Option<Box<dyn Fn() + Send + Sync>>,
 }
@@ -141,7 +141,7 @@ impl Streams {
             .iter()
             .for_each(|patterns| changes.widen(patterns));
         let request = DumpRequest {
-            is_background: reader.is_background,
+            reader: reader.kind,
             ..resume::request(&reader.client, executed, reader.ends)
         };
         let dump = self

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_api::dump::ReaderKind;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::SearchKey;
 use kingbus_base::backoff::Backoff;
@@ -164,7 +165,7 @@ impl Indexer {
         }
         let reader = Reader {
             client: "row index".to_owned(),
-            is_background: true,
+            kind: ReaderKind::Background,
             ..Reader::default()
         };
         let options = StreamOptions {

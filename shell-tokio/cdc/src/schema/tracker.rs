@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump::{DumpRequest, ReaderKind};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::status::Status;
 use kingbus_archive::{Manifest, RetainedStart};
@@ -131,7 +131,7 @@ impl SchemaTracker {
             .map_err(Refusal::unavailable)?;
         executed.union(&status.purged);
         let request = DumpRequest {
-            is_background: true,
+            reader: ReaderKind::Background,
             ..resume::request("schema history", executed, true)
         };
         let mut dump = self

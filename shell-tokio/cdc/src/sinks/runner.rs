@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_api::cdc::SinkReport;
+use kingbus_api::dump::ReaderKind;
 use kingbus_api::refusal::Refusal;
 use kingbus_base::types::NodeId;
 use kingbus_binlog::scn::Scn;
@@ -206,6 +207,7 @@ async fn open(link: Link, claimed: Box<Assignment>) -> Result<Opened, Refusal> {
     let reader = Reader {
         client,
         consumer: Some(name),
+        kind: ReaderKind::Sink,
         ..Reader::default()
     };
     let executed = streams.executed_through(claimed.position.scn).await?;

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 
 use bytes::Bytes;
-use kingbus_api::dump::Gaps;
+use kingbus_api::dump::{Gaps, ReaderKind};
 use kingbus_base::types::{SegmentId, Slice, Span};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::DiskInput;
@@ -55,7 +55,7 @@ async fn client(port: &Port, number: u32) -> (Connection<'_>, TcpStream) {
         checksum: false,
         clock: false,
         gaps: Gaps::Refuse,
-        is_background: false,
+        reader: ReaderKind::Client,
         only: None,
         name: None,
     };

@@ -1,6 +1,7 @@
 // Lists and manages the sinks.
 
 import { get, post, remove, request } from '../api.js';
+import { sinkState } from '../cluster.js';
 import { confirm } from '../dialog.js';
 import { badge, banner, button, facts, h, message, panel, render, table, textInput } from '../dom.js';
 import { capitalize, count, duration, number } from '../format.js';
@@ -8,9 +9,6 @@ import { capitalize, count, duration, number } from '../format.js';
 /** @import { Schema } from '../api.js' */
 
 const TABLES_SHOWN_MAX = 500;
-
-/** @type {Record<string, import('../dom.js').Tone>} */
-const TONES = { running: 'ok', retrying: 'warning', stopped: 'critical', live: 'ok', stale: 'warning' };
 
 /**
  * @param {import('../main.js').Visit} visit
@@ -77,7 +75,7 @@ function details({ status, position, snapshot, settings }) {
 
 /** @param {string} state Of a sink or a table. */
 function stateBadge(state) {
-  return badge(TONES[state] ?? 'notice', capitalize(state));
+  return badge(...sinkState(state));
 }
 
 /** @param {Schema<'SinkDetails'>} sink */

@@ -8,6 +8,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use kingbus_admin_api::cdc::WantedChanges;
 use kingbus_admin_api::headers::{EVENT_STREAM, LAST_EVENT_ID, START_HEADER};
+use kingbus_api::dump::ReaderKind;
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::{Job, StreamPosition};
@@ -128,7 +129,7 @@ async fn begin(
         client: "GET /v1/changes".to_owned(),
         consumer: asked.consumer.clone(),
         ends: start.ends,
-        is_background: false,
+        kind: ReaderKind::Client,
         disconnect: Some(Box::new(move || caller.connection.close())),
     };
     let start = scn.and_then(|scn| start.position(scn));
