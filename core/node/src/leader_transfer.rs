@@ -5,6 +5,7 @@
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::types::{NodeId, Tick};
 use serde::Serialize;
+use tracing::debug;
 
 use crate::admin::{RequestHandler, Requests};
 use crate::config::{LEADER_TRANSFER_MS_MAX, PROMOTION_LAG_ENTRIES_MAX};
@@ -73,6 +74,7 @@ impl TransferHandler<'_> {
         let is_busy =
             intents.operation.is_some() || intents.promotion.is_some() || applied.open.is_some();
         if !is_busy && self.check(Some(to)).is_ok() && self.health.is_intact(self.node, to) {
+            debug!(%to, "transferring leadership to balance the streams");
             self.consensus.transfer_leader(to);
         }
     }
@@ -168,8 +170,17 @@ impl TransferHandler<'_> {
     /// retries until that succeeds.
     fn transfer_if_stuck(&mut self) {
         let stuck = self.replication.is_disk_stuck(self.node) || self.node.is_index_backlogged();
-        if self.consensus.is_leader() && (stuck || self.is_out_of_space()) {
-            self.consensus.transfer_leadership(self.node);
+        if !self.consensus.is_leader() || !(stuck || self.is_out_of_space()) {
+            return;
+        }
+        let has_started = self.consensus.transfer_leadership_to(self.node, |_| true);
+        if has_started {
+            debug!(
+                is_disk_stuck = self.replication.is_disk_stuck(self.node),
+                is_index_backlogged = self.node.is_index_backlogged(),
+                is_out_of_space = self.is_out_of_space(),
+                "transferring leadership because of the disk"
+            );
         }
     }
 

@@ -5,6 +5,7 @@ use kingbus_base::types::NodeId;
 use kingbus_log::members::Role;
 use raft::eraftpb::{Message, MessageType};
 use serde::Serialize;
+use tracing::debug;
 
 use super::{Consensus, fingerprint};
 use crate::config::ELECTION_TICKS;
@@ -127,6 +128,12 @@ impl Consensus {
         let members = node.members();
         let is_there = |id| id == node.config.id || self.votes.has_vote_of(id);
         let all = members.voters().all(is_there);
+        debug!(
+            term = self.votes.term,
+            votes = self.votes.withheld.len(),
+            is_complete = all,
+            "the election needs every voter, because the log lacks a disk ID"
+        );
         if all {
             for vote in std::mem::take(&mut self.votes.withheld) {
                 let _ = self.raft.step(vote);

@@ -4,6 +4,7 @@
 //! [`Replication`] is the write path: it turns Raft's ready states into messages and log writes.
 
 mod conf_change;
+mod debug_log;
 mod disk_stall;
 mod election;
 pub mod envelope;
@@ -325,6 +326,5 @@ fn raft_node(config: &Config, recovered: Recovered) -> RawNode<RaftLog> {
         recovered.metas,
         base,
     );
-    let logger = slog::Logger::root(slog::Discard, slog::o!());
-    RawNode::new(&settings, log, &logger).expect("the settings are valid")
+    RawNode::new(&settings, log, &debug_log::logger()).expect("the settings are valid")
 }

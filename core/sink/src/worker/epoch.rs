@@ -2,6 +2,7 @@
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_binlog::scn::Scn;
+use tracing::debug;
 
 use super::activity::Activity;
 use super::io::Step;
@@ -215,6 +216,11 @@ impl Epoch {
         match result {
             Ok(()) => self.lease.renewed(),
             Err(refusal) if is_final(&refusal) => {
+                debug!(
+                    sink = activity.name,
+                    reason = refusal.text,
+                    "the lease was not renewed"
+                );
                 self.lease.rejected();
                 // The next one could be rejected too, for example because the state is too large.
                 activity.interruptions += 1;

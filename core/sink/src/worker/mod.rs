@@ -21,6 +21,7 @@ use kingbus_base::types::{Index, NodeId};
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::cdc::SinkDefinition;
 use kingbus_log::state::delivery::DeliveryChange;
+use tracing::debug;
 
 use self::activity::Activity;
 pub(crate) use self::activity::shortened;
@@ -159,6 +160,14 @@ impl Worker {
         if Some(sink.epoch) <= self.ended_epoch || self.is_backing_off(&sink.definition, now_ms) {
             return State::Idle;
         }
+        debug!(
+            sink = self.activity.name,
+            epoch = sink.epoch.0,
+            holder = ?sink.holder,
+            scn = %observed.position.scn,
+            interruptions = self.activity.interruptions,
+            "claiming the sink"
+        );
         self.last_claim = Some((now_ms, sink.definition.clone()));
         let step = Step::Claim {
             epoch: sink.epoch,
@@ -191,6 +200,7 @@ impl Worker {
         let sink = &observed.sink;
         let has_seen_claim = sink.epoch > before.sink.epoch;
         if has_seen_claim && sink.holder != Some((self.node, sink.epoch)) {
+            debug!(sink = self.activity.name, holder = ?sink.holder, "the claim was superseded");
             return State::Idle;
         }
         if !has_seen_claim || now_ms < ready_ms {
@@ -214,6 +224,13 @@ impl Worker {
             return State::Holding(epoch);
         }
         let (claimed, end, ending) = epoch.finish();
+        debug!(
+            sink = self.activity.name,
+            epoch = claimed.sink.epoch.0,
+            reason = ?end,
+            releases = matches!(ending, Ending::Release(_)),
+            "the sink's epoch has ended"
+        );
         let (failure, obstacle) = match end {
             End::Superseded => (None, None),
             End::Interrupted { text, obstacle } => {
@@ -267,6 +284,10 @@ impl Worker {
         match (std::mem::take(&mut self.state), result) {
             (State::Claiming(before), Ok(())) => {
                 let wait_ms = before.sink.holder.map_or(0, |_| LEASE_MS + TRANSIT_MS_MAX);
+                debug!(
+                    sink = self.activity.name,
+                    wait_ms, "claimed the sink; it starts once no earlier lease is valid"
+                );
                 self.state = State::Claimed {
                     before,
                     ready_ms: now_ms + wait_ms,

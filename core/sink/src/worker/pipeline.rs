@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::Event;
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
+use tracing::debug;
 
 use super::activity::{Activity, shortened};
 use super::producer::Producer;
@@ -230,6 +231,13 @@ impl Pipeline {
         let committed_advances = has_committed.then(|| self.outbox.batch_advances().count());
         let has_dead_letter = self.outbox.starts_with_dead_letter();
         let (acknowledged, next) = self.outbox.finish_batch(outcome, now_ms);
+        debug!(
+            sink = activity.name,
+            acknowledged,
+            has_committed,
+            retries = matches!(next, Next::Retry(_)),
+            "the destination has answered"
+        );
         activity.report.records += acknowledged as u64;
         activity.report.dead_letters += u64::from(has_dead_letter && acknowledged > 0);
         // What has committed together is stored together, even if the lease is full.
@@ -274,6 +282,12 @@ impl Pipeline {
         }
         let jobs = repairs.next_round(&stored.delivery.stale, &stored.job_tables(), policy, now_ms);
         if !jobs.is_empty() {
+            debug!(
+                sink = activity.name,
+                tables = ?Vec::from_iter(jobs.iter().map(|job| &job.tables)),
+                on_stale = ?policy.on_stale,
+                "reading stale tables again"
+            );
             activity.outputs.push_back(Output::Reread(jobs));
         }
     }

@@ -9,6 +9,7 @@ use kingbus_base::backoff::Backoff;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::version::Version;
 use kingbus_log::state::delivery::{CommitId, DeliveryChange, Fencing};
+use tracing::debug;
 
 use super::activity::{Activity, shortened};
 use super::{Assignment, End, FenceError, Output};
@@ -113,6 +114,12 @@ impl Producer {
     ) -> Result<(), End> {
         assert_eq!(self.state, State::Fencing);
         self.set_fencing(Fencing::Active, lease);
+        debug!(
+            sink = name,
+            in_doubt_after = ?self.last_commit,
+            has_position_record = position_record.is_some(),
+            "fenced the earlier producers"
+        );
         if let Some(known) = self
             .last_commit
             .filter(|_| !injected(Bug::KafkaPositionIgnored))
@@ -122,6 +129,7 @@ impl Producer {
                 // The next epoch opens its stream there.
                 Recovery::Ahead(reached) => {
                     lease.adopt(reached);
+                    debug!(sink = name, scn = %lease.position().scn, "Kafka has a later position");
                     self.set_last_commit(None, lease);
                     return Err(End::Superseded);
                 }
@@ -164,6 +172,7 @@ impl Producer {
             }
             FenceError::NoCoordinator(text) | FenceError::Failed(text) => (text, None),
         };
+        debug!(sink = activity.name, guarantee = ?self.guarantee, unfenced_ms, "fencing failed");
         if let Some(ms) = unfenced_ms.filter(|_| !self.is_exactly_once()) {
             if self.fencing.error().is_none() {
                 activity.warn(&format!("runs without fencing: {text}"));
