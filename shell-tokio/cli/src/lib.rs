@@ -88,10 +88,10 @@ enum Command {
         /// Configuration file; see kingbus.example.toml
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// Record the node's inputs in a new file, for debugging. The file contains binlog
+        /// Record the node's inputs for debugging, with FILE-NAME for each named stream. They contain binlog
         #[arg(long, value_name = "FILE")]
         record: Option<PathBuf>,
-        /// Stop recording when the file reaches this size
+        /// Stop recording when the files reach this size in total
         #[arg(long, value_name = "MIB", default_value_t = 4096, requires = "record")]
         record_mib_max: u64,
     },

@@ -26,7 +26,7 @@ use kingbus_host::{Host, Saved};
 use kingbus_log::members::{Member, Members};
 use kingbus_log::state::streams::Addresses;
 use kingbus_platform::config::rejoined::RejoinedId;
-use kingbus_platform::config::{Config, STREAM_THREADS_MAX};
+use kingbus_platform::config::{Config, Record, STREAM_THREADS_MAX};
 use kingbus_platform::os::listen::bind;
 use kingbus_platform::os::{self, open_files};
 use kingbus_platform::secret::Keys;
@@ -38,6 +38,7 @@ use kingbus_store::disk::{DiskResponses, copies};
 use kingbus_store::node::host::HostHandle;
 use kingbus_store::node::identity::Identity;
 use kingbus_store::node::inbox::{self, Inbox, Inputs};
+use kingbus_store::node::recording;
 use kingbus_store::node::rejoin;
 use kingbus_store::peers::{self, Credentials, Encryption, Switchboard};
 use tokio::signal::unix::{SignalKind, signal};
@@ -97,6 +98,9 @@ struct Process {
     /// Set once the default stream runs.
     default: OnceLock<StreamHandle>,
     uploads: Arc<Uploads>,
+    /// From the command line, so a reload does not change it.
+    record: Option<Record>,
+    recorded: Arc<recording::Usage>,
     started: Instant,
 }
 
@@ -161,6 +165,8 @@ pub async fn serve(
         resources: Resources::default(),
         default: OnceLock::new(),
         uploads: Arc::default(),
+        record: config.record.clone(),
+        recorded: Arc::default(),
         started: Instant::now(),
     });
     if let Some(listener) = peers {

@@ -10,6 +10,7 @@ use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::{row_index, sinks};
 use kingbus_host::Share;
 use kingbus_ingest::configured::ConfiguredSource;
+use kingbus_log::Recovered;
 use kingbus_mysql_port::query;
 use kingbus_node::Node;
 use kingbus_node::io::DiskInput;
@@ -139,9 +140,9 @@ impl NewStream {
             "Node {member} {action} kingbus {}.",
             env!("CARGO_PKG_VERSION")
         )));
-        let record = config.record.as_ref();
-        let begun = record.map(|record| Recording::begin(record, &node_config, &recovered));
-        let (recorder, recording) = begun.transpose()?.unzip();
+        let (recorder, recording) = self
+            .start_recording(process, &node_config, &recovered)?
+            .unzip();
         self.ports.attach_node(reader.clone(), node.clone());
 
         let changes = self
@@ -208,6 +209,32 @@ impl NewStream {
             recording,
         };
         Ok((running, handle))
+    }
+
+    /// Starts `--record`. A named stream has its own file, and runs even if that cannot be created.
+    fn start_recording(
+        &self,
+        process: &Process,
+        config: &kingbus_node::Config,
+        recovered: &Recovered,
+    ) -> anyhow::Result<Option<(Recording, WriterThread)>> {
+        let Some(mut record) = process.record.clone() else {
+            return Ok(None);
+        };
+        if let Some(copy) = &self.config.stream {
+            record
+                .file
+                .as_mut_os_string()
+                .push(format!("-{}", copy.id.name));
+        }
+        match Recording::begin(&record, &process.recorded, config, recovered) {
+            Ok(started) => Ok(Some(started)),
+            Err(error) if self.config.stream.is_some() => {
+                warn!("this stream is not recorded: {error}");
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn start_disk(&self, resources: &Resources, storage: Storage) -> (Disk, Reader) {

@@ -101,7 +101,7 @@ pub struct Config {
 pub struct Record {
     /// The output file.
     pub file: PathBuf,
-    /// Maximum file size, in bytes.
+    /// Maximum size of all streams' files together, in bytes.
     pub bytes_max: u64,
 }
 

@@ -36,7 +36,6 @@ impl Config {
                 .map(|archive| archive.of_stream(name, *stream)),
             stream: Some(copy.clone()),
             source: None,
-            record: None,
             ..self.clone()
         };
         // The registry issues the member IDs.

@@ -1,7 +1,7 @@
 //! Implements `serve --record`, which records the node's inputs for debugging.
 //!
 //! A dedicated thread writes the file, and the node's thread never waits for it. If the disk falls
-//! behind or fills up, or the file reaches its size limit, the recording ends and the node
+//! behind or fills up, or the files reach their size limit, the recording ends and the node
 //! continues.
 
 use std::fs::{File, OpenOptions};
@@ -33,10 +33,16 @@ pub struct Recording {
     recorder: Recorder,
     /// `None` once the recording has ended.
     to: Option<Sender<Bytes>>,
-    /// Bytes that the thread has not written yet.
-    waiting: Arc<AtomicU64>,
-    /// Bytes left until the size limit.
-    left: u64,
+    usage: Arc<Usage>,
+    bytes_max: u64,
+}
+
+/// The bytes of all streams' recordings, which share the limits.
+#[derive(Debug, Default)]
+pub struct Usage {
+    /// Not written yet.
+    waiting: AtomicU64,
+    total: AtomicU64,
 }
 
 /// A handle to the writer thread.
@@ -54,6 +60,7 @@ impl Recording {
     /// Starts recording the node that will be built from `config` and `recovered`.
     pub fn begin(
         record: &Record,
+        usage: &Arc<Usage>,
         config: &Config,
         recovered: &Recovered,
     ) -> Result<(Recording, WriterThread), InvalidValue> {
@@ -67,16 +74,15 @@ impl Recording {
         info!("recording to {}", path.display());
         let (recorder, head) = Recorder::begin(config, recovered);
         let (to, frames) = channel();
-        let waiting = Arc::new(AtomicU64::new(0));
-        let written = waiting.clone();
+        let shared = usage.clone();
         let thread = std::thread::Builder::new().name("recording".to_owned());
-        let thread = thread.spawn(move || write(file, &path, &frames, &written));
+        let thread = thread.spawn(move || write(file, &path, &frames, &shared.waiting));
         let thread = thread.expect("a thread can be spawned");
         let mut recording = Recording {
             recorder,
             to: Some(to),
-            waiting,
-            left: record.bytes_max,
+            usage: usage.clone(),
+            bytes_max: record.bytes_max,
         };
         recording.put(head);
         Ok((recording, WriterThread(thread)))
@@ -116,13 +122,14 @@ impl Recording {
 
     fn put(&mut self, frames: Bytes) {
         let len = frames.len() as u64;
-        let waiting = self.waiting.fetch_add(len, Ordering::Relaxed) + len;
-        let text = if len > self.left {
-            "the file has reached its size limit (--record-mib-max)"
+        let total = self.usage.total.fetch_add(len, Ordering::Relaxed) + len;
+        let waiting = self.usage.waiting.load(Ordering::Relaxed) + len;
+        let text = if total > self.bytes_max {
+            "it has reached its size limit (--record-mib-max)"
         } else if waiting > WAITING_BYTES_MAX {
             "the disk cannot keep up"
         } else {
-            self.left -= len;
+            self.usage.waiting.fetch_add(len, Ordering::Relaxed);
             // If the thread has exited, it has already logged the reason.
             if self.to.as_ref().is_some_and(|to| to.send(frames).is_err()) {
                 self.to = None;
@@ -160,22 +167,21 @@ fn create(file: &Path) -> io::Result<(PathBuf, File)> {
 /// Runs the writer thread, which flushes whenever its queue is empty.
 fn write(file: File, path: &Path, frames: &Receiver<Bytes>, waiting: &AtomicU64) {
     let mut file = BufWriter::new(file);
-    let mut put = |frame: Bytes| {
-        let done = file.write_all(&frame);
-        let left = waiting.fetch_sub(frame.len() as u64, Ordering::Relaxed) - frame.len() as u64;
-        done.and_then(|()| if left == 0 { file.flush() } else { Ok(()) })
+    let mut write_queued = |first: Bytes| {
+        for frame in std::iter::once(first).chain(frames.try_iter()) {
+            waiting.fetch_sub(frame.len() as u64, Ordering::Relaxed);
+            file.write_all(&frame)?;
+        }
+        file.flush()
     };
     while let Ok(frame) = frames.recv() {
-        if let Err(error) = put(frame) {
+        if let Err(error) = write_queued(frame) {
             warn!(
                 "recording stopped, but the node keeps running: cannot write {}: {error}",
                 path.display()
             );
             return;
         }
-    }
-    if let Err(error) = file.flush() {
-        warn!("cannot finish the recording {}: {error}", path.display());
     }
 }
 
@@ -213,7 +219,8 @@ mod tests {
             file: file.to_owned(),
             bytes_max,
         };
-        let (mut recording, writing) = Recording::begin(&record, &config(), &recovered)?;
+        let (mut recording, writing) =
+            Recording::begin(&record, &Arc::default(), &config(), &recovered)?;
         let mut node = Node::new(config(), recovered);
         for _ in 0..ticks {
             recording.input(&Input::Tick);
