@@ -4,6 +4,7 @@ mod cluster_version;
 mod placement;
 mod reconfigure;
 pub mod rejoin;
+pub mod replacement;
 pub mod stop_check;
 
 use kingbus_api::states::NodeRole;

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 use clap::Subcommand;
 use kingbus_admin_api::cluster::Change;
 use kingbus_admin_api::endpoints;
@@ -11,6 +11,7 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::MemberRole;
 use kingbus_api::status::{MemberStatus, Status};
 use kingbus_base::version::Version;
+use kingbus_node::members::replacement::{Replacement, needs_adding};
 use serde_json::{Value, json};
 
 use super::members_preview::{removal, replacement};
@@ -261,7 +262,9 @@ fn add_voter(client: &Client, id: u64, address: String) -> Result<()> {
         Some(member) => is_to_vote(member),
         None => cluster_version >= Version::SECOND.0,
     };
-    add_missing(client, &before, id, add(id, address, by_itself))?;
+    if needs_adding(&before, id, &address)? {
+        add_learner(client, id, address, by_itself)?;
+    }
     if !by_itself {
         note("This command promotes the node. If it is interrupted, run it again.");
     }
@@ -283,12 +286,9 @@ fn replace(
     address: String,
     confirm: &ConfirmArgs,
 ) -> Result<()> {
-    let before = members(client)?;
-    let Some(leaves) = find(&before, old) else {
-        bail!("node {old} is not a member, so it cannot be replaced");
-    };
+    let plan = Replacement::plan(&members(client)?, old, new, &address)?;
     let effect = || {
-        let promoted = Vec::from_iter(is_to_vote(leaves).then_some(new));
+        let promoted = Vec::from_iter(plan.promotes.then_some(new));
         let removal = replacement(client, old, &promoted)?;
         Ok(format!(
             "Adds node {new} ({address}), and waits until it has caught up.\n{removal}"
@@ -297,7 +297,9 @@ fn replace(
     if !confirm.proceed("Replace the node?", effect)? {
         return Ok(());
     }
-    add_missing(client, &before, new, add(new, address, false))?;
+    if plan.adds {
+        add_learner(client, new, address, false)?;
+    }
     if fetch_status(client)?
         .overview
         .is_some_and(|all| stream::count_on(&all, old) > 0)
@@ -309,7 +311,7 @@ fn replace(
     }
     when_caught_up(client, new, |members| {
         let votes = find(members, new).is_some_and(|member| member.role == MemberRole::Voter);
-        let promoted = (is_to_vote(leaves) && !votes).then_some(Change::Promote(new));
+        let promoted = (plan.promotes && !votes).then_some(Change::Promote(new));
         Ok(promoted.into_iter().chain([Change::Remove(old)]).collect())
     })?;
     message(&format!(
@@ -340,11 +342,8 @@ fn rejoin(client: &Client) -> Result<()> {
     ))
 }
 
-fn add_missing(client: &Client, members: &[MemberStatus], id: u64, add: Change) -> Result<()> {
-    if find(members, id).is_some() {
-        return Ok(());
-    }
-    change(client, vec![add])?;
+fn add_learner(client: &Client, id: u64, address: String, voter: bool) -> Result<()> {
+    change(client, vec![add(id, address, voter)])?;
     note(&format!(
         "Added node {id} as a learner. Waiting for it to catch up."
     ));
