@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The settings of a sink. In a `PATCH`, omitted ones are kept, and an empty string restores the default.
+/// The settings of a sink. In a `PATCH`, omitted ones are kept, and an empty string or 0 restores the
+/// default.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]

@@ -1,6 +1,7 @@
 //! Defines the command line and dispatches its subcommands.
 
 mod binlog;
+mod booleans;
 mod cdc;
 mod client;
 mod cluster;
@@ -203,7 +204,8 @@ impl<Verb: Subcommand, Options: Args> Resource<Verb, Options> {
 impl Cli {
     /// Parses the process's arguments. Exits after printing help or a usage error.
     pub fn from_command_line() -> Cli {
-        let matches = help::command().get_matches();
+        let matches =
+            booleans::parse(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
         let levels = std::iter::successors(Some(&matches), |outer| Some(outer.subcommand()?.1));
         if let Some(Ok(Some(name))) = levels
             .last()

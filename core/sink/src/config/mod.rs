@@ -1,5 +1,6 @@
 //! Validates a sink's settings, and merges changes into them.
 
+mod keys;
 mod policy;
 mod producer;
 mod stream;
@@ -18,6 +19,7 @@ use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX};
 use kingbus_schema::Name;
 use serde_json::{Map, Value, json};
 
+use self::keys::{Destination, Secrecy, keys_of};
 pub use self::policy::{Guarantee, OnReject, OnStale, Policy};
 pub use self::producer::{ProducerConfig, Properties, TopicRole};
 use self::stream::stream_options;
@@ -26,54 +28,6 @@ use self::topics::is_legal;
 use crate::worker::Assignment;
 use crate::{Partition, Route};
 
-const WEBHOOK_ONLY: [&str; 4] = ["url", "secret", "headers", "timeout"];
-const KAFKA_ONLY: [&str; 15] = [
-    "kafka",
-    "topic_prefix",
-    "topic",
-    "ddl_topic",
-    "dead_letter_topic",
-    "create_topics",
-    "partitions",
-    "replication_factor",
-    "tombstones",
-    "compression",
-    "max_record_size",
-    "tls",
-    "sasl_mechanism",
-    "user",
-    "password",
-];
-const SINCE_VERSION_5: [&str; 10] = [
-    "include_columns",
-    "mask_columns",
-    "mask_key",
-    "on_stale",
-    "resnapshot_interval",
-    "markers",
-    "on_reject",
-    "headers",
-    "batch_size",
-    "timeout",
-];
-const KAFKA_ONLY_SINCE_VERSION_5: [&str; 16] = [
-    "delivery",
-    "fencing",
-    "transactional_id_prefix",
-    "position_topic",
-    "ddl",
-    "topic_config",
-    "producer_properties",
-    "oauth_token_url",
-    "oauth_scope",
-    "oauth_extensions",
-    "debezium_compatible",
-    "table_in_key",
-    "schema_registry",
-    "registry_user",
-    "registry_password",
-    "registry_ca",
-];
 /// Each secret with a setting that says where it is sent.
 const SECRETS: [(&str, &str); 4] = [
     ("password", "kafka"),
@@ -102,16 +56,14 @@ impl Config {
                 "give either kafka or url. To replace one by the other, set it to ''",
             ));
         }
-        let applies = |key: &str| {
-            if is_kafka {
-                !WEBHOOK_ONLY.contains(&key)
-            } else {
-                !KAFKA_ONLY.contains(&key) && !KAFKA_ONLY_SINCE_VERSION_5.contains(&key)
-            }
+        let other = if is_kafka {
+            Destination::Webhook
+        } else {
+            Destination::Kafka
         };
-        if let Some(key) = given(&settings).keys().find(|key| !applies(key)) {
+        if let Some(key) = keys_of(&settings).find(|key| key.destination == other) {
             return Err(InvalidValue::of(
-                key,
+                key.name,
                 format!(
                     "does not apply to {}",
                     if is_kafka { "Kafka" } else { "a webhook" }
@@ -193,12 +145,25 @@ impl fmt::Debug for Config {
 
 /// Returns the cluster version from which every node can read these settings.
 pub fn required_version(settings: &SinkSettings) -> Version {
-    let is_new =
-        |key: &str| SINCE_VERSION_5.contains(&key) || KAFKA_ONLY_SINCE_VERSION_5.contains(&key);
-    if given(settings).keys().any(|key| is_new(key)) {
-        Version::FIFTH
-    } else {
-        Version::FOURTH
+    keys_of(settings)
+        .map(|key| key.version)
+        .fold(Version::FOURTH, Version::max)
+}
+
+/// Returns the settings that may be shown. Headers keep their names, and the URL becomes `destination`.
+pub fn without_secrets(settings: &SinkSettings, destination: &str) -> SinkSettings {
+    let mut public = given(settings);
+    for key in keys_of(settings).filter(|key| key.secrecy == Secrecy::Secret) {
+        public.remove(key.name);
+    }
+    let mut headers = settings.headers.clone();
+    for header in headers.iter_mut().flatten() {
+        header.truncate(header.find(':').unwrap_or(0));
+    }
+    SinkSettings {
+        url: settings.url.as_ref().map(|_| destination.to_owned()),
+        headers,
+        ..from_given(public)
     }
 }
 
@@ -228,6 +193,17 @@ pub fn check_name(name: &str) -> Result<(), InvalidValue> {
 /// Applies changed settings to the stored ones.
 pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettings, InvalidValue> {
     let mut all = given(stored);
+    // A destination that is removed takes its settings with it.
+    for key in keys_of(stored) {
+        let address = match key.destination {
+            Destination::Any => continue,
+            Destination::Kafka => &changed.kafka,
+            Destination::Webhook => &changed.url,
+        };
+        if address.as_deref() == Some("") {
+            all.remove(key.name);
+        }
+    }
     let changed = given(changed);
     for (secret, address) in SECRETS {
         let moves = changed
@@ -241,17 +217,17 @@ pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettin
             return Err(InvalidValue::of(secret, text));
         }
     }
-    // The operator has not necessarily given it, so it must not prevent a change to a webhook.
-    if changed.get("kafka").is_some_and(|brokers| brokers == "") {
-        all.remove("table_in_key");
-    }
     all.extend(changed);
     // Without it, the sink would behave like one from version 1.0.
     if let Some(mode) = all.get_mut("table_in_key").filter(|mode| *mode == "") {
         *mode = "auto".into();
     }
-    all.retain(|_, value| *value != "" && *value != json!([]));
-    Ok(serde_json::from_value(all.into()).expect("the fields have kept their types"))
+    all.retain(|_, value| *value != "" && *value != 0 && *value != json!([]));
+    Ok(from_given(all))
+}
+
+fn from_given(all: Map<String, Value>) -> SinkSettings {
+    serde_json::from_value(all.into()).expect("the fields have kept their types")
 }
 
 fn given(settings: &SinkSettings) -> Map<String, Value> {
@@ -260,4 +236,40 @@ fn given(settings: &SinkSettings) -> Map<String, Value> {
     };
     all.retain(|_, value| !value.is_null());
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(value: Value) -> SinkSettings {
+        serde_json::from_value(value).expect("settings")
+    }
+
+    #[test]
+    fn numbers_and_destinations_can_be_unset() {
+        let stored = settings(json!({
+            "kafka": "k:9092", "tables": "shop.*", "create_topics": true, "partitions": 3, "password": "p",
+        }));
+        let merged = |change| merge(&stored, &settings(change)).expect("merged");
+        assert_eq!(merged(json!({ "partitions": 0 })).partitions, None);
+        let webhook = merged(json!({ "kafka": "", "url": "http://h/" }));
+        assert_eq!(
+            json!(given(&webhook)),
+            json!({ "url": "http://h/", "tables": "shop.*" })
+        );
+    }
+
+    #[test]
+    fn secrets_are_not_shown() {
+        let stored = settings(json!({
+            "url": "http://h/s", "headers": ["Key: s"], "secret": "s", "ssl_key": "s", "mask_key": "s",
+            "password": "s", "registry_password": "s", "user": "u",
+        }));
+        let shown = given(&without_secrets(&stored, "http://h"));
+        assert_eq!(
+            json!(shown),
+            json!({ "url": "http://h", "headers": ["Key"], "user": "u" })
+        );
+    }
 }

@@ -2,7 +2,6 @@
 
 use kingbus_admin_api::cdc::SinkDetails;
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::version::Version;
 use kingbus_cdc_runtime::sinks::config_of;
@@ -74,24 +73,9 @@ pub(crate) async fn describe(
             .consumers
             .get(name)
             .and_then(|state| state.snapshot_text()),
-        settings: without_secrets(config.settings, &status.destination),
+        settings: kingbus_sink::without_secrets(&config.settings, &status.destination),
         status,
     })
-}
-
-fn without_secrets(mut settings: SinkSettings, destination: &str) -> SinkSettings {
-    for header in settings.headers.iter_mut().flatten() {
-        header.truncate(header.find(':').unwrap_or(0));
-    }
-    SinkSettings {
-        url: settings.url.map(|_| destination.to_owned()),
-        password: None,
-        registry_password: None,
-        ssl_key: None,
-        secret: None,
-        mask_key: None,
-        ..settings
-    }
 }
 
 fn not_found() -> Refusal {

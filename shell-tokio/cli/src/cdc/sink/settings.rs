@@ -43,7 +43,7 @@ pub struct SettingsArgs {
     #[arg(long, value_name = "MODE")]
     decimals: Option<String>,
     /// Maximum rows per second of a snapshot [default: 0, no limit]
-    #[arg(long, value_name = "ROWS", value_parser = limit::<u64>)]
+    #[arg(long, value_name = "ROWS", value_parser = number::<u64>)]
     snapshot_rate: Option<u64>,
     /// When a table becomes stale: alert, resnapshot or ignore [default: alert]
     #[arg(long, value_name = "ACTION")]
@@ -58,7 +58,7 @@ pub struct SettingsArgs {
     #[arg(long, value_name = "ACTION")]
     on_reject: Option<String>,
     /// Maximum records in one request or Kafka transaction [default: 0, as many as fit]
-    #[arg(long, value_name = "RECORDS", value_parser = limit::<u32>)]
+    #[arg(long, value_name = "RECORDS", value_parser = number::<u32>)]
     batch_size: Option<u32>,
     /// File with the CA certificates of the destination [default: the system's]
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
@@ -89,7 +89,7 @@ struct KafkaArgs {
     #[arg(long, value_name = "GUARANTEE")]
     delivery: Option<String>,
     /// Use transactions, so that the broker fences earlier producers [default: true]
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     fencing: Option<bool>,
     /// Start of the transactional ID [default: kingbus-]
     #[arg(long, value_name = "TEXT")]
@@ -110,7 +110,7 @@ struct KafkaArgs {
     #[arg(long, value_name = "WHEN")]
     table_in_key: Option<String>,
     /// Send DDL to the DDL topic [default: true]
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     ddl: Option<bool>,
     /// Topic for DDL [default: the prefix]
     #[arg(long, value_name = "NAME")]
@@ -122,10 +122,10 @@ struct KafkaArgs {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     create_topics: Option<bool>,
     /// Partitions of a created topic [default: the broker's]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", value_parser = number::<u16>)]
     partitions: Option<u16>,
     /// Replication factor of a created topic [default: the broker's]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", value_parser = number::<u16>)]
     replication_factor: Option<u16>,
     /// Setting of a table's created topic. Repeatable; replaces the earlier ones
     #[arg(long, value_name = "NAME=VALUE")]
@@ -134,7 +134,7 @@ struct KafkaArgs {
     #[arg(long, value_name = "NAME=VALUE")]
     producer_property: Option<Vec<String>>,
     /// Send a tombstone after each delete [default: true]
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     tombstones: Option<bool>,
     /// lz4, zstd, snappy, gzip or none [default: lz4]
     #[arg(long, value_name = "CODEC")]
@@ -261,8 +261,8 @@ fn pem(file: Option<OsString>, option: &str) -> Result<Option<String>> {
     Ok(text)
 }
 
-/// Parses a number. An empty value is 0, for no limit.
-fn limit<T: FromStr + Default>(text: &str) -> Result<T, T::Err> {
+/// Parses a number. An empty value is 0, which restores the default.
+fn number<T: FromStr + Default>(text: &str) -> Result<T, T::Err> {
     if text.is_empty() {
         Ok(T::default())
     } else {
