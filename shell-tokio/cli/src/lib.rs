@@ -286,8 +286,15 @@ impl Cli {
             Command::RowIndex(index) => index.or(RowIndexCommand::Show).run(),
             Command::Schema(schema) => schema.or(SchemaCommand::Show).run(),
         };
-        done.map(|()| 0)
-            .map_err(|error| anyhow!(output::in_own_stream(&format!("{error:#}"))))
+        let Err(error) = done else {
+            return Ok(0);
+        };
+        let text = output::in_own_stream(&format!("{error:#}"));
+        if error.is::<output::Incomplete>() {
+            client::note(&format!("kingbus: {text}"));
+            return Ok(output::Incomplete::EXIT_CODE);
+        }
+        Err(anyhow!(text))
     }
 }
 

@@ -141,8 +141,9 @@ fn one_run_recovers_the_streams_on_all_survivors() {
         "Cannot recover 'remote', 'gone'",
         "do not erase",
         "except for 'remote', 'gone'",
+        "not recovered: 'remote', 'gone'",
     ];
-    let text = offline(first, "recover --force-new-cluster", true, &expected);
+    let text = offline(first, "recover --force-new-cluster", false, &expected);
     assert!(!text.contains("empty data directory"), "{text}");
     let expected = [
         "intact has quorum",
@@ -153,7 +154,7 @@ fn one_run_recovers_the_streams_on_all_survivors() {
     offline(
         first,
         "recover --force-new-cluster --survivors 4",
-        true,
+        false,
         &expected,
     );
     cluster.nodes[3].start();
@@ -426,7 +427,7 @@ fn slow_stream_is_recovered_while_default_has_a_quorum() {
     offline(
         &cluster.nodes[0],
         line,
-        true,
+        false,
         &["left as it is", "on node 3 too"],
     );
     offline(&cluster.nodes[2], line, true, &["Recovered 'a'"]);
@@ -450,7 +451,7 @@ fn slow_forgotten_node_is_added_with_its_stream() {
     offline(
         &cluster.nodes[0],
         "recover --force-new-cluster",
-        true,
+        false,
         &["on node 4"],
     );
     cluster.nodes[0].start();

@@ -14,13 +14,14 @@ use super::disasters::{add_node, archiving, kill_all, offline};
 use super::operations::wait_text;
 use super::{attempt, configure, refused, run, wait_copies};
 
-fn force(node: &Node, options: &str) {
+/// Runs a recovery, which fails if it leaves out a stream.
+fn force(node: &Node, options: &str, is_complete: bool) {
     let line = format!("recover --force-new-cluster{options}");
     offline(
         node,
         &line,
-        true,
-        &["of the stream 'default'", "on one node only"],
+        is_complete,
+        &["Recovered", "of the stream 'default'", "on one node only"],
     );
 }
 
@@ -45,10 +46,10 @@ fn forgotten_survivor_with_a_newer_log_keeps_its_stream() {
     run(second, "stream set a --quota 2GB");
     second.stop();
     third.kill();
-    force(first, "");
+    force(first, "", false);
     let line = format!("recover --force-new-cluster {}", second.data().display());
     offline(first, &line, false, &["with --survivors", "keep streams/"]);
-    force(first, " --survivors 2");
+    force(first, " --survivors 2", true);
     discard_default(second);
     first.start();
     second.start();
@@ -70,8 +71,12 @@ fn split_and_merge(name: &str, are_named: bool) {
     let [first, second, _] = &mut cluster.nodes[..] else {
         unreachable!()
     };
-    force(first, if are_named { " --survivors 2" } else { "" });
-    force(second, if are_named { " --survivors 1" } else { "" });
+    force(
+        first,
+        if are_named { " --survivors 2" } else { "" },
+        are_named,
+    );
+    force(second, if are_named { " --survivors 1" } else { "" }, true);
     first.start();
     second.start();
     for node in [&*first, &*second] {
@@ -84,7 +89,11 @@ fn split_and_merge(name: &str, are_named: bool) {
     second.stop();
 
     discard_default(second);
-    force(first, if are_named { " --survivors 2" } else { "" });
+    force(
+        first,
+        if are_named { " --survivors 2" } else { "" },
+        are_named,
+    );
     first.start();
     second.start();
     if !are_named {
@@ -118,7 +127,7 @@ fn lost_node_that_runs_raises_no_critical_alert() {
     let _source = cluster.nodes[0].add_scripted("a", json!({}));
     cluster.nodes[0].wait_streams();
     kill_all(&mut cluster);
-    force(&cluster.nodes[0], " --survivors 2");
+    force(&cluster.nodes[0], " --survivors 2", true);
     let [first, second, third] = &mut cluster.nodes[..] else {
         unreachable!()
     };

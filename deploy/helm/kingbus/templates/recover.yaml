@@ -22,6 +22,11 @@ metadata:
 spec:
   # The data directory is locked until the node has stopped.
   backoffLimit: 4
+  # Exit code 3 means that some streams were left out, which another run would not change.
+  podFailurePolicy:
+    rules:
+      - action: FailJob
+        onExitCodes: {containerName: kingbus, operator: In, values: [3]}
   template:
     metadata:
       labels: {{ merge (dict) $labels ($.Values.podLabels | default dict) | toJson }}

@@ -5,6 +5,7 @@ mod error;
 pub(crate) mod fleet;
 pub(crate) mod local_node;
 pub(crate) mod node_args;
+pub(crate) mod polling;
 
 use std::error::Error as StdError;
 use std::io::{self, Write};

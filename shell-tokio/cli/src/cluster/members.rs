@@ -18,6 +18,7 @@ use super::members_preview::{removal, replacement};
 use super::stop_check::StopCheckArgs;
 use super::stream;
 use crate::client::node_args::{ClusterArgs, NodeArgs};
+use crate::client::polling::poll_after_change;
 use crate::client::{Client, ClientError, Json, note};
 use crate::status::{fetch_status, text};
 use crate::terminal::confirm::ConfirmArgs;
@@ -360,7 +361,9 @@ fn when_caught_up(
     let (begun, mut told, mut overtaken) = (Instant::now(), String::new(), 0);
     let mut reminder = begun + FIRST_REPORT_TIMEOUT;
     loop {
-        let members = members(client)?;
+        let members = poll_after_change("`kingbus members`, and run this command again", || {
+            client.get(&endpoints::MEMBERS)
+        })?;
         let changes = lacking(&members)?;
         // A node announces its version with its first message.
         let unseen = find(&members, id).filter(|member| member.supported_version.is_none());

@@ -24,11 +24,12 @@ use super::stream_preview;
 use super::stream_rollback::roll_back;
 use super::stream_text::{self, joined};
 use crate::client::node_args::ClusterArgs;
+use crate::client::polling::poll_after_change;
 use crate::client::{Client, note};
 use crate::source::SourceArgs;
 use crate::status::standby_warning;
 use crate::terminal::confirm::ConfirmArgs;
-use crate::terminal::output::{done, message, response};
+use crate::terminal::output::{Incomplete, done, json_only, message, response};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -221,7 +222,7 @@ impl Target {
         client.call(&endpoints::CREATE_STREAM.body(&body))?;
         let deadline = Instant::now() + CREATE_TIMEOUT;
         loop {
-            let all = client.get(&endpoints::STREAMS)?;
+            let all = overview_after_change(&client)?;
             let stream = self.find(&all)?;
             let failure = all
                 .alerts
@@ -252,11 +253,11 @@ impl Target {
                     );
                 }
                 _ if Instant::now() >= deadline => {
-                    note(
-                        "warning: the stream exists, but is not ready. Its first election needs a quorum \
-                         of its nodes",
-                    );
-                    format!("See `kingbus status --stream {name}`.")
+                    json_only(&json!(stream))?;
+                    bail!(Incomplete(format!(
+                        "The stream '{name}' exists, but is not ready. Its first election needs a quorum \
+                         of its nodes. See `kingbus status --stream {name}`."
+                    )));
                 }
                 _ => {
                     sleep(POLL_INTERVAL);
@@ -275,7 +276,7 @@ impl Target {
 
     /// A stream that lists a lost node never reaches its placement, so that is not waited for.
     fn await_rebuild(&self, client: &Client, node: u64) -> Result<()> {
-        let all = client.get(&endpoints::STREAMS)?;
+        let all = overview_after_change(client)?;
         let (name, stream) = (&self.name, self.find(&all)?);
         let is_lost = |id: &&u64| all.nodes.iter().all(|member| member.node != **id);
         let Some(lost) = stream.nodes.iter().find(is_lost) else {
@@ -291,7 +292,7 @@ impl Target {
 
     fn await_placement(&self, client: &Client, no_wait: bool) -> Result<()> {
         let name = &self.name;
-        let before = client.get(&endpoints::STREAMS)?;
+        let before = overview_after_change(client)?;
         for node in before.nodes.iter().filter(|node| !node.reachable) {
             if self.find(&before)?.nodes.contains(&node.node) {
                 note(&format!(
@@ -401,7 +402,7 @@ fn wait(
 ) -> Result<Overview> {
     let mut reminder = Instant::now();
     loop {
-        let all = client.get(&endpoints::STREAMS)?;
+        let all = overview_after_change(client)?;
         let Some(mut text) = pending(&all)? else {
             return Ok(all);
         };
@@ -422,6 +423,10 @@ fn wait(
         }
         sleep(POLL_INTERVAL);
     }
+}
+
+fn overview_after_change(client: &Client) -> Result<Overview> {
+    poll_after_change("`kingbus stream list`", || client.get(&endpoints::STREAMS))
 }
 
 fn nodes(stream: &StreamOverview) -> String {

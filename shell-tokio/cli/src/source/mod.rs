@@ -25,7 +25,7 @@ use super::client::{Client, is_unset, note};
 use super::option_files::{optional_text, secret};
 use super::status::{self, text};
 use super::terminal::confirm::store_settings;
-use super::terminal::output::{detail, is_json, message, pretty, say};
+use super::terminal::output::{Incomplete, detail, is_json, message, pretty, say};
 
 #[derive(Debug, Subcommand)]
 pub enum SourceCommand {
@@ -187,7 +187,13 @@ impl SourceCommand {
                 {
                     detail(&changes(&before.value, &after.value))?;
                 }
-                message(&status::wait_until_streaming(&client))
+                message(&status::wait_until_streaming(&client))?;
+                if !force && status::is_source_refused(&client) {
+                    let text =
+                        "The settings are saved, but this source is refused. See `kingbus status`.";
+                    bail!(Incomplete(text.to_owned()));
+                }
+                Ok(())
             }
             SourceCommand::Unset(node) => {
                 let client = node.client()?;

@@ -115,6 +115,11 @@ impl StatusArgs {
     }
 }
 
+/// Whether the leader has refused the source, and will not try it again.
+pub(crate) fn is_source_refused(client: &Client) -> bool {
+    fetch_status(client).is_ok_and(|now| leaders_source(&now.status).refused)
+}
+
 /// Waits briefly for a new source to stream, and describes the outcome.
 pub(crate) fn wait_until_streaming(client: &Client) -> String {
     let until = Instant::now() + STREAMING_TIMEOUT;
@@ -135,7 +140,7 @@ pub(crate) fn wait_until_streaming(client: &Client) -> String {
                 return "Replicating from the source.\n".to_owned();
             }
             (Some(SourceState::Failed | SourceState::Stalled), Some(error)) => {
-                // The exit code is 0, so a script that discards the output would not notice.
+                // While kingbus retries, the exit code is 0, and a script may discard the output.
                 note(
                     "warning: the settings are saved, but replication has stopped. That blocks semi-sync \
                      commits",

@@ -47,6 +47,15 @@ pub(crate) fn done(text: &str, mut fields: Value) -> Result<()> {
     show(&pretty(&fields))
 }
 
+/// The error of a command that has made its change, but has not done its whole job.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Incomplete(pub(crate) String);
+
+impl Incomplete {
+    pub(crate) const EXIT_CODE: u8 = 3;
+}
+
 /// Like [`done`], for a result without fields.
 pub(crate) fn message(text: &str) -> Result<()> {
     done(text, json!({}))

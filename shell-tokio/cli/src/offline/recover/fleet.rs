@@ -21,7 +21,7 @@ use super::{ONE_NODE_ONLY, RecoverArgs, force};
 use crate::client::note;
 use crate::offline::stopped_node::{StoppedNode, config_of};
 use crate::status::text::table;
-use crate::terminal::output::{detail, done};
+use crate::terminal::output::{Incomplete, detail, done};
 
 const UNRECOVERED: [Outcome; 3] = [Outcome::NoCopy, Outcome::Undecided, Outcome::Diverged];
 
@@ -102,13 +102,7 @@ impl RecoverArgs {
             return Ok(());
         }
         force(&node.config, &node.identity, cluster)?;
-        let is_left_out = |stream: &&StreamPlan| UNRECOVERED.contains(&stream.outcome);
-        let mut except = names(
-            plan.streams
-                .iter()
-                .filter(is_left_out)
-                .map(|stream| &stream.name),
-        );
+        let mut except = names(left_out(plan));
         if !except.is_empty() {
             except.insert_str(0, ", except for ");
         }
@@ -116,7 +110,8 @@ impl RecoverArgs {
             "Recovered{except}. Start {members} with the existing data, and watch `kingbus stream list`. \
              If fewer than three voters are left, use `kingbus members promote` or `kingbus members add`."
         );
-        done(&text, fields)
+        done(&text, fields)?;
+        ensure_recovered(left_out(plan))
     }
 
     /// Recovers streams while the default one has a quorum, so that its log must not be written.
@@ -163,8 +158,27 @@ impl RecoverArgs {
         }
         text += "Start the survivors, and run `kingbus members drain` and `kingbus members remove` for each \
                  lost node.";
-        done(&text, fields)
+        done(&text, fields)?;
+        ensure_recovered(left_out(plan).chain(elsewhere.iter().map(|copy| &copy.name)))
     }
+}
+
+/// Returns the streams that no survivor will recover.
+fn left_out(plan: &RecoveryPlan) -> impl Iterator<Item = &String> {
+    plan.streams
+        .iter()
+        .filter(|stream| UNRECOVERED.contains(&stream.outcome))
+        .map(|stream| &stream.name)
+}
+
+fn ensure_recovered<'a>(remaining: impl Iterator<Item = &'a String>) -> Result<()> {
+    let names = names(remaining);
+    if !names.is_empty() {
+        bail!(Incomplete(format!(
+            "These streams were not recovered: {names}. See the advice above."
+        )));
+    }
+    Ok(())
 }
 
 fn chosen_member(stream: &StreamPlan) -> Option<NodeId> {
