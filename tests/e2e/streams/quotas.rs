@@ -43,9 +43,9 @@ fn quota_warns_first_and_then_shows_the_stall_on_every_node() {
     );
 
     let set_quota = "stream set a --quota 1MB";
-    assert!(!run(first, set_quota).contains("ingest pauses now"));
+    assert!(!run(first, set_quota).contains("pauses ingest"));
     source.write(100);
-    wait_text(first, set_quota, "ingest pauses now");
+    wait_text(first, set_quota, "pauses ingest");
     for node in &cluster.nodes {
         node.wait_output(&["stream", "list"], "stalled");
         node.wait_output(&["status", "--stream", "a"], "has reached its quota");

@@ -30,6 +30,7 @@ use crate::source::SourceArgs;
 use crate::status::standby_warning;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{Incomplete, done, json_only, message, response};
+use crate::terminal::stall::StallArgs;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -60,6 +61,8 @@ pub enum StreamCommand {
         stream: Target,
         #[command(flatten)]
         settings: SettingsArgs,
+        #[command(flatten)]
+        stall: StallArgs,
     },
     /// Move a stream to other nodes, while it keeps running
     Move {
@@ -150,6 +153,7 @@ impl StreamCommand {
             StreamCommand::Set {
                 stream,
                 settings: SettingsArgs { listen_port, quota },
+                stall,
             } => {
                 if listen_port.is_none() && quota.is_none() {
                     bail!("Nothing to change. Give --listen-port or --quota.");
@@ -160,10 +164,10 @@ impl StreamCommand {
                 };
                 let request = endpoints::CHANGE_STREAM.of(&stream.name).body(&settings);
                 let client = stream.cluster.client()?;
-                client.call(&request)?;
-                if let Some(quota @ 1..) = quota {
-                    stream_preview::warn_if_over_quota(&client, &stream.name, quota);
+                if !stall.proceed(stream_preview::stall_by_quota(&client, &stream.name, quota))? {
+                    return Ok(());
                 }
+                client.call(&request)?;
                 stream_preview::warn_about_quota(&client, &stream.name);
                 message(&format!("Changed the stream '{}'.", stream.name))
             }

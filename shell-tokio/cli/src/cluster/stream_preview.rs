@@ -82,16 +82,22 @@ pub(super) fn warn_about_quota(client: &Client, name: &str) {
     }
 }
 
-/// Warns if a stream already retains as much as its new quota.
-pub(super) fn warn_if_over_quota(client: &Client, name: &str, quota: u64) {
-    if let Ok(all) = client.get(&endpoints::STREAMS)
-        && let Some(stream) = all.stream(name)
-        && stream.retained_bytes >= quota
-    {
-        note(&format!(
-            "warning: the stream already retains {}, so ingest pauses now and semi-sync commits on its \
-             source block. Raise the quota, or run `kingbus purge --stream {name} --before TIME`",
+/// Describes the effect of a new quota that a stream has already reached.
+pub(super) fn stall_by_quota(
+    client: &Client,
+    name: &str,
+    quota: Option<u64>,
+) -> Result<Option<String>> {
+    let all = client.get(&endpoints::STREAMS)?;
+    let stream = all
+        .stream(name)
+        .with_context(|| format!("There is no stream '{name}'. See `kingbus stream list`."))?;
+    let is_reached = quota.is_some_and(|quota| quota > 0 && stream.retained_bytes >= quota);
+    Ok(is_reached.then(|| {
+        format!(
+            "The stream already retains {}, so this pauses ingest and blocks semi-sync commits on its \
+             source. Choose a higher quota, or run `kingbus purge --stream {name} --before TIME`.",
             units::bytes(stream.retained_bytes)
-        ));
-    }
+        )
+    }))
 }

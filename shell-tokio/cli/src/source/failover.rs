@@ -166,6 +166,9 @@ impl SwitchoverArgs {
             detail(&(failover_text::candidates(&status) + "\n"))?;
             steps = failover_text::plan(&status, self.to.clone(), self.attach_old_source);
         }
+        if !self.cancel {
+            self.announce(&client);
+        }
         if !self.dry_run && !self.cancel {
             say_on_interrupt(
                 "The switchover continues. To stop it, run `kingbus switchover --cancel`.",
@@ -183,5 +186,22 @@ impl SwitchoverArgs {
         };
         let text = listings::watch_operation(&client, &request, &show_step)? + &steps;
         done(&text, json!({ "dry_run": self.dry_run }))
+    }
+
+    fn announce(&self, client: &Client) {
+        note(
+            "A switchover stops writes from when the source is made read-only until the new one is writable.",
+        );
+        let policy_attaches = || {
+            client
+                .get(&endpoints::CANDIDATES)
+                .is_ok_and(|status| status.attaches_old_source)
+        };
+        if !self.attach_old_source && policy_attaches() {
+            note(
+                "warning: the old source will not replicate. Unlike automatic failover, a switchover \
+                 attaches it only with --attach-old-source",
+            );
+        }
     }
 }

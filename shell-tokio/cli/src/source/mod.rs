@@ -13,8 +13,9 @@ use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::{SourceSettings, leaders_source};
 use kingbus_api::states::Commits;
+use kingbus_api::status::SourceStatus;
 use kingbus_platform::config::new_source::NewSource;
-use kingbus_platform::config::parse_start;
+use kingbus_platform::config::{parse_start, user_input};
 use serde_json::Value;
 
 use self::candidates::{AddArgs, CandidatesCommand, RemoveArgs};
@@ -26,6 +27,7 @@ use super::option_files::{optional_text, secret};
 use super::status::{self, text};
 use super::terminal::confirm::store_settings;
 use super::terminal::output::{Incomplete, detail, is_json, message, pretty, say};
+use super::terminal::stall::StallArgs;
 
 #[derive(Debug, Subcommand)]
 pub enum SourceCommand {
@@ -40,6 +42,8 @@ pub enum SourceCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
+        stall: StallArgs,
+        #[command(flatten)]
         node: NodeArgs,
         #[command(flatten)]
         source: Box<SourceArgs>,
@@ -51,13 +55,23 @@ pub enum SourceCommand {
         #[command(flatten)]
         source: Box<SourceArgs>,
     },
-    /// Pause replication, like STOP REPLICA
-    Pause(NodeArgs),
+    /// Pause replication, like STOP REPLICA. This blocks commits on a semi-sync source
+    Pause {
+        #[command(flatten)]
+        node: NodeArgs,
+        #[command(flatten)]
+        stall: StallArgs,
+    },
     /// Resume replication, like START REPLICA
     Resume(NodeArgs),
     /// Remove the source's settings. The stored binlog is kept and served
     #[command(alias = "stop")]
-    Unset(NodeArgs),
+    Unset {
+        #[command(flatten)]
+        node: NodeArgs,
+        #[command(flatten)]
+        stall: StallArgs,
+    },
     // The released spellings of `candidates`, `failover` and `switchover`.
     #[command(hide = true)]
     Candidates(NodeArgs),
@@ -155,51 +169,14 @@ impl SourceCommand {
                 node,
                 source,
                 force,
-            } => {
+                stall,
+            } => set(&node.client()?, &source, force, &stall),
+            SourceCommand::Unset { node, stall } => {
                 let client = node.client()?;
-                let body = source.body()?;
-                let before = client.call(&endpoints::SOURCE_SETTINGS).ok();
-                let blocks_commits = source.no_semi_sync && commits_wait(&client);
-                let needs_key = body.ssl_mode.as_deref() == Some("disabled")
-                    && body.public_key.is_none()
-                    && body.get_public_key != Some(true);
-                if is_unset(&body) {
-                    bail!("Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD.");
+                if !stall.proceed(blocked_commits(&client, |_| true))? {
+                    return Ok(());
                 }
-                store_settings(&client, force, |precheck| {
-                    let endpoint = if source.is_complete() {
-                        endpoints::SET_SOURCE
-                    } else {
-                        endpoints::CHANGE_SOURCE
-                    };
-                    endpoint.query(precheck).body(&body)
-                })?;
-                warn_of_blocked_commits(blocks_commits);
-                if needs_key {
-                    note(
-                        "warning: without TLS, a caching_sha2_password account needs --public-key or \
-                         --get-public-key once the source has restarted",
-                    );
-                }
-                detail("Saved the source's settings.\n")?;
-                if let (Some(before), Ok(after)) =
-                    (before, client.call(&endpoints::SOURCE_SETTINGS))
-                {
-                    detail(&changes(&before.value, &after.value))?;
-                }
-                message(&status::wait_until_streaming(&client))?;
-                if !force && status::is_source_refused(&client) {
-                    let text =
-                        "The settings are saved, but this source is refused. See `kingbus status`.";
-                    bail!(Incomplete(text.to_owned()));
-                }
-                Ok(())
-            }
-            SourceCommand::Unset(node) => {
-                let client = node.client()?;
-                let blocks_commits = commits_wait(&client);
                 client.call(&endpoints::UNSET_SOURCE)?;
-                warn_of_blocked_commits(blocks_commits);
                 message("Removed the source.")
             }
             SourceCommand::Candidates(node) => CandidatesCommand::List(node).run(),
@@ -213,11 +190,12 @@ impl SourceCommand {
             } => failover::set_policy(&node, after.as_deref(), &promotion),
             SourceCommand::Switch(switchover) => switchover.run(),
             SourceCommand::SkipHook(node) => FailoverCommand::SkipHook(node).run(),
-            SourceCommand::Pause(node) => {
+            SourceCommand::Pause { node, stall } => {
                 let client = node.client()?;
-                let blocks_commits = commits_wait(&client);
+                if !stall.proceed(blocked_commits(&client, |_| true))? {
+                    return Ok(());
+                }
                 client.call(&endpoints::PAUSE_SOURCE)?;
-                warn_of_blocked_commits(blocks_commits);
                 message("Paused replication until `kingbus source resume`.")
             }
             SourceCommand::Resume(node) => {
@@ -240,18 +218,68 @@ impl SourceCommand {
     }
 }
 
-fn commits_wait(client: &Client) -> bool {
-    status::fetch_status(client)
-        .is_ok_and(|now| leaders_source(&now.status).commits == Commits::Quorum)
-}
-
-fn warn_of_blocked_commits(are_blocked: bool) {
-    if are_blocked {
+fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> Result<()> {
+    let body = source.body()?;
+    let before = client.call(&endpoints::SOURCE_SETTINGS).ok();
+    let needs_key = body.ssl_mode.as_deref() == Some("disabled")
+        && body.public_key.is_none()
+        && body.get_public_key != Some(true);
+    if is_unset(&body) {
+        bail!("Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD.");
+    }
+    let blocked = blocked_commits(client, |current| {
+        source.no_semi_sync || is_other_server(&body, current)
+    });
+    if !stall.proceed(blocked)? {
+        return Ok(());
+    }
+    store_settings(client, force, |precheck| {
+        let endpoint = if source.is_complete() {
+            endpoints::SET_SOURCE
+        } else {
+            endpoints::CHANGE_SOURCE
+        };
+        endpoint.query(precheck).body(&body)
+    })?;
+    if needs_key {
         note(
-            "warning: commits on the source wait for kingbus. They are now blocked until kingbus \
-             acknowledges again or semi-sync is disabled on the source",
+            "warning: without TLS, a caching_sha2_password account needs --public-key or \
+             --get-public-key once the source has restarted",
         );
     }
+    detail("Saved the source's settings.\n")?;
+    if let (Some(before), Ok(after)) = (before, client.call(&endpoints::SOURCE_SETTINGS)) {
+        detail(&changes(&before.value, &after.value))?;
+    }
+    message(&status::wait_until_streaming(client))?;
+    if !force && status::is_source_refused(client) {
+        let text = "The settings are saved, but this source is refused. See `kingbus status`.";
+        bail!(Incomplete(text.to_owned()));
+    }
+    Ok(())
+}
+
+/// Describes the effect on a semi-sync source, if the command `stops_acknowledging` to it.
+fn blocked_commits(
+    client: &Client,
+    stops_acknowledging: impl Fn(&SourceStatus) -> bool,
+) -> Result<Option<String>> {
+    let status = status::fetch_status(client)?.status;
+    let source = leaders_source(&status);
+    let text = "Commits on the current source wait for kingbus. This blocks them until kingbus acknowledges \
+                them again, or semi-sync is disabled there.";
+    Ok((source.commits == Commits::Quorum && stops_acknowledging(source)).then(|| text.to_owned()))
+}
+
+fn is_other_server(new: &NewSource, current: &SourceStatus) -> bool {
+    let Some((host, port)) = current.host.as_deref().zip(current.port) else {
+        return false;
+    };
+    let named = user_input::server(
+        new.host.as_deref().unwrap_or(host),
+        new.port.unwrap_or(port),
+    );
+    named.is_ok_and(|named| named != (host.to_owned(), port))
 }
 
 /// Lists the stored settings under their names in `[source]`.
