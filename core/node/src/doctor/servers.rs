@@ -226,7 +226,12 @@ pub(super) fn check_failover(
         let fix = "Run `kingbus failover enable --after 5s --promote`.";
         report.warn("automatic", "Automatic failover is disabled.", fix);
     }
-    report.otherwise_ok("automatic", "Automatic failover is enabled.");
+    let text = if status.promotes {
+        "Automatic failover is enabled."
+    } else {
+        "Automatic failover is enabled without --promote, so another tool must promote a candidate."
+    };
+    report.otherwise_ok("automatic", text);
 
     if status.failover_fence == Fence::None {
         let verdict = status

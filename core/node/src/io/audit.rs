@@ -263,9 +263,18 @@ fn failover_change(change: &FailoverChange) -> Option<(Verb, String)> {
             (("add", "Added"), object)
         }
         FailoverChange::Remove(server) => (REMOVE, format!("the candidate {server}")),
-        FailoverChange::Policy(Policy { after_ms, .. }) => match after_ms {
+        FailoverChange::Policy(Policy {
+            after_ms,
+            promotes,
+            attaches,
+        }) => match after_ms {
             Some(ms) => {
-                let object = format!("automatic failover after {} s", *ms as f64 / 1e3);
+                let options = match (promotes, attaches) {
+                    (true, true) => "with --promote and --attach-old-source",
+                    (true, false) => "with --promote",
+                    (false, _) => "without --promote",
+                };
+                let object = format!("automatic failover after {} s, {options}", *ms as f64 / 1e3);
                 (("enable", "Enabled"), object)
             }
             None => (("disable", "Disabled"), "automatic failover".to_owned()),

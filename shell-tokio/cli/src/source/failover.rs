@@ -1,19 +1,18 @@
 //! Implements `kingbus failover` and `kingbus switchover`.
 
 use std::cell::Cell;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::Result;
 use clap::{Args, Subcommand};
+use kingbus_admin_api::cluster::EventsQuery;
 use kingbus_admin_api::endpoints;
-use kingbus_admin_api::source::{NewFailover, NewSwitch};
-use kingbus_api::failover::Fence;
-use kingbus_api::input::duration;
+use kingbus_admin_api::source::NewSwitch;
+use kingbus_api::timeline::EventKind;
 use serde_json::json;
 
 use super::candidates::checked_status;
 use super::failover_text;
+use super::policy::{PolicyChangeArgs, PromotionArgs, set_policy};
 use crate::binlog::listings;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
@@ -22,9 +21,9 @@ use crate::terminal::output::{detail, done, message, response};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FailoverCommand {
-    /// Show the failover policy, the fence, and any operation in progress
+    /// Show the failover policy, the fence, and the current and last operation
     Show(NodeArgs),
-    /// Enable automatic failover, or change its settings
+    /// Enable automatic failover. Options that are omitted are turned off
     Enable {
         #[command(flatten)]
         node: NodeArgs,
@@ -34,22 +33,12 @@ pub(crate) enum FailoverCommand {
         #[command(flatten)]
         promotion: PromotionArgs,
     },
+    /// Change some settings of automatic failover, and keep the others
+    Set(PolicyChangeArgs),
     /// Disable automatic failover
     Disable(NodeArgs),
     /// Treat the failover hook that is being retried as successful
     SkipHook(NodeArgs),
-}
-
-/// What automatic failover does to the MySQL servers.
-#[derive(Debug, Default, Args)]
-pub struct PromotionArgs {
-    /// Promote the best candidate, and keep all other servers read-only. Without this, kingbus only
-    /// switches to a candidate that another tool has promoted
-    #[arg(long)]
-    promote: bool,
-    /// Attach the old source as a replica when it returns without errant GTIDs
-    #[arg(long, requires = "promote")]
-    attach_old_source: bool,
 }
 
 #[derive(Debug, Args)]
@@ -76,9 +65,13 @@ pub struct SwitchoverArgs {
 impl FailoverCommand {
     pub(crate) fn run(self) -> Result<()> {
         match self {
-            FailoverCommand::Show(node) => response(checked_status(&node.client()?)?, |status| {
-                failover_text::summary(&status)
-            }),
+            FailoverCommand::Show(node) => {
+                let client = node.client()?;
+                response(checked_status(&client)?, |status| {
+                    failover_text::summary(&status) + &last_operation(&client).unwrap_or_default()
+                })
+            }
+            FailoverCommand::Set(change) => change.run(),
             FailoverCommand::Enable {
                 node,
                 after,
@@ -93,61 +86,18 @@ impl FailoverCommand {
     }
 }
 
-/// Enables automatic failover, or disables it if `after` is `None`.
-pub(crate) fn set_policy(
-    node: &NodeArgs,
-    after: Option<&str>,
-    promotion: &PromotionArgs,
-) -> Result<()> {
-    let after_ms = after.map(|text| match duration::parse_ms(text).context("--after")? {
-        ms @ 1_000.. => Ok(ms),
-        _ => Err(anyhow!("--after: `{text}` must be at least 1s")),
-    });
-    let body = NewFailover {
-        after_ms: after_ms.transpose()?,
-        promotes: promotion.promote,
-        attach_old_source: promotion.attach_old_source,
+/// Returns a line with the summary of the last operation. An older node has none.
+fn last_operation(client: &Client) -> Option<String> {
+    let query = EventsQuery {
+        kind: Some(EventKind::Summary.to_string()),
+        limit: Some(1),
+        since: None,
     };
-    let client = node.client()?;
-    client.call(&endpoints::SET_FAILOVER.body(&body))?;
-    if after.is_some()
-        && promotion.promote
-        && let Some(warning) = fence_warning(&client)
-    {
-        return message(&format!("Enabled automatic failover.\nwarning: {warning}"));
-    }
-    message(match (after, promotion.promote) {
-        (None, _) => "Disabled automatic failover.",
-        (Some(_), true) => "Enabled automatic failover.",
-        (Some(_), false) => {
-            "kingbus now switches to a candidate that another tool promotes. To let kingbus promote one \
-             itself, add --promote."
-        }
-    })
-}
-
-/// Says what a failover without a fence would lose. The leader may need another check to see a fence that
-/// was just set up. The policy is in effect, so an error here is left to the alerts.
-fn fence_warning(client: &Client) -> Option<String> {
-    const NEXT_CHECK: Duration = Duration::from_millis(3_500);
-    let start = Instant::now();
-    loop {
-        let status = client.get(&endpoints::CANDIDATES).ok()?;
-        if status.candidates.is_empty() {
-            let text = "there is no candidate yet. Add one, and check the fence with `kingbus candidates`. \
-                        Without a fence, a failover would lose the writes of a source that is cut off.";
-            return Some(text.to_owned());
-        }
-        if status.failover_fence != Fence::None {
-            return None;
-        }
-        if start.elapsed() > NEXT_CHECK {
-            return status
-                .fence_risk
-                .map(|risk| format!("there is no fence. {risk}"));
-        }
-        sleep(Duration::from_millis(100));
-    }
+    let event = client.get(&endpoints::EVENTS.query(&query)).ok()?.pop()?;
+    Some(format!(
+        "Last operation, at {:.19}Z: {}\n",
+        event.time, event.text
+    ))
 }
 
 impl SwitchoverArgs {

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use kingbus_admin_api::source::NewFailover;
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
 use kingbus_log::state::failover_state::Server;
 
@@ -67,20 +68,25 @@ fn checks(text: &mut String, title: &str, blockers: &[Check], warnings: &[Check]
     }
 }
 
+pub(crate) fn policy(policy: &NewFailover) -> String {
+    let Some(ms) = policy.after_ms else {
+        return "Automatic failover: off".to_owned();
+    };
+    let action = match (policy.promotes, policy.attach_old_source) {
+        (true, true) => "promotes the best candidate, and attaches the old source as a replica",
+        (true, false) => "promotes the best candidate",
+        (false, _) => "switches to a candidate that was promoted externally",
+    };
+    format!("Automatic failover: after {} s, {action}", ms as f64 / 1e3)
+}
+
 /// Returns the policy, the fences, and what is in progress.
 pub(crate) fn summary(status: &FailoverStatus) -> String {
-    let mut lines = vec![match status.after_ms.map(|ms| ms as f64 / 1_000.0) {
-        None => "Automatic failover: off".to_owned(),
-        Some(s) if status.promotes => {
-            format!("Automatic failover: after {s} s, promotes the best candidate")
-        }
-        Some(s) => format!(
-            "Automatic failover: after {s} s, switches to a candidate that was promoted externally"
-        ),
-    }];
-    if status.attaches_old_source {
-        lines[0] += ", and attaches the old source as a replica";
-    }
+    let mut lines = vec![policy(&NewFailover {
+        after_ms: status.after_ms,
+        promotes: status.promotes,
+        attach_old_source: status.attaches_old_source,
+    })];
     if !status.candidates.is_empty() {
         let risk = status.fence_risk.as_deref().unwrap_or_default();
         let line = format!(

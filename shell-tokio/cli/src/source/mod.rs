@@ -3,6 +3,7 @@
 pub(crate) mod candidates;
 pub(crate) mod failover;
 mod failover_text;
+mod policy;
 pub(crate) mod replica_sql;
 pub(crate) mod tls_args;
 
@@ -19,7 +20,8 @@ use kingbus_platform::config::{parse_start, user_input};
 use serde_json::Value;
 
 use self::candidates::{AddArgs, CandidatesCommand, RemoveArgs};
-use self::failover::{FailoverCommand, PromotionArgs, SwitchoverArgs};
+use self::failover::{FailoverCommand, SwitchoverArgs};
+use self::policy::PromotionArgs;
 use super::binlog::listings;
 use super::client::node_args::NodeArgs;
 use super::client::{Client, is_unset, note};
@@ -187,7 +189,7 @@ impl SourceCommand {
                 after,
                 promotion,
                 ..
-            } => failover::set_policy(&node, after.as_deref(), &promotion),
+            } => policy::set_policy(&node, after.as_deref(), &promotion),
             SourceCommand::Switch(switchover) => switchover.run(),
             SourceCommand::SkipHook(node) => FailoverCommand::SkipHook(node).run(),
             SourceCommand::Pause { node, stall } => {
@@ -272,14 +274,13 @@ fn blocked_commits(
 }
 
 fn is_other_server(new: &NewSource, current: &SourceStatus) -> bool {
-    let Some((host, port)) = current.host.as_deref().zip(current.port) else {
-        return false;
-    };
-    let named = user_input::server(
-        new.host.as_deref().unwrap_or(host),
-        new.port.unwrap_or(port),
-    );
-    named.is_ok_and(|named| named != (host.to_owned(), port))
+    let (host, port_in_host) = new
+        .host
+        .as_deref()
+        .and_then(|host| user_input::host(host).ok())
+        .unzip();
+    let port = new.port.or(port_in_host.flatten());
+    host.is_some() && host != current.host || port.is_some() && port != current.port
 }
 
 /// Lists the stored settings under their names in `[source]`.

@@ -1,0 +1,163 @@
+//! Implements `kingbus failover enable`, `set` and `disable`.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{ArgGroup, Args};
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::source::NewFailover;
+use kingbus_api::failover::{CheckCode, FailoverStatus, Fence};
+use kingbus_api::input::duration;
+
+use super::failover_text;
+use crate::client::node_args::NodeArgs;
+use crate::client::{Client, note};
+use crate::terminal::output::{in_own_stream, message};
+
+/// What automatic failover does to the MySQL servers.
+#[derive(Debug, Default, Args)]
+pub struct PromotionArgs {
+    /// Promote the best candidate, and keep all other servers read-only. Without this, kingbus only
+    /// switches to a candidate that another tool has promoted
+    #[arg(long)]
+    promote: bool,
+    /// Attach the old source as a replica when it returns without errant GTIDs
+    #[arg(long, requires = "promote")]
+    attach_old_source: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+pub(crate) struct PolicyChangeArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Fail over when the source has been unreachable for this long, such as 5s
+    #[arg(long, group = "change", value_name = "DURATION")]
+    after: Option<String>,
+    /// Promote the best candidate, and keep all other servers read-only
+    #[arg(long, group = "change", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
+    promote: Option<bool>,
+    /// Attach the old source as a replica when it returns without errant GTIDs
+    #[arg(long, group = "change", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
+    attach_old_source: Option<bool>,
+}
+
+impl PolicyChangeArgs {
+    pub(crate) fn run(&self) -> Result<()> {
+        let after_ms = self.after.as_deref().map(parse_delay).transpose()?;
+        let client = self.node.client()?;
+        let before = client.get(&endpoints::CANDIDATES)?;
+        ensure!(
+            before.after_ms.is_some(),
+            "Automatic failover is disabled. Run `kingbus failover enable`."
+        );
+        let policy = NewFailover {
+            after_ms: after_ms.or(before.after_ms),
+            promotes: self.promote.unwrap_or(before.promotes),
+            attach_old_source: self.attach_old_source.unwrap_or(before.attaches_old_source),
+        };
+        ensure!(
+            policy.promotes || !policy.attach_old_source,
+            "--attach-old-source requires --promote. Turn both on, or add --attach-old-source=false."
+        );
+        store(&client, &policy, &failover_text::policy(&policy))
+    }
+}
+
+/// Replaces the whole policy. Disables automatic failover if `after` is `None`.
+pub(crate) fn set_policy(
+    node: &NodeArgs,
+    after: Option<&str>,
+    promotion: &PromotionArgs,
+) -> Result<()> {
+    let policy = NewFailover {
+        after_ms: after.map(parse_delay).transpose()?,
+        promotes: promotion.promote,
+        attach_old_source: promotion.attach_old_source,
+    };
+    let client = node.client()?;
+    if after.is_none() {
+        return store(&client, &policy, "Disabled automatic failover.");
+    }
+    for warning in warnings(&client.get(&endpoints::CANDIDATES)?, &policy) {
+        note(&in_own_stream(&format!("warning: {warning}")));
+    }
+    let text = if policy.promotes {
+        "Enabled automatic failover."
+    } else {
+        "kingbus now switches to a candidate that another tool promotes. To let kingbus promote one itself, \
+         add --promote."
+    };
+    store(&client, &policy, text)
+}
+
+fn store(client: &Client, policy: &NewFailover, text: &str) -> Result<()> {
+    client.call(&endpoints::SET_FAILOVER.body(policy))?;
+    if policy.promotes
+        && let Some(warning) = fence_warning(client)
+    {
+        return message(&format!("{text}\nwarning: {warning}"));
+    }
+    message(text)
+}
+
+fn parse_delay(text: &str) -> Result<u64> {
+    let ms = duration::parse_ms(text).context("--after")?;
+    ensure!(ms >= 1_000, "--after: `{text}` must be at least 1s");
+    Ok(ms)
+}
+
+/// Names the settings that a new policy turns off, and says if it has no candidate to promote.
+fn warnings(before: &FailoverStatus, policy: &NewFailover) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (flag, was_on, is_on) in [
+        ("--promote", before.promotes, policy.promotes),
+        (
+            "--attach-old-source",
+            before.attaches_old_source,
+            policy.attach_old_source,
+        ),
+    ] {
+        if was_on && !is_on {
+            warnings.push(format!(
+                "this turns off {flag}. To turn it back on, run `kingbus failover set {flag}`"
+            ));
+        }
+    }
+    let mut blockers = before
+        .candidates
+        .iter()
+        .flat_map(|candidate| &candidate.blockers);
+    if policy.promotes
+        && before.next.is_none()
+        && blockers.any(|check| check.code != CheckCode::NotChecked)
+    {
+        warnings.push("no candidate can be promoted now. See `kingbus candidates`".to_owned());
+    }
+    warnings
+}
+
+/// Says what a failover without a fence would lose. The leader may need another check to see a fence that
+/// was just set up. The policy is in effect, so an error here is left to the alerts.
+fn fence_warning(client: &Client) -> Option<String> {
+    const NEXT_CHECK: Duration = Duration::from_millis(3_500);
+    let start = Instant::now();
+    loop {
+        let status = client.get(&endpoints::CANDIDATES).ok()?;
+        if status.candidates.is_empty() {
+            let text = "there is no candidate yet. Add one, and check the fence with `kingbus candidates`. \
+                        Without a fence, a failover would lose the writes of a source that is cut off.";
+            return Some(text.to_owned());
+        }
+        if status.failover_fence != Fence::None {
+            return None;
+        }
+        if start.elapsed() > NEXT_CHECK {
+            return status
+                .fence_risk
+                .map(|risk| format!("there is no fence. {risk}"));
+        }
+        sleep(Duration::from_millis(100));
+    }
+}
