@@ -194,7 +194,13 @@ impl Env<'_> {
 
     /// Whether a leader has been receiving this member's reports since `since_us`.
     pub fn is_in_contact(&self, leader: usize, node: usize, since_us: u64) -> bool {
-        let is_reliable = !self.is_lossy() && self.timeline.unreliable_us < since_us;
+        let ends = (self.machine_of(node), self.machine_of(leader));
+        let loses_messages = self.is_lossy()
+            && self
+                .timeline
+                .healed_us
+                .is_none_or(|healed_us| since_us <= healed_us);
+        let is_reliable = !loses_messages && self.timeline.is_link_reliable(ends, since_us);
         let is_member = self.oracles.members.of(leader).get(node_id(node)).is_some();
         node == leader
             || is_reliable && is_member && self.nodes[node].impaired.unresponsive_us < since_us

@@ -234,7 +234,8 @@ fn cut(env: &mut Env<'_>, links: Vec<(usize, usize)>, fault: &Fault) {
 }
 
 fn disconnect(env: &mut Env<'_>, ends: (usize, usize), moment: Moment, unnoticed_us: u64) {
-    env.timeline.mark_unreliable(env.now_us + unnoticed_us);
+    env.timeline
+        .mark_link_unreliable(ends, env.now_us + unnoticed_us);
     if ends.0 != ends.1 && moment == Moment::Inside {
         env.network.kill_mid_frame(ends, unnoticed_us);
     } else if ends.0 != ends.1 {

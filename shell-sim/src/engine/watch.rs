@@ -112,8 +112,16 @@ pub(super) fn mark_impaired(env: &mut Env<'_>) {
             member.impaired.short_of_space_us = Some(env.now_us);
         }
     }
-    if !env.is_fully_connected() {
-        env.timeline.mark_unreliable(env.now_us);
+    if env.is_fully_connected() {
+        return;
+    }
+    for from in env.nodes.indexes() {
+        for to in env.nodes.indexes() {
+            if env.is_cut(from, to) {
+                let ends = (env.machine_of(from), env.machine_of(to));
+                env.timeline.mark_link_unreliable(ends, env.now_us);
+            }
+        }
     }
 }
 

@@ -70,13 +70,14 @@ fn transmit(env: &mut Env<'_>, from: usize, envelope: Envelope) -> Delivery {
     let delivery = send(env.network, env.now_us, ends, len, env.settings);
     if was_armed && !env.network.is_armed_to_break(ends) {
         env.probes.hit("connection_died_inside_a_frame");
-        env.timeline.mark_unreliable(env.now_us + UNNOTICED_US_MAX);
+        env.timeline
+            .mark_link_unreliable(ends, env.now_us + UNNOTICED_US_MAX);
     }
     if let Delivery::Arrives(at_us, connection, again_us) = delivery {
         env.probes.hit_if(again_us.is_some(), "message_doubled");
         let is_late = env.settings.tail_ppm > 0 && at_us > env.now_us + LATE_US;
         if is_late {
-            env.timeline.mark_unreliable(at_us);
+            env.timeline.mark_link_unreliable(ends, at_us);
         }
         for (at_us, is_copy) in again_us
             .map(|us| (us, true))
