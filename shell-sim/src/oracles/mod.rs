@@ -85,6 +85,7 @@ pub use self::readers::a_consumer_gets_every_row::ConsumerProgress;
 pub use self::readers::a_copy_is_right_or_stale::CopyCheck;
 pub use self::readers::a_dump_ends_once::a_dump_ends_once;
 pub use self::readers::a_node_serves_only_while_current::{Lag, check_serves_while_fresh};
+pub use self::readers::a_sink_acts_in_order::{OrderCheck, epochs_commit_in_order};
 pub use self::readers::a_wrong_position_is_refused::{
     check_diverged_lookup, check_wrong_positions,
 };

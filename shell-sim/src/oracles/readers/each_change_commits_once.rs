@@ -68,9 +68,6 @@ impl OnceCheck {
             let Some((mut last, last_epoch)) = self.last.replace((id, epoch)) else {
                 continue;
             };
-            if last_epoch > epoch {
-                return wrong(format!("epoch {epoch} commits after epoch {last_epoch}"));
-            }
             if self.resets.range(last_epoch..epoch).next().is_some() {
                 continue;
             }

@@ -4,6 +4,7 @@ pub(crate) mod a_consumer_gets_every_row;
 pub(crate) mod a_copy_is_right_or_stale;
 pub(crate) mod a_dump_ends_once;
 pub(crate) mod a_node_serves_only_while_current;
+pub(crate) mod a_sink_acts_in_order;
 pub(crate) mod a_wrong_position_is_refused;
 pub(crate) mod acknowledgements_are_reported;
 pub(crate) mod clients_are_understood;

@@ -1,15 +1,13 @@
 //! Defines and generates the faults of a sink's destination and query server.
 
-use kingbus_sink::{Batch, Failure, Outcome};
+use kingbus_sink::{Batch, Failure, LEASE_MS, Outcome};
 
-use super::{CHANGES_PPM, IRREGULAR_PPM, SINK};
+use super::{CHANGES_PPM, IRREGULAR_PPM, SINK, TIMEOUT_MS};
 use crate::models::query_server::QueryServer;
 use crate::rng::Rng;
 use crate::schedule::{Fault, Hardware, Schedule, Target, What, syntax};
 
 const SCHEDULES_PPM: u64 = 150_000;
-/// A request that would take longer times out, although it is still applied.
-pub(super) const TIMEOUT_US: u64 = 1_500_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SinkFault {
@@ -172,5 +170,8 @@ pub(super) fn extend(schedule: &mut Schedule, rng: &mut Rng) {
             rng.range(100, 2_000),
             what,
         ));
+    }
+    if rng.chance(500_000) {
+        TIMEOUT_MS.set(settings, 2 * LEASE_MS);
     }
 }

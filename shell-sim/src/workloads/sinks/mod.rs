@@ -48,10 +48,17 @@ const CHANGES_PPM: Setting = Setting {
     default: 0,
     max: 1_000_000,
 };
+/// A request that would take longer times out, although it is still applied. Seeds draw it from both sides
+/// of the lease, because the shell's default is longer than that.
+const TIMEOUT_MS: Setting = Setting {
+    name: "sink_timeout_ms",
+    default: 1_500,
+    max: 30_000,
+};
 const NAME: &str = "copy";
 
 pub const WORKLOAD: Registration = Registration {
-    settings: &[SINK, IRREGULAR_PPM, CHANGES_PPM],
+    settings: &[SINK, IRREGULAR_PPM, CHANGES_PPM, TIMEOUT_MS],
     faults: Some(FaultSyntax::of::<SinkFault>().enabled_by(SINK.name)),
     probes: &[
         ("copy_compared", Rate::Expected),
@@ -116,6 +123,9 @@ impl Workload for Sinks {
     }
 
     fn on_status(&mut self, env: &mut Env<'_>, node: usize, status: &Status) -> Verdict {
+        if let Some(runner) = &self.runners[node] {
+            runner.order.verdict()?;
+        }
         let has_transactions = status.scn.number() > env.oracles.history.purged().count();
         if let Some(outside) = self.outside.as_mut().filter(|_| has_transactions) {
             outside

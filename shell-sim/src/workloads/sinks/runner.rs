@@ -10,15 +10,16 @@ use kingbus_node::io::{AdminEffect, AdminInput};
 use kingbus_sink::worker::{Assignment, Input, Output};
 use kingbus_sink::{Batch, Failure, Worker};
 
-use super::faults::TIMEOUT_US;
 use super::feed::Feed;
-use super::{NAME, Sinks};
+use super::{NAME, Sinks, TIMEOUT_MS};
 use crate::engine::trace::Note;
 use crate::engine::{Channel, Env, ProcessId, refusal};
 use crate::models::broker::ProducerEpoch;
+use crate::oracles::OrderCheck;
 
 pub(super) struct Runner {
     worker: Worker,
+    pub(super) order: OrderCheck,
     pub(super) feed: Option<Feed>,
     /// The sequence of the last request.
     sequence: (u64, u64),
@@ -48,6 +49,7 @@ impl Sinks {
         }
         self.runners[node].get_or_insert_with(|| Runner {
             worker: Worker::new(NAME, NodeId(status.node)),
+            order: OrderCheck::default(),
             feed: None,
             sequence: (0, 0),
             is_calling: false,
@@ -74,6 +76,7 @@ impl Sinks {
     /// Gives a worker an input, and then as many events as it wants.
     pub(super) fn step(&mut self, env: &mut Env<'_>, node: usize, mut input: Input) {
         loop {
+            self.runner(node).order.input(&input, env.clock_ms(node));
             self.runner(node).worker.step(input, env.clock_ms(node));
             while let Some(output) = self.runner(node).worker.poll() {
                 self.execute(env, node, output);
@@ -102,6 +105,9 @@ impl Sinks {
             Output::Propose(proposal) => {
                 let at = checkpoint(env, node, proposal.position().clone());
                 let change = Box::new(proposal.into_change(NAME, at));
+                self.runner(node)
+                    .order
+                    .proposes(&change, env.clock_ms(node));
                 ask(
                     env,
                     node,
@@ -116,13 +122,27 @@ impl Sinks {
                 );
             }
             Output::Open(claimed) => {
+                self.runner(node).order.opens(env.clock_ms(node));
                 self.runner(node).sequence = (claimed.sequence(), 0);
                 self.runner(node).epoch = claimed.sink.epoch;
                 self.open(env, node, claimed);
             }
             Output::Fence => self.fence(env, node),
-            Output::Send(batch) if batch.is_transaction => self.transact(env, node, batch),
-            Output::Send(batch) => self.send(env, node, batch),
+            Output::Send(batch) => {
+                let runner = self.runner(node);
+                runner.order.sends(env.clock_ms(node));
+                if batch.position_record.is_some()
+                    && let Some(stored) =
+                        Assignment::of(env.oracles.commands.sinks(), NAME, Version::LAST)
+                {
+                    runner.order.sends_exactly_once(runner.epoch, &stored);
+                }
+                if batch.is_transaction {
+                    self.transact(env, node, batch);
+                } else {
+                    self.send(env, node, batch);
+                }
+            }
             Output::Close => {
                 let runner = self.runner(node);
                 runner.is_calling = false;
@@ -177,6 +197,7 @@ impl Sinks {
         let runner = self.runner(node);
         runner.sequence.1 += 1;
         runner.is_calling = true;
+        let timeout_us = TIMEOUT_MS.get(env.settings) * 1_000;
         let call = Call {
             node,
             process: env.process(node),
@@ -186,7 +207,7 @@ impl Sinks {
             env,
             call.process,
             Channel::Local,
-            TIMEOUT_US,
+            timeout_us,
             move |this, env| this.finish(env, call, on_timeout),
         );
         call

@@ -11,13 +11,15 @@ use super::Sinks;
 use super::runner::{Call, later, reply, timed_out};
 use crate::engine::{Channel, Env};
 use crate::models::broker::{Broker, ProducerEpoch};
-use crate::oracles::Verdict;
+use crate::oracles::{Verdict, epochs_commit_in_order};
 
 #[derive(Default)]
 pub(super) struct Kafka {
     /// Each batch with the epoch of the sink that has sent it.
     broker: Broker<(Batch, Index)>,
     position_record: Option<Bytes>,
+    /// The epoch of the last committed batch.
+    epoch: Index,
 }
 
 impl Sinks {
@@ -114,6 +116,8 @@ impl Sinks {
             },
         );
         for (batch, epoch) in committed.unwrap_or_default() {
+            epochs_commit_in_order(self.kafka.epoch, epoch)?;
+            self.kafka.epoch = epoch;
             self.consume(env, &batch);
             if batch.position_record.is_some() {
                 self.once.committed(epoch, &batch.records)?;
