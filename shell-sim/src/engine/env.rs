@@ -62,7 +62,9 @@ impl Env<'_> {
     /// Adds to the event log.
     pub fn note(&mut self, note: Note) {
         self.oracles.steady.note(self.now_us, &note);
-        self.oracles.slow_commits.note(self.now_us, &note);
+        self.oracles
+            .slow_commits
+            .note(self.now_us, &note, self.oracles.members.last());
         let note = match self.stream.id {
             StreamId::DEFAULT => note,
             StreamId(id) => Note::InStream(id, Box::new(note)),

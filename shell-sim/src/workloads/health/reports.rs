@@ -138,7 +138,9 @@ impl NodeView {
             .filter(|alert| !is_lasting(alert) && !failover::explains_alert(env, alert))
             .map(|alert| alert.text.clone())
             .collect();
-        env.oracles.slow_commits.watch(env.now_us, &status.alerts)?;
+        env.oracles
+            .slow_commits
+            .watch(env.now_us, &status.alerts, env.oracles.members.last())?;
         env.oracles.steady.watch(env.now_us, &self.alerts)?;
         // There are no health reports before version 2, and none are sent to a removed node.
         let gets_reports = status.cluster_version >= 2 && status.role != NodeRole::Outside;
