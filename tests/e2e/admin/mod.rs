@@ -5,5 +5,6 @@ mod alerts;
 mod api;
 mod doctor;
 mod events;
+mod incidents;
 mod prometheus;
 mod web_ui;

@@ -52,6 +52,13 @@ fn sound_candidate_takes_over_and_old_sources_are_fenced() {
     write(&set.servers[2]);
     wait_same_executed(&set.servers[2], &set.servers[1]);
 
+    let summary = set.follower().wait_output(&["failover"], "Last operation");
+    assert_contains(&summary, &["Failover from", "Data loss: none"]);
+    assert!(
+        summary.contains("blocked: errant_gtids") || summary.contains("an earlier leader"),
+        "{summary}"
+    );
+
     // The old source restarts writable, with nothing errant.
     set.servers[0].resume();
     wait_fence(&set, "fence", "read-only");

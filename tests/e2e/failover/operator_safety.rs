@@ -30,6 +30,16 @@ fn broken_settings_are_refused_and_a_switchover_can_be_canceled() {
         assert!(!succeeded, "{text}");
         assert_contains(&text, &["error 1045", "--force"]);
     }
+    for command in [
+        &["source", "pause"][..],
+        &["source", "unset"],
+        &["source", "set", "--no-semi-sync"],
+        &["source", "set", "--host", &set.address(1)],
+    ] {
+        let arguments = [command, &["--dry-run", "--json"]].concat();
+        set.follower()
+            .wait_output(&arguments, "\"blocks_commits\": true");
+    }
     write(source);
     let absent = format!("127.0.0.1:{}", ports::free());
     let (text, succeeded) = with_typo(&["candidates", "add", &absent, "--user", "repl"]);

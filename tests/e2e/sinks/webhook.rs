@@ -127,6 +127,8 @@ fn snapshot_gets_past_a_timeout_and_a_rejected_row_and_headers_stay_secret() {
     );
     node.succeeds(&words("sink skip w"));
     wait_delivered(node, "w");
+    let replicas = node.status().expect("a status")["replicas"].to_string();
+    assert!(!replicas.contains("sink"), "{replicas}");
     node.wait_output(
         &words("sink show w"),
         "d.t: stale because the destination rejected a row",

@@ -1,0 +1,58 @@
+//! Tests what a node tells its operator before a risky command, and what it keeps for a later diagnosis.
+
+use std::fs;
+
+use kingbus_harness::kingbus::{Cluster, Node};
+use kingbus_harness::scratch::Scratch;
+use kingbus_harness::wait;
+
+fn run(node: &Node, line: &str) -> String {
+    node.eventually(&Vec::from_iter(line.split(' ')))
+}
+
+#[test]
+fn failover_set_keeps_what_failover_enable_warns_of_turning_off() {
+    let scratch = Scratch::new("failover-policy");
+    let cluster = Cluster::start(&scratch, 1);
+    let node = &cluster.nodes[0];
+    node.refuses(&["failover", "set", "--after", "9s"], "failover enable");
+    run(
+        node,
+        "failover enable --after 5s --promote --attach-old-source",
+    );
+    run(node, "failover set --after 9s");
+    node.refuses(
+        &["failover", "set", "--promote", "false"],
+        "--attach-old-source",
+    );
+    assert!(run(node, "failover").contains("9 s, promotes the best candidate, and attaches"));
+
+    let text = run(node, "failover enable --after 30s");
+    for advice in ["failover set --promote", "failover set --attach-old-source"] {
+        assert!(text.contains(advice), "{text}");
+        run(node, advice);
+    }
+    assert!(run(node, "failover").contains("30 s, promotes the best candidate, and attaches"));
+}
+
+#[test]
+fn stream_that_is_created_after_a_reload_is_recorded_and_logs_its_election() {
+    let scratch = Scratch::new("diagnosis");
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    let mut file = cluster.nodes[0].record().into_os_string();
+    cluster.nodes[0].wrap(&["env", "KINGBUS_LOG=info,kingbus_node=debug"]);
+    cluster.bootstrap();
+    let node = &mut cluster.nodes[0];
+    node.reload();
+    run(node, "stream create shop");
+    file.push("-shop");
+    wait::until("the stream is recorded", || {
+        fs::metadata(&file).ok().filter(|file| file.len() > 0)
+    });
+    wait::until("its election is logged", || {
+        node.log()
+            .lines()
+            .find(|line| line.contains("shop") && line.contains("raft: became leader"))
+            .map(drop)
+    });
+}
