@@ -29,8 +29,8 @@ mod reconciler;
 mod recovery;
 mod servers;
 mod status;
-mod tables;
 mod summary;
+mod tables;
 mod task;
 #[cfg(test)]
 mod tests;

@@ -47,6 +47,13 @@ impl View {
                     stream.name
                 );
             }
+            (Some(stream), _) if is(Kind::VotersMissing) => {
+                alert.todo = format!(
+                    "Replace the lost nodes with `kingbus members`, and the stream gets new copies. To keep \
+                     fewer, run `kingbus stream move {} --copies COUNT`.",
+                    stream.name
+                );
+            }
             (None, _) if is(Kind::DiskCorrupt) => alert.todo = REBUILD_DEFAULT.to_owned(),
             (Some(_), Some(node))
                 if (is(Kind::NodeUnreachable) || is(Kind::NotServing))

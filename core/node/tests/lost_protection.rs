@@ -56,3 +56,50 @@ fn settings_are_not_sent_to_an_older_node() {
     let sent = cluster.machines[&1].control_messages.concat();
     assert!(!String::from_utf8_lossy(&sent).contains("archive.url"));
 }
+
+/// Returns a cluster from which a follower was removed, and its leader.
+fn without_a_follower(is_lost: bool) -> (Cluster, u64) {
+    let mut cluster = Cluster::founded();
+    let (leader, follower) = cluster.roles();
+    if is_lost {
+        cluster.machines.remove(&follower);
+        cluster.wait(5_000);
+    }
+    cluster
+        .change(leader, MemberChange::Remove(NodeId(follower)))
+        .unwrap();
+    cluster.wait(4_000);
+    (cluster, leader)
+}
+
+#[test]
+fn removing_a_healthy_voter_raises_no_alert() {
+    let (mut cluster, leader) = without_a_follower(false);
+    assert_eq!(cluster.alert(leader, Kind::VotersMissing), None);
+}
+
+#[test]
+fn lost_voter_is_missed_until_it_is_replaced_or_no_longer_expected() {
+    for is_replaced in [true, false] {
+        let (mut cluster, leader) = without_a_follower(true);
+        let text = cluster
+            .alert(leader, Kind::VotersMissing)
+            .expect("an alert");
+        assert!(text.contains("2 of 3"), "{text}");
+        if is_replaced {
+            cluster.start(4, Default::default(), false);
+            let change = MemberChange::AddVoter {
+                id: NodeId(4),
+                address: "four".to_owned(),
+            };
+            cluster.change(leader, change).unwrap();
+        } else {
+            cluster.tell(
+                leader,
+                Input::Admin(AdminInput::ExpectVoters { token: 1, count: 2 }),
+            );
+        }
+        cluster.wait(10_000);
+        assert_eq!(cluster.alert(leader, Kind::VotersMissing), None);
+    }
+}

@@ -54,6 +54,14 @@ impl Configurations {
         };
     }
 
+    /// Whether there are fewer voters than at some earlier time.
+    pub fn has_shrunk(&self) -> bool {
+        let voters = self.last().voters().count();
+        self.changes
+            .values()
+            .any(|members| members.voters().count() > voters)
+    }
+
     /// Allows `founder` to become the log's new founder.
     pub fn may_found(&mut self, founder: DiskId) {
         self.new_founders.push(founder);

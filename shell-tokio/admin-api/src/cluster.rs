@@ -57,6 +57,15 @@ pub struct EventsQuery {
     pub limit: Option<usize>,
 }
 
+/// The intended size of the cluster.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ExpectedVoters {
+    /// The alert `voters-missing` is active while there are fewer voters than this.
+    pub voters: u32,
+}
+
 /// The target of a leadership transfer.
 #[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -25,8 +25,8 @@ use crate::cdc::{
     SinkReset, StaleSelection, WantedAvroSchemas, WantedChanges, WantedTables,
 };
 use crate::cluster::{
-    Change, EventsQuery, LeaderTransfer, NewLeader, NewPassword, NewUser, NodeStatus, Operation,
-    ReadinessQuery, User,
+    Change, EventsQuery, ExpectedVoters, LeaderTransfer, NewLeader, NewPassword, NewUser,
+    NodeStatus, Operation, ReadinessQuery, User,
 };
 use crate::inspection::{
     HistoryQuery, IndexedTables, RowIndexStatus, TableQuery, TopQuery, UndoQuery,
@@ -47,6 +47,7 @@ pub const OPERATION: Endpoint<Id, (), (), Operation> = at("GET /v1/operations/{i
 pub const MEMBERS: Endpoint<(), (), (), Vec<MemberStatus>> = at("GET /members");
 pub const CHANGE_MEMBERS: Endpoint<(), (), Vec<Change>, Done> = at("POST /members");
 pub const CHECK_MEMBERS: Endpoint<(), (), Vec<Change>, Done> = at("POST /v1/members/check");
+pub const EXPECT_VOTERS: Endpoint<(), (), ExpectedVoters, Done> = at("PUT /v1/members/expected");
 pub const REJOIN: Endpoint<(), (), (), Done> = at("POST /v1/rejoin");
 pub const TRANSFER_LEADERSHIP: Endpoint<(), (), LeaderTransfer, NewLeader> =
     at("POST /v1/leader/transfer");

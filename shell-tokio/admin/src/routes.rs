@@ -343,6 +343,11 @@ fn v1_routes() -> Vec<Route> {
             "Starts a membership change. Takes the same body as `POST /members`",
         ),
         declared(
+            endpoints::EXPECT_VOTERS,
+            members::expect,
+            "Sets the expected number of voters",
+        ),
+        declared(
             endpoints::CHECK_MEMBERS,
             members::check,
             "Fails if a stream would prevent this membership change. Changes nothing",

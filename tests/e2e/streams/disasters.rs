@@ -166,6 +166,21 @@ fn one_run_recovers_the_streams_on_all_survivors() {
     cluster.nodes[0].wait_overview("the lost stream stays where it was", |all| {
         all.stream("gone").is_some_and(|stream| stream.nodes == [2])
     });
+    let first = &cluster.nodes[0];
+    let misses_voters = || {
+        Some(
+            first
+                .alerts()?
+                .contains(&("voters-missing".to_owned(), None)),
+        )
+    };
+    wait::until("the lost voters are missed", || {
+        misses_voters().filter(|is_raised| *is_raised)
+    });
+    run(first, "members expect 1");
+    wait::until("the alert clears", || {
+        misses_voters().filter(|is_raised| !is_raised)
+    });
 }
 
 #[test]

@@ -17,6 +17,7 @@ use super::Consensus;
 use super::envelope::Envelope;
 use crate::config::Config;
 use crate::io::DiskEffect;
+use crate::members::expected;
 use crate::peers::Rejection;
 
 /// The other nodes may keep running and reach later terms. The gap ensures that none of their
@@ -53,7 +54,13 @@ pub fn force_new_cluster(
         version = version.max(Version::SIXTH.min(config.supported_version));
     }
     let version = Command::SetClusterVersion(version);
-    let commands = (1..).zip([&version].into_iter().chain(&new.commands));
+    let expected_voters = expected::after_recovery(applied);
+    let commands = (1..).zip(
+        [&version]
+            .into_iter()
+            .chain(&new.commands)
+            .chain(&expected_voters),
+    );
     let mut entries = Vec::from_iter(
         commands.map(|(offset, command)| entry(offset, EntryType::EntryNormal, command.encode())),
     );

@@ -166,6 +166,8 @@ pub enum AdminInput {
     Served { token: u64 },
     /// The number of panics since the process started. There is no response.
     Panics(u64),
+    /// Raise an alert while there are fewer voters than this.
+    ExpectVoters { token: u64, count: u32 },
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.

@@ -65,6 +65,9 @@ impl Action {
                 let changes: Vec<_> = changes.iter().map(ToString::to_string).collect();
                 (CHANGE, format!("the members ({})", changes.join(", ")))
             }
+            AdminInput::ExpectVoters { count, .. } => {
+                (SET, format!("the expected number of voters to {count}"))
+            }
             AdminInput::Purge { to, .. } => (PURGE, format!("the binlog before {to}")),
             AdminInput::PurgeBefore { unix_s, .. } => {
                 let time = time::format(unix_s.saturating_mul(1_000_000));

@@ -1,6 +1,7 @@
 //! Manages cluster membership: configuration changes, rejoining and the cluster version.
 
 mod cluster_version;
+pub(crate) mod expected;
 mod placement;
 mod reconfigure;
 pub mod rejoin;

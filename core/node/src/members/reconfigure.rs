@@ -29,6 +29,7 @@ impl MembershipHandler<'_> {
             .and_then(|()| self.propose_change(changes))
         {
             Ok(wanted) => {
+                self.update_expected_voters(&wanted);
                 let deadline = self.node.now.after_ms(REQUEST_MS_MAX);
                 self.membership.pending = Some(PendingChange {
                     token,

@@ -60,6 +60,14 @@ impl Node {
                     self.execute_or_forward(token, LeaderRequest::ChangeMembers(changes));
                 }
             }
+            AdminInput::ExpectVoters { token, count } => {
+                if self
+                    .failover_handler()
+                    .require_version(token, Version::SIXTH)
+                {
+                    self.membership_handler().expect_voters(token, count);
+                }
+            }
             AdminInput::Purge { token, to } => {
                 self.execute_or_forward(token, LeaderRequest::Purge(to))
             }

@@ -7,6 +7,7 @@ use kingbus_api::states::{NodeRole, SourceState};
 use kingbus_base::checksum::crc32c;
 
 use super::Reporter;
+use crate::members::expected;
 
 /// Maximum number of alerts about replicas.
 const REPLICA_ALERTS_MAX: usize = 8;
@@ -106,6 +107,9 @@ impl Reporter<'_> {
             }
             if let Some((kind, text)) = self.quota_alert() {
                 add(kind, text);
+            }
+            if let Some(text) = expected::alert_text(self.node) {
+                add(Kind::VotersMissing, text);
             }
             if let Some(text) = self.older_members() {
                 add(Kind::OlderVersion, text);

@@ -64,6 +64,7 @@ impl Requests {
             | AdminInput::ChangeCdc { token, .. }
             | AdminInput::ChangeRegistry { token, .. }
             | AdminInput::ForgetReplica { token, .. }
+            | AdminInput::ExpectVoters { token, .. }
             | AdminInput::Failover { token, .. }
             | AdminInput::SetLimits { token, .. }
             | AdminInput::Schemas { token }

@@ -130,8 +130,10 @@ impl Workload for Reports {
 
 impl NodeView {
     fn check_alerts(&mut self, env: &mut Env<'_>, status: &Status) -> Verdict {
-        let is_lasting =
-            |alert: &AlertStatus| LASTING_ALERTS.iter().any(|kind| alert.name == kind.name());
+        let is_lasting = |alert: &AlertStatus| {
+            LASTING_ALERTS.iter().any(|kind| alert.name == kind.name())
+                || alert.name == Kind::VotersMissing.name() && env.oracles.members.has_shrunk()
+        };
         self.alerts = status
             .alerts
             .iter()

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use clap::Subcommand;
-use kingbus_admin_api::cluster::Change;
+use kingbus_admin_api::cluster::{Change, ExpectedVoters};
 use kingbus_admin_api::endpoints;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::MemberRole;
@@ -108,6 +108,13 @@ pub enum MembersCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
+    /// Set the number of voters below which the alert voters-missing is raised
+    Expect {
+        #[command(flatten)]
+        cluster: ClusterArgs,
+        /// Number of voters
+        count: u32,
+    },
     /// Check that every stream keeps a caught-up quorum if this node stops now
     ///
     /// Exits with 0 if so, and otherwise with 1. It reserves nothing, so stop only one node at a time.
@@ -154,6 +161,13 @@ impl MembersCommand {
                 address,
                 confirm,
             } => return replace(&node.client()?, old, new, address, &confirm),
+            MembersCommand::Expect { cluster, count } => {
+                let body = ExpectedVoters { voters: count };
+                cluster
+                    .client()?
+                    .call(&endpoints::EXPECT_VOTERS.body(&body))?;
+                return message(&format!("The expected number of voters is now {count}."));
+            }
             MembersCommand::OkToStop(check) => return check.run(),
             MembersCommand::Drain { cluster, id } => {
                 stream::drain(&cluster.client()?, id)?;

@@ -379,6 +379,11 @@ impl NodeHandle {
             .await
     }
 
+    pub async fn expect_voters(&self, count: u32) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::ExpectVoters { token, count })
+            .await
+    }
+
     /// Returns the location of the schema history.
     pub async fn schemas(&self) -> Result<Schemas, Refusal> {
         match self.ask(|token| AdminInput::Schemas { token }).await {

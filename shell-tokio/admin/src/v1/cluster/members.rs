@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::response::Response;
 use kingbus_admin_api::Done;
-use kingbus_admin_api::cluster::{Change, LeaderTransfer, NewLeader};
+use kingbus_admin_api::cluster::{Change, ExpectedVoters, LeaderTransfer, NewLeader};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::status::{MemberStatus, Status};
 use kingbus_base::invalid::InvalidValue;
@@ -97,6 +97,16 @@ pub(crate) async fn check(port: Port, body: JsonBody<Vec<Change>>) -> Result<Jso
     })
     .map_err(node_refusal)?;
     Ok(Json(Done { done: true }))
+}
+
+pub(crate) async fn expect(
+    port: Port,
+    body: JsonBody<ExpectedVoters>,
+) -> Result<Json<Done>, Response> {
+    let ExpectedVoters { voters } = body.parse().map_err(bad_request)?;
+    info!("request to expect {voters} voters");
+    port.done(|node| async move { node.expect_voters(voters).await })
+        .await
 }
 
 pub(crate) async fn rejoin(port: Port) -> Result<Json<Done>, Response> {
