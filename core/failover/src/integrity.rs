@@ -126,6 +126,10 @@ impl Topology<'_> {
         if seen.group.is_some() || channel.is_some_and(|channel| channel.applier) {
             return false;
         }
+        // A MariaDB that was emptied as the source keeps its identity, and shows no change after that.
+        if seen.executed.is_empty() && !self.view.applied.executed.of_uuid(seen.uuid).is_empty() {
+            return true;
+        }
         let Some(before) = before else {
             // The binlog of an idle former source expires too, but its fence stays.
             let is_former = self.view.intents.demoted(server).is_some()

@@ -164,12 +164,7 @@ fn emptied_source_is_replaced(version: Version) {
     wait_writer(&set, Some(1));
     write(&set.servers[1]);
     wait_writable(&set, &[1]);
-    // An emptied MariaDB keeps its identity, which is its server ID.
-    if set.servers[0].version().is_mariadb() {
-        set.wait_check(0, "blockers", "lost_gtids");
-    } else {
-        set.wait_check(0, "blockers", "reloading");
-    }
+    set.wait_check(0, "blockers", "reloading");
     reload(&set, 0);
 }
 
