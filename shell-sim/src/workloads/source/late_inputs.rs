@@ -39,7 +39,9 @@ impl Workload for LateInputs {
                 ..
             }
         );
-        if !is_of_follower && self.delivered < INPUTS_MAX {
+        // A spare outlives the replication connection.
+        let is_of_spare = matches!(input, SourceInput::Spare { .. });
+        if !is_of_follower && !is_of_spare && self.delivered < INPUTS_MAX {
             self.kept[node].retain(|kept| discriminant(kept) != discriminant(input));
             self.kept[node].push(input.clone());
         }
