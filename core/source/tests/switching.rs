@@ -258,3 +258,17 @@ fn purged_gtids_are_distinguished_from_never_logged_ones() {
     let mismatch = never.expect("the connection ends").mismatch;
     assert_eq!(mismatch, Some(HistoryMismatch::NeverSent(doubtful)));
 }
+
+#[test]
+fn an_empty_closed_file_that_is_refilled_is_stored_after_the_old_one() {
+    let mut empty = Binlog::new(true);
+    let header_end = empty.position;
+    let rotate = empty.stream.len();
+    empty.rotate();
+    let end = header_end + empty.stream[rotate].len() as u64;
+    let mut refilled = Binlog::new(true);
+    refilled.transaction(&[40]);
+    let sink = resume(&empty, end, &refilled).unwrap();
+    let names = Vec::from_iter(files(&sink).into_iter().map(|(name, ..)| name));
+    assert_eq!(names, ["binlog.000002"]);
+}
