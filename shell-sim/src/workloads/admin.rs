@@ -1,6 +1,7 @@
 //! Plays an operator who sends all other admin requests to random nodes at random times: pausing, limits,
 //! consumers, the schema history, purges and searches by time, and failover candidates.
 
+use kingbus_api::alert::AlertStatus;
 use kingbus_api::retention::Limits;
 use kingbus_api::search::SearchKey;
 use kingbus_api::states::{NodeRole, SourceState};
@@ -56,6 +57,13 @@ pub fn is_confirmed(env: &mut Env<'_>, node: usize, reply: &AdminEffect) -> bool
     !is_lost
 }
 
+/// Whether a recovered cluster waits to check the candidate that does not exist. Without the failover
+/// workload, no server answers a check.
+fn awaits_absent_candidate(status: &Status) -> bool {
+    let is_waiting = |alert: &AlertStatus| alert.text.starts_with("The recovered log");
+    status.role == NodeRole::Leader && status.alerts.iter().any(is_waiting)
+}
+
 impl Workload for Admin {
     /// May send a request. After the fault phase, resumes whatever was paused.
     fn on_status(&mut self, env: &mut Env<'_>, node: usize, status: &Status) -> Verdict {
@@ -72,6 +80,10 @@ impl Workload for Admin {
                 token,
                 follow: true,
             }
+        } else if repairs && awaits_absent_candidate(status) {
+            let absent = server(NOBODY.to_string(), env.settings).server();
+            let change = FailoverChange::Remove(absent);
+            AdminInput::ChangeFailover { token, change }
         } else if env.settings.admin == 0 {
             return Ok(());
         } else if is_healed && self.is_unarchived[node] {
