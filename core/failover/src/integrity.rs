@@ -38,8 +38,7 @@ impl Topology<'_> {
         } else if self.quarantine(server, seen) == Some(Quarantine::Reset) {
             Some(Mismatch::Reloading)
         } else {
-            let missing = self.servers.get(server)?.tables.missing();
-            (!missing.is_empty()).then_some(Mismatch::MissingTables)
+            (!self.missing_tables(server).is_empty()).then_some(Mismatch::MissingTables)
         }
     }
 

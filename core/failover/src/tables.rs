@@ -28,8 +28,8 @@ const ABSENT_MAX: usize = 5;
 #[derive(Debug, Serialize)]
 pub(crate) struct Listing {
     pub(crate) at: Tick,
-    /// Empty if they could not be listed.
-    pub(crate) names: BTreeSet<ObjectName>,
+    /// `None` if they could not be listed.
+    pub(crate) names: Option<BTreeSet<ObjectName>>,
     /// Includes the transactions that created them.
     pub(crate) executed: GtidSet,
 }
@@ -41,6 +41,8 @@ pub(crate) struct Comparison {
     round: Option<Tick>,
     /// In how many rounds in a row each name was absent.
     absent: BTreeMap<ObjectName, u8>,
+    /// The missing names, once a round has been conclusive.
+    verdict: Option<Vec<String>>,
 }
 
 impl Comparison {
@@ -48,7 +50,7 @@ impl Comparison {
     pub(crate) fn record(&mut self, source: &Listing, seen: Option<&Observation>) {
         self.round = Some(source.at);
         let listed = seen.and_then(|seen| Some((seen, seen.objects.as_ref()?)));
-        let Some((seen, names)) = listed.filter(|_| !source.names.is_empty()) else {
+        let (Some((seen, names)), Some(expected)) = (listed, &source.names) else {
             self.absent.retain(|_, rounds| *rounds == ROUNDS);
             return;
         };
@@ -56,8 +58,7 @@ impl Comparison {
         let sees_databases = seen.has(Privilege::Event);
         let is_visible = |name: &&ObjectName| sees_tables || name.table.is_none() && sees_databases;
         let earlier = std::mem::take(&mut self.absent);
-        for name in source
-            .names
+        for name in expected
             .difference(names)
             .filter(is_visible)
             .take(ABSENT_MAX)
@@ -65,13 +66,13 @@ impl Comparison {
             let rounds = earlier.get(name).map_or(1, |rounds| ROUNDS.min(rounds + 1));
             self.absent.insert(name.clone(), rounds);
         }
-    }
-
-    pub(crate) fn missing(&self) -> Vec<String> {
         let confirmed = self.absent.iter().filter(|(_, rounds)| **rounds == ROUNDS);
-        confirmed
+        let missing: Vec<String> = confirmed
             .map(|(name, _)| printable(&name.to_string()))
-            .collect()
+            .collect();
+        if !missing.is_empty() || self.absent.is_empty() {
+            self.verdict = Some(missing);
+        }
     }
 
     fn is_inconclusive(&self) -> bool {
@@ -80,6 +81,19 @@ impl Comparison {
 }
 
 impl Topology<'_> {
+    /// Returns some of the tables that a candidate is missing. An earlier leader's verdict stands until this
+    /// one has its own.
+    pub(crate) fn missing_tables(&self, server: &Server) -> &[String] {
+        if self.view.is_source(server) {
+            return &[];
+        }
+        let verdict = self
+            .servers
+            .get(server)
+            .and_then(|watch| watch.tables.verdict.as_deref());
+        verdict.unwrap_or_else(|| self.view.safeguards().missing_tables(server))
+    }
+
     /// Whether the next visit lists a server's tables. A switchover at `requested_at` starts a new round.
     pub(crate) fn is_listing_due(&self, server: &Server, requested_at: Option<Tick>) -> bool {
         let Some(seen) = self.current(server) else {

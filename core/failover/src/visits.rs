@@ -1,5 +1,6 @@
 //! Records the result of a visit, and the evidence that only two observations in a row give.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kingbus_log::state::failover_state::Server;
@@ -82,13 +83,15 @@ impl Reconciler {
         let watch = self.watch_mut(server);
         if view.is_source(server) {
             // What a binlog filter leaves out is not meant to be on the replicas.
-            let seen = seen.filter(|_| view.intents.source.binlog_filters.is_empty());
+            let names = if view.intents.source.binlog_filters.is_empty() {
+                seen.and_then(|seen| seen.objects.clone())
+            } else {
+                Some(BTreeSet::new())
+            };
             watch.tables = Default::default();
             watch.listing = Some(Arc::new(Listing {
                 at: view.now,
-                names: seen
-                    .and_then(|seen| seen.objects.clone())
-                    .unwrap_or_default(),
+                names,
                 executed: seen.map(|seen| seen.executed.clone()).unwrap_or_default(),
             }));
         } else if let Some(listing) = listing

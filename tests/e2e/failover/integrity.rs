@@ -38,6 +38,28 @@ fn slow_emptied_mariadb_source_is_replaced() {
 }
 
 #[test]
+fn slow_new_leader_remembers_a_missing_table() {
+    let mut set = start(Versions::all(V8_4), 3);
+    enable_failover(&set, "2s");
+    set.servers[0].run(&[
+        "SET sql_log_bin = 0",
+        "CREATE TABLE shop.older (id INT PRIMARY KEY)",
+    ]);
+    set.source_fails(&["switch"]);
+    set.wait_alert("candidate-incomplete", "shop.older");
+
+    let leader = set.cluster.leader();
+    set.servers[0].kill();
+    set.cluster.nodes[leader].kill();
+    set.cluster.nodes[leader].start();
+    set.wait_alert("no-successor", "No candidate is usable");
+    assert_contains(&set.source_fails(&["switch"]), &["shop.older"]);
+    assert!(set.servers[1].is_read_only());
+    set.source(&["switch", "--force"]);
+    wait_writer(&set, Some(1));
+}
+
+#[test]
 fn slow_options_decide_how_a_source_restarts_only_under_promote() {
     let mut set = start(Versions::all(V8_4).source_min(V8_0), 1);
     set.servers[1].set_flags(&[SEMI_SYNC, "--super-read-only"]);

@@ -90,7 +90,7 @@ pub(crate) fn mismatch_blocker(
             format!(
                 "Is missing databases or tables that the source has: {}. Reload it from a copy of the \
                  source.",
-                topology.servers[server].tables.missing().join(", ")
+                topology.missing_tables(server).join(", ")
             ),
         ),
     };

@@ -24,6 +24,13 @@ impl Planner<'_> {
         let topology = self.topology();
         let mut changes = Vec::new();
         for (server, watch) in topology.servers {
+            let missing = topology.missing_tables(server);
+            if missing != safeguards.missing_tables(server) {
+                changes.push(SafeguardChange::MissingTables(
+                    server.clone(),
+                    missing.to_vec(),
+                ));
+            }
             let wanted = match watch.current() {
                 Some(seen) => topology.quarantine(server, seen),
                 None if watch.was_reset => Some(Quarantine::Reset),

@@ -93,6 +93,22 @@ fn candidate_is_ruled_out_only_on_evidence() {
             None,
         ),
         (
+            "an earlier leader found a table missing",
+            |set| {
+                record_missing_table(set);
+                compare(set, "REFERENCES", &[false]);
+            },
+            Some(MissingTables),
+        ),
+        (
+            "that table was restored",
+            |set| {
+                record_missing_table(set);
+                compare(set, "REFERENCES", &[true]);
+            },
+            None,
+        ),
+        (
             "tables are invisible",
             |set| compare(set, "EVENT", &[false; 3]),
             None,
@@ -268,6 +284,13 @@ fn record_divergence(set: &mut Fixture) {
         .quarantined
         .insert(db(2), reason.expect("it has diverged"));
     set.forget(2);
+}
+
+fn record_missing_table(set: &mut Fixture) {
+    let safeguards = &mut set.node.applied.catalog.safeguards;
+    safeguards
+        .missing_tables
+        .insert(db(2), vec!["shop.orders".to_owned()]);
 }
 
 /// Lists the source and db2 once for each entry, which says whether db2 has the source's table.

@@ -16,6 +16,9 @@ pub struct Safeguards {
     /// The servers that kingbus neither changes nor promotes. The source is never among them.
     pub maintenance: BTreeSet<Server>,
     pub quarantined: BTreeMap<Server, Quarantine>,
+    /// A few of the source's tables that each candidate does not have. A leader that is elected after the
+    /// source has died cannot compare them.
+    pub missing_tables: BTreeMap<Server, Vec<String>>,
     /// Whether the log was recovered, and may predate a failover. Until the servers or an operator confirm
     /// its source, nothing is ingested and no server is changed.
     pub is_source_unconfirmed: bool,
@@ -40,6 +43,7 @@ pub enum SafeguardChange {
     Quarantine(Server, Option<Quarantine>),
     ConfirmSource,
     RoleUnpersisted(bool),
+    MissingTables(Server, Vec<String>),
 }
 
 impl Safeguards {
@@ -47,12 +51,17 @@ impl Safeguards {
         self.quarantined.get(server) == Some(&Quarantine::Reset)
     }
 
+    pub fn missing_tables(&self, server: &Server) -> &[String] {
+        self.missing_tables.get(server).map_or(&[], Vec::as_slice)
+    }
+
     pub(super) fn forget(&mut self, server: &Server) {
         self.maintenance.remove(server);
         self.quarantined.remove(server);
+        self.missing_tables.remove(server);
     }
 
-    /// Whoever configures a source vouches for it.
+    /// A configured source has passed the checks, or an operator has overridden them.
     pub(super) fn source_configured(&mut self, source: Option<&Server>) {
         self.is_source_unconfirmed = false;
         if let Some(source) = source {
@@ -86,6 +95,14 @@ impl Catalog {
             }
             SafeguardChange::Quarantine(server, None) => {
                 safeguards.quarantined.remove(server);
+            }
+            SafeguardChange::MissingTables(server, names) => {
+                safeguards
+                    .missing_tables
+                    .insert(server.clone(), names.clone());
+                safeguards
+                    .missing_tables
+                    .retain(|server, names| known.contains(server) && !names.is_empty());
             }
             SafeguardChange::ConfirmSource => safeguards.is_source_unconfirmed = false,
             SafeguardChange::RoleUnpersisted(is_unpersisted) => {

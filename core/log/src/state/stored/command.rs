@@ -68,6 +68,7 @@ impl Command {
                 SafeguardChange::ExpectVoters(_)
                 | SafeguardChange::Maintenance(..)
                 | SafeguardChange::Quarantine(..)
+                | SafeguardChange::MissingTables(..)
                 | SafeguardChange::ConfirmSource
                 | SafeguardChange::RoleUnpersisted(_) => tagged(
                     Version::SIXTH,

@@ -26,6 +26,7 @@ enum Field {
     Quarantined(BTreeMap<Server, Quarantine>),
     SourceUnconfirmed,
     RoleUnpersisted,
+    MissingTables(BTreeMap<Server, Vec<String>>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -61,7 +62,8 @@ impl Field {
             | Field::Maintenance(_)
             | Field::Quarantined(_)
             | Field::SourceUnconfirmed
-            | Field::RoleUnpersisted => Version::SIXTH,
+            | Field::RoleUnpersisted
+            | Field::MissingTables(_) => Version::SIXTH,
         }
     }
 
@@ -70,6 +72,7 @@ impl Field {
             expected_voters,
             maintenance,
             quarantined,
+            missing_tables,
             is_source_unconfirmed,
             is_role_unpersisted,
         } = applied.catalog.safeguards.clone();
@@ -79,6 +82,7 @@ impl Field {
             (!quarantined.is_empty()).then_some(Field::Quarantined(quarantined)),
             is_source_unconfirmed.then_some(Field::SourceUnconfirmed),
             is_role_unpersisted.then_some(Field::RoleUnpersisted),
+            (!missing_tables.is_empty()).then_some(Field::MissingTables(missing_tables)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -98,6 +102,7 @@ impl Field {
             Field::Quarantined(servers) => safeguards.quarantined = servers,
             Field::SourceUnconfirmed => safeguards.is_source_unconfirmed = true,
             Field::RoleUnpersisted => safeguards.is_role_unpersisted = true,
+            Field::MissingTables(servers) => safeguards.missing_tables = servers,
         }
     }
 }
