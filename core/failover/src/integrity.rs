@@ -10,8 +10,9 @@ use kingbus_log::state::safeguards::Quarantine;
 use serde::Serialize;
 
 use crate::checks::can_refetch_own;
-use crate::mysql::Observation;
+use crate::mysql::{Observation, Unobserved};
 use crate::topology::Topology;
+use crate::view::Stream;
 
 /// Why a server does not have this stream's data, whatever its address and its GTID set suggest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -24,6 +25,32 @@ pub(crate) enum Mismatch {
     Reloading,
     /// It has the source's GTIDs, but not all of its tables.
     MissingTables,
+}
+
+/// What the logins to a server show. An empty volume usually has no account for kingbus, so its GTIDs cannot
+/// be read. But a changed password does not coincide with an outage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub(crate) enum Account {
+    #[default]
+    Unknown,
+    Accepted,
+    AcceptedUntilOutage,
+    /// The server has returned, and rejects it.
+    Lost,
+}
+
+impl Account {
+    pub(crate) fn after(self, visit: &Result<Observation, Unobserved>) -> Account {
+        let Err(failure) = visit else {
+            return Account::Accepted;
+        };
+        match self {
+            Account::Accepted if failure.may_lack_account => Account::Unknown,
+            Account::Accepted if !failure.answered => Account::AcceptedUntilOutage,
+            Account::AcceptedUntilOutage if failure.may_lack_account => Account::Lost,
+            unchanged => unchanged,
+        }
+    }
 }
 
 impl Topology<'_> {
@@ -58,6 +85,19 @@ impl Topology<'_> {
     pub(crate) fn is_source_replaced(&self) -> bool {
         self.source_watch()
             .is_some_and(|watch| watch.mismatch == Some(Mismatch::Replaced))
+    }
+
+    /// Whether the source may have been emptied, which only a login can tell. It may also be intact and
+    /// have clients, so this withdraws the writer, but starts no failover.
+    pub(crate) fn has_lost_account(&self, server: &Server) -> bool {
+        let is_new = self
+            .servers
+            .get(server)
+            .is_some_and(|watch| watch.account == Account::Lost);
+        self.view.is_source(server)
+            && self.view.stream == Stream::Down
+            && !self.view.safeguards().was_reset(server)
+            && (is_new || self.view.safeguards().has_lost_account(server))
     }
 
     fn has_replaced_source(&self, server: &Server, seen: &Observation) -> bool {
@@ -102,7 +142,7 @@ impl Topology<'_> {
         let was_reset = match recorded {
             Some(Quarantine::Reset) => true,
             Some(Quarantine::Diverged(gtid)) => !seen.has_gtid(gtid) && !may_have_truncated(seen),
-            None => false,
+            Some(Quarantine::AccountLost) | None => false,
         };
         if (was_reset || watch.was_reset) && !self.is_replicating(server, seen) {
             return Some(Quarantine::Reset);

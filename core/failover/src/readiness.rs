@@ -139,6 +139,10 @@ pub(crate) fn unfenced_sources(topology: Topology<'_>) -> impl Iterator<Item = C
     })
 }
 
+const ACCOUNT_LOST: &str = "Returned from an outage without the kingbus account, so it may have been \
+    emptied. If it has its data, restore the account there. Otherwise, stop it and run `kingbus switchover \
+    --force`.";
+
 /// Returns an alert condition for each server that is not what the log takes it for.
 pub(crate) fn mismatches(topology: Topology<'_>) -> impl Iterator<Item = (Kind, String, String)> {
     let view = topology.view;
@@ -147,6 +151,13 @@ pub(crate) fn mismatches(topology: Topology<'_>) -> impl Iterator<Item = (Kind, 
         .iter()
         .filter(move |(server, _)| view.manages_servers() && !view.is_in_maintenance(server));
     in_service.filter_map(move |(server, watch)| {
+        if topology.has_lost_account(server) {
+            return Some((
+                Kind::NoWritable,
+                server.to_string(),
+                format!("{server}: {ACCOUNT_LOST}"),
+            ));
+        }
         let mismatch = watch.mismatch?;
         // Ingest reports any other problem of the source.
         if view.is_source(server) != (mismatch == Mismatch::Replaced) {

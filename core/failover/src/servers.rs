@@ -9,7 +9,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server};
 use serde::Serialize;
 
-use crate::integrity::Mismatch;
+use crate::integrity::{Account, Mismatch};
 use crate::mysql::{
     Action, ChangeError, LOCK_WAIT_TIMEOUT, Lock, Observation, Subject, Unobserved, VisitResult,
 };
@@ -68,6 +68,7 @@ pub(crate) struct Watch {
     pub(crate) mismatch: Option<Mismatch>,
     /// Whether this leader has seen a reset that is not in the log yet.
     pub(crate) was_reset: bool,
+    pub(crate) account: Account,
     /// Its tables, if it is the source.
     pub(crate) listing: Option<Arc<Listing>>,
     pub(crate) tables: Comparison,
@@ -170,11 +171,13 @@ impl Watch {
                 self.last_change = Some((running.actions, now));
             }
         }
+        self.account = self.account.after(&result.observed);
         match result.observed {
             Ok(seen) => self.observed(seen, running.at, now, store),
             Err(Unobserved {
                 answered: true,
                 text,
+                ..
             }) if !injected(Bug::ErrorTakenForSilence) => {
                 self.set_reach(Reach::Answered(text), running.at)
             }

@@ -6,7 +6,7 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::{Candidate, Policy, Server};
 use kingbus_log::state::intents::Intents;
-use kingbus_log::state::safeguards::Safeguards;
+use kingbus_log::state::safeguards::{Quarantine, Safeguards};
 use serde::{Deserialize, Serialize};
 
 /// The node's state at one instant.
@@ -116,12 +116,17 @@ impl<'a> View<'a> {
     }
 
     /// Whether the operator has given kingbus any server besides the source to look after, or the source
-    /// depends on kingbus to become writable after a restart.
+    /// depends on a visit to take writes after a restart.
     pub(crate) fn manages_servers(&self) -> bool {
         let intents = self.intents;
         !self.candidates().is_empty()
             || !intents.demoted.is_empty()
             || self.safeguards().is_role_unpersisted
+            || self
+                .safeguards()
+                .quarantined
+                .values()
+                .any(|reason| *reason == Quarantine::AccountLost)
             || intents.operation.is_some()
             || intents.promotion.is_some()
     }

@@ -217,6 +217,16 @@ impl Failure {
         self.cause == Some(Misconfiguration::LoginPaused)
     }
 
+    /// Whether a server without the account would answer like this. A locked account, an expired password
+    /// and a blocked host show that the server knows kingbus.
+    pub fn may_lack_account(&self) -> bool {
+        let is_host_or_plugin =
+            self.cause == Some(Misconfiguration::LoginRefused) && self.retry == Retry::Soon;
+        is_host_or_plugin
+            || self.is_login_paused()
+            || self.cause == Some(Misconfiguration::AccessDenied)
+    }
+
     /// Records the misconfiguration that caused this failure.
     fn caused_by(self, cause: Misconfiguration) -> Failure {
         let cause = Some(cause);

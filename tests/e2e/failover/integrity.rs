@@ -7,6 +7,7 @@ use kingbus_harness::check::{follow, wait_same_executed};
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version::{self, Maria11_8, V5_7, V8_0, V8_4};
 use kingbus_harness::mysqld::{REPL, SEMI_SYNC, Server};
+use kingbus_harness::proxy::Mode;
 use kingbus_harness::replica_set::{Layout, ReplicaSet};
 use kingbus_harness::wait;
 
@@ -35,6 +36,16 @@ fn slow_emptied_mysql_source_is_replaced() {
 #[test]
 fn slow_emptied_mariadb_source_is_replaced() {
     emptied_source_is_replaced(Maria11_8);
+}
+
+#[test]
+fn slow_mysql_source_without_the_account_is_not_the_writer() {
+    source_without_the_account_is_not_the_writer(V8_4);
+}
+
+#[test]
+fn slow_mariadb_source_without_the_account_is_not_the_writer() {
+    source_without_the_account_is_not_the_writer(Maria11_8);
 }
 
 #[test]
@@ -188,6 +199,49 @@ fn emptied_source_is_replaced(version: Version) {
     wait_writable(&set, &[1]);
     set.wait_check(0, "blockers", "reloading");
     reload(&set, 0);
+}
+
+/// Follows both remedies of the alert.
+fn source_without_the_account_is_not_the_writer(version: Version) {
+    let layout = Layout {
+        nodes: 3,
+        versions: Versions::all(version),
+        proxied: true,
+        ..Layout::PAIR
+    };
+    let mut set = ReplicaSet::start("lost-account", layout);
+    let rename = |server: &Server, from: &str, to: &str| {
+        server.run(&[
+            "SET sql_log_bin = 0",
+            &format!("RENAME USER {from} TO {to}"),
+        ]);
+    };
+    for is_emptied in [false, true] {
+        set.wait_ready(1);
+        wait_writer(&set, Some(0));
+        set.proxies[0].set(Mode::Closed);
+        set.servers[0].kill();
+        if is_emptied {
+            set.servers[0].wipe();
+        }
+        set.servers[0].resume();
+        rename(&set.servers[0], REPL, "other");
+        set.proxies[0].set(Mode::Pass);
+        set.wait_alert("no-writable-server", "without the kingbus account");
+        set.follower().eventually(&["leader", "transfer"]);
+        set.cluster.wait_serving();
+        set.configure("set", 0);
+        set.wait_alert("no-writable-server", "without the kingbus account");
+        wait_writer(&set, None);
+        if !is_emptied {
+            rename(&set.servers[0], "other", REPL);
+            write(&set.servers[0]);
+        }
+    }
+    set.servers[0].kill();
+    set.source(&["switch", "--force"]);
+    wait_writer(&set, Some(1));
+    write(&set.servers[1]);
 }
 
 /// Follows "Reload a server" in docs/guides/candidates.md, but ends the maintenance before it replicates.

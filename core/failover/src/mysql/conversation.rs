@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-use kingbus_source::Reply;
+use kingbus_source::{Failure, Reply};
 use serde::{Deserialize, Serialize};
 
 use super::action::{Action, Dialect, StoreAccount};
@@ -62,6 +62,8 @@ pub struct VisitResult {
 pub struct Unobserved {
     /// Whether the server sent anything at all, which proves that it is alive.
     pub answered: bool,
+    /// Whether it rejected the login as it would if it did not have the account.
+    pub may_lack_account: bool,
     pub text: String,
 }
 
@@ -130,9 +132,20 @@ impl Change {
 impl VisitResult {
     /// Returns the result of a visit whose connection failed or timed out.
     pub fn interrupted(answered: bool, text: &str) -> VisitResult {
-        let text = printable(text);
+        VisitResult::failed(&Failure {
+            answered,
+            ..text.into()
+        })
+    }
+
+    /// Returns the result of a visit that could not log in.
+    pub fn failed(failure: &Failure) -> VisitResult {
         VisitResult {
-            observed: Err(Unobserved { answered, text }),
+            observed: Err(Unobserved {
+                answered: failure.answered,
+                may_lack_account: failure.may_lack_account(),
+                text: printable(&failure.text),
+            }),
             error: None,
         }
     }
@@ -199,6 +212,7 @@ impl Conversation {
         }
         let observed = self.seen.clone().map_err(|error| Unobserved {
             answered: true,
+            may_lack_account: false,
             text: error.to_string(),
         });
         let error = self.error.clone();

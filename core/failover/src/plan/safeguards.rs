@@ -8,6 +8,7 @@ use tracing::debug;
 
 use super::Planner;
 use super::redate::ROLE;
+use crate::integrity::Account;
 use crate::mysql::{Action, Observation, Privilege};
 use crate::reconciler::Proposal;
 
@@ -34,6 +35,8 @@ impl Planner<'_> {
             let wanted = match watch.current() {
                 Some(seen) => topology.quarantine(server, seen),
                 None if watch.was_reset => Some(Quarantine::Reset),
+                None if topology.has_lost_account(server) => Some(Quarantine::AccountLost),
+                None if safeguards.has_lost_account(server) => None,
                 None => continue,
             };
             if wanted.as_ref() != safeguards.quarantined.get(server) {
@@ -46,6 +49,9 @@ impl Planner<'_> {
         // From here on the log decides, where an operator can overrule it.
         for (server, watch) in &mut self.state.servers {
             watch.was_reset &= !safeguards.was_reset(server);
+            if watch.account == Account::Lost && safeguards.has_lost_account(server) {
+                watch.account = Account::Unknown;
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! Tests what counts as evidence against a server, or against a recovered log.
 
+use kingbus_source::{Failure, Misconfiguration};
+
 use super::*;
 use crate::admission::{Objection, Role};
 use crate::choice::Problem;
@@ -160,6 +162,46 @@ fn source_is_gone_if_another_server_without_its_data_answers() {
         );
         problem.map(|(problem, _)| problem)
     });
+}
+
+#[test]
+fn account_is_lost_only_across_an_outage() {
+    use Login::{Accepted, Busy, Down, Rejected};
+    #[derive(Debug)]
+    enum Login {
+        Accepted,
+        Busy,
+        Down,
+        Rejected,
+    }
+
+    let rejection = Failure {
+        answered: true,
+        cause: Some(Misconfiguration::AccessDenied),
+        .."access denied".into()
+    };
+    let cases: [(&[Login], bool); 6] = [
+        (&[Down, Rejected], true),
+        (&[Busy, Down, Busy, Rejected, Down], true),
+        (&[Down, Busy], false),
+        (&[Rejected], false),
+        (&[Rejected, Down, Rejected], false),
+        (&[Down, Rejected, Accepted], false),
+    ];
+    for (logins, expected) in cases {
+        let mut set = Fixture::new();
+        set.node.stream = Stream::Down;
+        for login in logins {
+            match login {
+                Accepted => set.see(1, promote),
+                Busy => set.visit(1, VisitResult::interrupted(true, "")),
+                Down => set.visit(1, VisitResult::interrupted(false, "")),
+                Rejected => set.visit(1, VisitResult::failed(&rejection)),
+            }
+        }
+        let is_lost = set.ask(|topology| topology.has_lost_account(&db(1)));
+        assert_eq!(is_lost, expected, "{logins:?}");
+    }
 }
 
 #[test]

@@ -33,6 +33,8 @@ pub enum Quarantine {
     Diverged(Gtid),
     /// It was emptied or its GTIDs were reset, and it has not replicated since.
     Reset,
+    /// It is the source, and has rejected the account ever since it returned from an outage.
+    AccountLost,
 }
 
 /// It is stored as it is, so new variants go at the end.
@@ -51,6 +53,10 @@ impl Safeguards {
         self.quarantined.get(server) == Some(&Quarantine::Reset)
     }
 
+    pub fn has_lost_account(&self, server: &Server) -> bool {
+        self.quarantined.get(server) == Some(&Quarantine::AccountLost)
+    }
+
     pub fn missing_tables(&self, server: &Server) -> &[String] {
         self.missing_tables.get(server).map_or(&[], Vec::as_slice)
     }
@@ -61,10 +67,13 @@ impl Safeguards {
         self.missing_tables.remove(server);
     }
 
-    /// A configured source has passed the checks, or an operator has overridden them.
+    /// A configured source has passed the checks, or an operator has overridden them. Only a login ends
+    /// [`Quarantine::AccountLost`], because settings that do not work can be stored too.
     pub(super) fn source_configured(&mut self, source: Option<&Server>) {
         self.is_source_unconfirmed = false;
-        if let Some(source) = source {
+        self.quarantined
+            .retain(|server, reason| *reason != Quarantine::AccountLost || Some(server) == source);
+        if let Some(source) = source.filter(|source| !self.has_lost_account(source)) {
             self.forget(source);
         }
     }
@@ -114,11 +123,11 @@ impl Catalog {
     /// Whether the log shows that the source may not have the stream's data.
     pub fn distrusts_source(&self) -> bool {
         let safeguards = &self.safeguards;
-        let was_reset = self
-            .source
-            .as_ref()
-            .is_some_and(|source| safeguards.was_reset(&source.server()));
-        was_reset || safeguards.is_source_unconfirmed || self.refusal.is_some()
+        let source = self.source.as_ref().map(SourceDefinition::server);
+        let may_be_empty = source.is_some_and(|source| {
+            safeguards.was_reset(&source) || safeguards.has_lost_account(&source)
+        });
+        may_be_empty || safeguards.is_source_unconfirmed || self.refusal.is_some()
     }
 
     /// Whether there is a source, and a candidate to replace it.

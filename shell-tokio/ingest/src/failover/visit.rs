@@ -48,29 +48,30 @@ pub(crate) async fn run(
             ..Options::default()
         },
     );
-    let (answered, text) =
+    let broken = |text: String| Failure {
+        answered: true,
+        ..text.into()
+    };
+    let mut failure =
         match SqlClient::connect(server, &identity.keys, &identity.logins, options).await {
             Err(failure) if visit.details.liveness => {
-                let failure = liveness::confirm(failure, server, &identity.keys).await;
-                (failure.answered, failure.text)
+                liveness::confirm(failure, server, &identity.keys).await
             }
-            Err(failure) => (failure.answered, failure.text),
+            Err(failure) => failure,
             Ok(client) => {
                 let account = store_account(config, identity.port, client.local);
                 let conversation = Conversation::new(visit, &account);
                 match timeout_at(deadline, converse(client, conversation, permit)).await {
                     Ok(Ok(result)) => return result,
-                    Ok(Err(error)) => (true, error.to_string()),
-                    Err(_) => (true, SqlFault::Timeout(timeout).to_string()),
+                    Ok(Err(error)) => broken(error.to_string()),
+                    Err(_) => broken(SqlFault::Timeout(timeout).to_string()),
                 }
             }
         };
     // The reconciler names the server itself.
     let address = format!("{}: ", server.server());
-    Box::new(VisitResult::interrupted(
-        answered,
-        text.trim_start_matches(&address),
-    ))
+    failure.text = failure.text.trim_start_matches(&address).to_owned();
+    Box::new(VisitResult::failed(&failure))
 }
 
 async fn converse(
