@@ -158,12 +158,17 @@ impl Record {
         } else {
             comparison(reconciler.topology(view), &operation.to)
         };
+        let cause = if reconciler.topology(view).is_source_replaced() {
+            "the source was emptied or replaced by another server"
+        } else {
+            cause_text(operation, problem.map(|(problem, _)| problem))
+        };
         Record {
             id: operation.id,
             from: operation.origin.clone(),
             to: operation.to.clone(),
             is_switchover: operation.cause == Cause::Switchover,
-            cause: cause_text(operation, problem.map(|(problem, _)| problem)),
+            cause,
             choice,
             loss: Loss::of(view, operation),
             started: view.now,

@@ -197,6 +197,10 @@ fn emptied_source_is_replaced(version: Version) {
     wait_writer(&set, Some(1));
     write(&set.servers[1]);
     wait_writable(&set, &[1]);
+    if !set.servers[0].version().is_mariadb() {
+        set.cluster.nodes[set.cluster.leader()]
+            .wait_output(&["events"], "Cause: the source was emptied");
+    }
     set.wait_check(0, "blockers", "reloading");
     reload(&set, 0);
 }
