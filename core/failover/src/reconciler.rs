@@ -85,7 +85,7 @@ pub enum Request {
     Test(Box<SourceDefinition>),
     /// Abandon the switchover in progress. Needs cluster version 4.
     Cancel,
-    /// Check that this server fits the role. Needs cluster version 6.
+    /// Check that this server fits the role. Forwarding it needs cluster version 6.
     Admit(Box<SourceDefinition>, Role),
 }
 
@@ -209,6 +209,7 @@ impl Reconciler {
             Request::Admit(definition, role) => {
                 let server = definition.server();
                 if view.is_source(&server)
+                    || view.is_in_maintenance(&server)
                     || server.is_service()
                     || view.applied.executed.is_empty()
                 {

@@ -125,6 +125,8 @@ fn slow_recovery_from_an_old_copy_keeps_the_real_source() {
         &["recovered log"],
     );
     assert_eq!(set.writable(), [1]);
+    set.servers[0].kill();
+    assert_contains(&refusal(&set, "set", &set.servers[0]), &["recovered log"]);
     set.configure("set", 1);
     wait_writer(&set, Some(1));
     write(&set.servers[1]);

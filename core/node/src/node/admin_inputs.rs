@@ -170,6 +170,7 @@ impl Node {
                     let version = match request {
                         Request::Switchover(_) | Request::SkipHook => Version::THIRD,
                         Request::Test(_) | Request::Cancel => Version::FOURTH,
+                        Request::Admit(..) if self.consensus.is_leader() => Version::FIRST,
                         Request::Admit(..) => Version::SIXTH,
                     };
                     if self.failover_handler().require_version(token, version) {

@@ -11,7 +11,7 @@ use kingbus_platform::config::new_source::{NewSource, describe};
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls;
 use kingbus_source::settings::{NamedSettings, SourceChange};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::handle::NodeHandle;
@@ -19,6 +19,9 @@ use super::handle::NodeHandle;
 /// How long a change waits for the leader's next report, and how often it checks.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const REPORT_POLL: Duration = Duration::from_millis(50);
+
+/// How long a check waits for a new leader to apply its log.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Validates a request to change the source. The error is a message for the user.
 pub fn plan(new: NewSource, catalog: &Catalog, keys: &Keys) -> Result<SourceChange, InvalidValue> {
@@ -38,14 +41,26 @@ pub fn plan_named(
 }
 
 impl NodeHandle {
-    /// Fails if the leader objects to a server in this role. A check that cannot run is no objection.
+    /// Fails if the leader objects to a server in this role.
     pub async fn admit(&self, server: &SourceDefinition, role: Role) -> Result<(), Refusal> {
-        match self
-            .failover(Request::Admit(Box::new(server.clone()), role))
-            .await
-        {
-            Err(refusal) if refusal.code == ErrorCode::Rejected => Err(refusal),
-            Ok(()) | Err(_) => Ok(()),
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
+        loop {
+            let request = Request::Admit(Box::new(server.clone()), role);
+            match self.failover(request).await {
+                Err(refusal)
+                    if refusal.code == ErrorCode::NoLeader && Instant::now() < deadline =>
+                {
+                    sleep(REPORT_POLL).await;
+                }
+                Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
+                    warn!(
+                        "not checking the data of {}, because a node runs an older version",
+                        server.server()
+                    );
+                    return Ok(());
+                }
+                result => return result,
+            }
         }
     }
 

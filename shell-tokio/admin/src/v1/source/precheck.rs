@@ -30,11 +30,32 @@ impl Port {
         if force || new.server().is_service() {
             return Ok(());
         }
+        // A client answers a failed login test with `force`, so the objections that need no login come first.
+        let catalog = self.catalog().await?;
+        let is_known = catalog.safeguards.maintenance.contains(&new.server())
+            || catalog
+                .source
+                .as_ref()
+                .is_some_and(|source| source.server() == new.server());
+        if is_known {
+            self.admit(new, role).await?;
+        }
         if strict || replaces_working {
             self.test_login(new, strict, replaces_working).await?;
         }
+        if !is_known {
+            self.admit(new, role).await?;
+        }
+        Ok(())
+    }
+
+    async fn admit(&self, new: &SourceDefinition, role: Role) -> Result<(), Response> {
         let node = self.node().await.map_err(node_refusal)?;
-        node.admit(new, role).await.map_err(|Refusal { text, .. }| {
+        node.admit(new, role).await.map_err(|refusal| {
+            if refusal.code != ErrorCode::Rejected {
+                return node_refusal(refusal);
+            }
+            let text = refusal.text;
             let text =
                 format!("{text} To configure it anyway, use --force, or ?force=true over HTTP.");
             refused(StatusCode::CONFLICT, Refusal::rejected(text))
