@@ -3,7 +3,9 @@
 use kingbus_base::version::Version;
 use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::Command;
-use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::failover_state::{
+    FailoverChange, FailoverState, Policy, PolicyUpdate, Server,
+};
 use kingbus_log::state::index::Checkpoint;
 use kingbus_log::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
 
@@ -43,12 +45,38 @@ fn commands_need_version_6() {
             number: 2,
             change: SafeguardChange::ExpectVoters(3),
         },
+        Command::ChangeFailover {
+            by: 1,
+            number: 2,
+            change: FailoverChange::UpdatePolicy(PolicyUpdate::default()),
+        },
     ];
     for command in commands {
         let bytes = command.encode();
         assert!(Command::decode(&bytes, Version::FIFTH).is_err_and(|error| error.is_later()));
         assert_eq!(Command::decode(&bytes, Version::SIXTH), Ok(command));
     }
+}
+
+#[test]
+fn concurrent_policy_updates_keep_each_other_and_never_enable_failover() {
+    let delay = PolicyUpdate {
+        after_ms: Some(9_000),
+        ..PolicyUpdate::default()
+    };
+    let promotion = PolicyUpdate {
+        promotes: Some(true),
+        ..PolicyUpdate::default()
+    };
+    let mut state = FailoverState::default();
+    state.change(&FailoverChange::UpdatePolicy(delay));
+    assert_eq!(state.policy, Policy::default());
+
+    state.policy.after_ms = Some(1_000);
+    state.change(&FailoverChange::UpdatePolicy(delay));
+    state.change(&FailoverChange::UpdatePolicy(promotion));
+    assert_eq!(state.policy.after_ms, Some(9_000));
+    assert!(state.policy.promotes);
 }
 
 fn state() -> Applied {

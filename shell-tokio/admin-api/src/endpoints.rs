@@ -32,7 +32,9 @@ use crate::inspection::{
     HistoryQuery, IndexedTables, RowIndexStatus, TableQuery, TopQuery, UndoQuery,
 };
 use crate::request::{Endpoint, Id, Raw, at};
-use crate::source::{NewCandidate, NewFailover, NewSwitch, Precheck, SourceSettings};
+use crate::source::{
+    FailoverUpdate, NewCandidate, NewFailover, NewSwitch, Precheck, SourceSettings,
+};
 use crate::streams::{NewStream, StreamMove, StreamRebuild, StreamSettings};
 
 // Probes and status
@@ -87,6 +89,7 @@ pub const END_MAINTENANCE: Endpoint<Id, (), (), Done> =
 pub const REMOVE_CANDIDATE: Endpoint<Id, (), (), Done> =
     at("DELETE /v1/source/candidates/{server}");
 pub const SET_FAILOVER: Endpoint<(), (), NewFailover, Done> = at("PUT /v1/source/failover");
+pub const CHANGE_FAILOVER: Endpoint<(), (), FailoverUpdate, Done> = at("PATCH /v1/source/failover");
 pub const SWITCHOVER: Endpoint<(), (), NewSwitch, Operation> = at("POST /v1/source/switch");
 pub const SKIP_HOOK: Endpoint<(), (), (), Done> = at("POST /v1/source/skip-hook");
 

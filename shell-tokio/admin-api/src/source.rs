@@ -78,6 +78,19 @@ pub struct NewFailover {
     pub attach_old_source: bool,
 }
 
+/// Body of `PATCH /v1/source/failover`. An omitted setting keeps its value.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct FailoverUpdate {
+    /// Fail over after this many milliseconds without a source.
+    pub after_ms: Option<u64>,
+    /// Whether failover makes a read-only candidate writable.
+    pub promotes: Option<bool>,
+    /// Whether the old source is attached as a replica when it returns without errant GTIDs.
+    pub attach_old_source: Option<bool>,
+}
+
 /// Body of `POST /v1/source/switch`.
 #[derive(Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

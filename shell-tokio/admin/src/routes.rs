@@ -228,6 +228,11 @@ fn v1_routes() -> Vec<Route> {
             "Configures automatic failover",
         ),
         declared(
+            endpoints::CHANGE_FAILOVER,
+            failover::update_policy,
+            "Changes only the given settings of automatic failover",
+        ),
+        declared(
             endpoints::SWITCHOVER,
             failover::switch,
             "Starts a switchover",

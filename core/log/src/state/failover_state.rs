@@ -74,6 +74,41 @@ pub struct Policy {
     pub attaches: bool,
 }
 
+/// The settings to change in a [`Policy`]. It is stored as it is, and needs cluster version 6.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyUpdate {
+    pub after_ms: Option<u64>,
+    pub promotes: Option<bool>,
+    pub attaches: Option<bool>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PolicyError {
+    #[error("Automatic failover is disabled. Run `kingbus failover enable`.")]
+    Disabled,
+    #[error(
+        "--attach-old-source requires --promote. Turn both on, or add --attach-old-source=false."
+    )]
+    AttachesWithoutPromoting,
+}
+
+impl Policy {
+    pub fn updated(self, update: PolicyUpdate) -> Result<Policy, PolicyError> {
+        if self.after_ms.is_none() {
+            return Err(PolicyError::Disabled);
+        }
+        let policy = Policy {
+            after_ms: update.after_ms.or(self.after_ms),
+            promotes: update.promotes.unwrap_or(self.promotes),
+            attaches: update.attaches.unwrap_or(self.attaches),
+        };
+        if policy.attaches && !policy.promotes {
+            return Err(PolicyError::AttachesWithoutPromoting);
+        }
+        Ok(policy)
+    }
+}
+
 /// A failover or switchover in progress, as cluster version 2 stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switch {
@@ -115,6 +150,8 @@ pub enum FailoverChange {
     Switch(Option<Switch>),
     /// Update the targets of an SRV name.
     Resolved(Server, Targets),
+    /// Change some settings of the policy, unless a concurrent change has made that invalid.
+    UpdatePolicy(PolicyUpdate),
 }
 
 impl FailoverState {
@@ -148,6 +185,9 @@ impl FailoverState {
                 self.intents.forget(server);
             }
             FailoverChange::Policy(policy) => self.policy = *policy,
+            FailoverChange::UpdatePolicy(update) => {
+                self.policy = self.policy.updated(*update).unwrap_or(self.policy)
+            }
             FailoverChange::Switch(switch) => self.switch.clone_from(switch),
             FailoverChange::Resolved(service, targets) => self.named(service, targets),
         }

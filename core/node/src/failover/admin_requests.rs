@@ -76,15 +76,16 @@ impl FailoverHandler<'_> {
 
     /// Handles a request to change the failover candidates or policy.
     pub(crate) fn change_failover(&mut self, token: u64, change: FailoverChange) {
-        let attaches = matches!(change, FailoverChange::Policy(policy) if policy.attaches);
-        if !self.require_version(
-            token,
-            if attaches {
-                Version::THIRD
-            } else {
-                Version::SECOND
-            },
-        ) {
+        let version = match change {
+            FailoverChange::UpdatePolicy(_) => Version::SIXTH,
+            FailoverChange::Policy(policy) if policy.attaches => Version::THIRD,
+            FailoverChange::Add(_)
+            | FailoverChange::Remove(_)
+            | FailoverChange::Policy(_)
+            | FailoverChange::Switch(_)
+            | FailoverChange::Resolved(..) => Version::SECOND,
+        };
+        if !self.require_version(token, version) {
             return;
         }
         let failover_state = &self.node.applied.catalog.failover_state;
@@ -106,6 +107,10 @@ impl FailoverHandler<'_> {
                     (ErrorCode::Rejected, text)
                 }),
             },
+            FailoverChange::UpdatePolicy(update) => {
+                let error = failover_state.policy.updated(*update).err();
+                error.map(|error| (ErrorCode::Rejected, error.to_string()))
+            }
             FailoverChange::Policy(_)
             | FailoverChange::Switch(_)
             | FailoverChange::Resolved(..) => None,

@@ -282,6 +282,22 @@ fn failover_change(change: &FailoverChange) -> Option<(Verb, String)> {
             }
             None => (("disable", "Disabled"), "automatic failover".to_owned()),
         },
+        FailoverChange::UpdatePolicy(update) => {
+            let options = [
+                update
+                    .after_ms
+                    .map(|ms| format!(" --after {}s", ms as f64 / 1e3)),
+                update.promotes.map(|is_on| format!(" --promote={is_on}")),
+                update
+                    .attaches
+                    .map(|is_on| format!(" --attach-old-source={is_on}")),
+            ];
+            let options: String = options.into_iter().flatten().collect();
+            (
+                ("change", "Changed"),
+                format!("automatic failover:{options}"),
+            )
+        }
         FailoverChange::Switch(_) | FailoverChange::Resolved(..) => return None,
     })
 }

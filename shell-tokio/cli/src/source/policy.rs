@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args};
 use kingbus_admin_api::endpoints;
-use kingbus_admin_api::source::NewFailover;
+use kingbus_admin_api::source::{FailoverUpdate, NewFailover};
 use kingbus_api::failover::{CheckCode, FailoverStatus, Fence};
 use kingbus_api::input::duration;
 
@@ -45,23 +45,22 @@ pub(crate) struct PolicyChangeArgs {
 
 impl PolicyChangeArgs {
     pub(crate) fn run(&self) -> Result<()> {
-        let after_ms = self.after.as_deref().map(parse_delay).transpose()?;
-        let client = self.node.client()?;
-        let before = client.get(&endpoints::CANDIDATES)?;
-        ensure!(
-            before.after_ms.is_some(),
-            "Automatic failover is disabled. Run `kingbus failover enable`."
-        );
-        let policy = NewFailover {
-            after_ms: after_ms.or(before.after_ms),
-            promotes: self.promote.unwrap_or(before.promotes),
-            attach_old_source: self.attach_old_source.unwrap_or(before.attaches_old_source),
+        let update = FailoverUpdate {
+            after_ms: self.after.as_deref().map(parse_delay).transpose()?,
+            promotes: self.promote,
+            attach_old_source: self.attach_old_source,
         };
-        ensure!(
-            policy.promotes || !policy.attach_old_source,
-            "--attach-old-source requires --promote. Turn both on, or add --attach-old-source=false."
-        );
-        store(&client, &policy, &failover_text::policy(&policy))
+        let client = self.node.client()?;
+        client.call(&endpoints::CHANGE_FAILOVER.body(&update))?;
+        let Ok(status) = client.get(&endpoints::CANDIDATES) else {
+            return message("Changed the failover policy.");
+        };
+        let policy = NewFailover {
+            after_ms: status.after_ms,
+            promotes: status.promotes,
+            attach_old_source: status.attaches_old_source,
+        };
+        report(&client, &policy, &failover_text::policy(&policy))
     }
 }
 
@@ -94,6 +93,10 @@ pub(crate) fn set_policy(
 
 fn store(client: &Client, policy: &NewFailover, text: &str) -> Result<()> {
     client.call(&endpoints::SET_FAILOVER.body(policy))?;
+    report(client, policy, text)
+}
+
+fn report(client: &Client, policy: &NewFailover, text: &str) -> Result<()> {
     if policy.promotes
         && let Some(warning) = fence_warning(client)
     {
@@ -139,13 +142,15 @@ fn warnings(before: &FailoverStatus, policy: &NewFailover) -> Vec<String> {
 }
 
 /// Says what a failover without a fence would lose. The leader may need another check to see a fence that
-/// was just set up. The policy is in effect, so an error here is left to the alerts.
+/// was just set up, and a follower another report to see a new candidate. The policy is in effect, so an
+/// error here is left to the alerts.
 fn fence_warning(client: &Client) -> Option<String> {
     const NEXT_CHECK: Duration = Duration::from_millis(3_500);
+    const NEXT_REPORT: Duration = Duration::from_millis(1_200);
     let start = Instant::now();
     loop {
         let status = client.get(&endpoints::CANDIDATES).ok()?;
-        if status.candidates.is_empty() {
+        if status.candidates.is_empty() && start.elapsed() > NEXT_REPORT {
             let text = "there is no candidate yet. Add one, and check the fence with `kingbus candidates`. \
                         Without a fence, a failover would lose the writes of a source that is cut off.";
             return Some(text.to_owned());

@@ -180,6 +180,10 @@ fn change_failover(by: u64, number: u64, change: &FailoverChange) -> Vec<u8> {
         FailoverChange::Policy(policy) if policy.attaches => {
             third(v3::Command::SetPolicy { by, number, policy })
         }
+        FailoverChange::UpdatePolicy(update) => tagged(
+            Version::SIXTH,
+            v6::Command::UpdatePolicy { by, number, update },
+        ),
         FailoverChange::Add(_)
         | FailoverChange::Remove(_)
         | FailoverChange::Policy(_)

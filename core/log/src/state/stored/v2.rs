@@ -312,6 +312,9 @@ impl From<&failover_state::FailoverChange> for FailoverChange {
             failover_state::FailoverChange::Switch(switch) => {
                 FailoverChange::Switch(switch.clone())
             }
+            failover_state::FailoverChange::UpdatePolicy(_) => {
+                unreachable!("it is stored in version 6")
+            }
         }
     }
 }

@@ -14,7 +14,7 @@ use super::{v2, v5};
 use crate::state::applied::Applied;
 use crate::state::base::Base;
 use crate::state::catalog;
-use crate::state::failover_state::Server;
+use crate::state::failover_state::{FailoverChange, PolicyUpdate, Server};
 use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
 
 /// A variant's position is its tag, so new ones go at the end. An unknown tag is an error, because a node
@@ -51,6 +51,11 @@ pub enum Command {
         by: u64,
         number: u64,
         change: SafeguardChange,
+    },
+    UpdatePolicy {
+        by: u64,
+        number: u64,
+        update: PolicyUpdate,
     },
 }
 
@@ -178,6 +183,10 @@ impl From<Command> for catalog::Command {
             Command::SetClusterVersion(version) => catalog::Command::SetClusterVersion(version),
             Command::Safeguard { by, number, change } => {
                 catalog::Command::Safeguard { by, number, change }
+            }
+            Command::UpdatePolicy { by, number, update } => {
+                let change = FailoverChange::UpdatePolicy(update);
+                catalog::Command::ChangeFailover { by, number, change }
             }
         }
     }

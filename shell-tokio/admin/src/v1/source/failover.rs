@@ -7,14 +7,16 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_admin_api::Done;
-use kingbus_admin_api::source::{NewCandidate, NewFailover, NewSwitch, leaders_source};
+use kingbus_admin_api::source::{
+    FailoverUpdate, NewCandidate, NewFailover, NewSwitch, leaders_source,
+};
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::SourceState;
 use kingbus_api::status::SourceStatus;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_failover::{Request, Role, Switchover};
-use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
+use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, PolicyUpdate, Server};
 use kingbus_platform::config::user_input;
 use tokio::time::{Instant, sleep};
 use tracing::info;
@@ -24,8 +26,9 @@ use crate::server::signature::JsonBody;
 use crate::v1::cluster::operations::Started;
 use crate::{Port, bad_request, error, node_refusal};
 
-/// With a shorter delay, a mere restart of the source would trigger a failover.
 const AFTER_MS_MIN: u64 = 1_000;
+const DELAY_TOO_SHORT: &str =
+    "after_ms must be at least 1000, or a mere restart of the source would cause a failover.";
 
 /// A switchover completes or is abandoned within this time.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(240);
@@ -134,8 +137,7 @@ pub(crate) async fn failover(
         attach_old_source: attaches,
     } = body.parse().map_err(bad_request)?;
     if after_ms.is_some_and(|ms| ms < AFTER_MS_MIN) {
-        let text = "after_ms must be at least 1000, or a mere restart of the source would cause a failover.";
-        return Err(error(StatusCode::BAD_REQUEST, text));
+        return Err(error(StatusCode::BAD_REQUEST, DELAY_TOO_SHORT));
     }
     if attaches && !promotes {
         return Err(error(
@@ -150,6 +152,32 @@ pub(crate) async fn failover(
         attaches,
     };
     change(&port, FailoverChange::Policy(policy)).await
+}
+
+pub(crate) async fn update_policy(
+    port: Port,
+    body: JsonBody<FailoverUpdate>,
+) -> Result<Json<Done>, Response> {
+    let body = body.parse().map_err(bad_request)?;
+    if body.after_ms.is_some_and(|ms| ms < AFTER_MS_MIN) {
+        return Err(error(StatusCode::BAD_REQUEST, DELAY_TOO_SHORT));
+    }
+    let update = PolicyUpdate {
+        after_ms: body.after_ms,
+        promotes: body.promotes,
+        attaches: body.attach_old_source,
+    };
+    if update == PolicyUpdate::default() {
+        return Err(error(StatusCode::BAD_REQUEST, "Nothing to change."));
+    }
+    info!("request to change the failover policy");
+    let done = change(&port, FailoverChange::UpdatePolicy(update)).await?;
+    let policy = port.catalog().await?.failover_state.policy;
+    if policy.updated(update) != Ok(policy) {
+        let text = "Another change of the failover policy has overridden this one. See `kingbus candidates`.";
+        return Err(node_refusal(Refusal::rejected(text)));
+    }
+    Ok(done)
 }
 
 async fn change(port: &Port, change: FailoverChange) -> Result<Json<Done>, Response> {
