@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_api::alert::Kind;
+use kingbus_api::failover::{CheckCode, FailoverStatus};
 use kingbus_api::failover_stats::CandidateLag;
 use kingbus_base::types::{TICK_MS, Tick};
 use kingbus_log::state::failover_state::Server;
@@ -21,9 +22,9 @@ const GRACE_MS: u64 = 60_000;
 
 const SAMPLES_MAX: usize = 256;
 
+/// Followers keep this too, so that an election does not clear an alert.
 #[derive(Debug, Default, Serialize)]
 pub struct LagMonitor {
-    /// Followers keep this too, so that an election does not reset the lag.
     arrivals: Arrivals,
     stopped_since: BTreeMap<Server, Tick>,
 }
@@ -38,12 +39,40 @@ impl LagMonitor {
         self.arrivals
             .record(view.applied.executed.count(), view.now);
         let topology = reconciler.topology(view);
-        let before = std::mem::take(&mut self.stopped_since);
         for (server, watch) in candidates(topology) {
-            if stop_reason(topology, server, watch).is_some() {
-                let since = before.get(server).copied().unwrap_or(view.now);
-                self.stopped_since.insert(server.clone(), since);
+            let is_stopped = stop_reason(topology, server, watch).is_some();
+            self.record(server.clone(), is_stopped, view.now);
+        }
+        self.stopped_since
+            .retain(|server, _| view.definition(server).is_some() && !view.is_source(server));
+    }
+
+    /// Adopts what the leader has seen of the candidates.
+    pub fn leader_reported(&mut self, status: &FailoverStatus, now: Tick) {
+        for candidate in &status.candidates {
+            let has = |code| {
+                candidate
+                    .blockers
+                    .iter()
+                    .chain(&candidate.warnings)
+                    .any(|check| check.code == code)
+            };
+            if !has(CheckCode::NotChecked) {
+                let server = Server {
+                    host: candidate.host.clone(),
+                    port: candidate.port,
+                };
+                let is_stopped = has(CheckCode::NotReplicating) || has(CheckCode::Unreachable);
+                self.record(server, is_stopped, now);
             }
+        }
+    }
+
+    fn record(&mut self, server: Server, is_stopped: bool, now: Tick) {
+        if is_stopped {
+            self.stopped_since.entry(server).or_insert(now);
+        } else {
+            self.stopped_since.remove(&server);
         }
     }
 
@@ -76,14 +105,7 @@ impl LagMonitor {
         server: &Server,
         watch: &Watch,
     ) -> Option<(Kind, String)> {
-        if topology
-            .view
-            .applied
-            .catalog
-            .safeguards
-            .maintenance
-            .contains(server)
-        {
+        if topology.view.is_in_maintenance(server) {
             return None;
         }
         // A replication error and errant GTIDs have their own alerts.

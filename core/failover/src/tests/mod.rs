@@ -2,6 +2,7 @@
 
 mod conditions;
 mod integrity;
+mod lag;
 
 use kingbus_api::failover::Fence;
 use kingbus_base::sealed::Sealed;

@@ -75,6 +75,7 @@ impl Failover {
             (source.host.clone(), source.port, &source.failover_state)
         {
             let view = view(node, ingest, self.volatile.or_applied(node));
+            self.monitoring.lag.leader_reported(status, node.now);
             self.reconciler.leader_reported(
                 &view,
                 &Server { host, port },

@@ -12,7 +12,7 @@ use crate::state::{Effects, NodeState};
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Monitoring {
-    lag: LagMonitor,
+    pub(super) lag: LagMonitor,
     summarizer: Summarizer,
 }
 

@@ -1,0 +1,41 @@
+//! Tests what a new leader knows of a stopped candidate.
+
+use kingbus_api::alert::Kind;
+
+use super::*;
+use crate::lag::LagMonitor;
+
+#[test]
+fn election_does_not_restart_the_grace_of_a_stopped_candidate() {
+    let cases: &[Case<bool>] = &[
+        ("it was replicating", |_| {}, false),
+        ("it had no channel", |set| set.see(2, detach), true),
+        (
+            "its applier was stopped",
+            |set| {
+                set.see(2, |seen| {
+                    seen.channels.as_mut().expect("a replica")[0].applier = false
+                })
+            },
+            true,
+        ),
+        (
+            "it was down",
+            |set| set.visit(2, VisitResult::interrupted(false, "")),
+            true,
+        ),
+    ];
+    check(cases, |set| {
+        let mut follower = LagMonitor::default();
+        follower.leader_reported(&set.reconciler.status(&set.node.view()), set.node.now);
+        follower.sample(&Reconciler::default(), &set.node.view());
+
+        set.node.now = set.node.now.after_ms(61_000);
+        set.see(2, detach);
+        follower.sample(&set.reconciler, &set.node.view());
+        let alerts = follower.alerts(&set.reconciler, &set.node.view());
+        alerts
+            .iter()
+            .any(|(kind, ..)| *kind == Kind::CandidateNotReplicating)
+    });
+}
