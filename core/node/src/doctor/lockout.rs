@@ -2,7 +2,6 @@
 //! there is no spare connection.
 
 use kingbus_failover::mysql::{Observation, Privilege};
-use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_source::spare::CONNECTION_LIMIT_MIN;
 
 use super::Report;
@@ -10,24 +9,24 @@ use super::servers::set;
 
 const CHECK: &str = "lockout";
 
-pub(super) fn check_source(report: &mut Report, source: &SourceDefinition, seen: &Observation) {
-    if !source.semi_sync || seen.semi_sync().is_none() {
-        return;
-    }
-    if seen.variable("extra_port").parse() == Ok(source.port) {
+/// Checks the source, or a candidate that would inherit its semi-sync settings. kingbus connects to `port`,
+/// which `command` changes.
+pub(super) fn check_server(report: &mut Report, port: u16, seen: &Observation, command: &str) {
+    if seen.variable("extra_port").parse() == Ok(port) {
         check_extra_connections(report, seen);
     } else if seen.variable("thread_handling") == "pool-of-threads" {
         check_extra_connections(report, seen);
-        warn_of_thread_pool(report, seen);
+        warn_of_thread_pool(report, seen, command);
     } else if let Some(grant) = seen.missing_grant(&[Privilege::ConnectionAdmin]) {
         let text = "If waiting commits fill max_connections while all nodes are down, kingbus cannot log \
                     in to acknowledge them.";
         report.warn(CHECK, text, &format!("Run `{grant}`."));
     }
-    report.otherwise_ok(
-        CHECK,
-        "kingbus can log in if waiting commits fill max_connections.",
-    );
+    let mut text = "kingbus can log in if waiting commits fill max_connections.".to_owned();
+    if !seen.is_mariadb() && !seen.version.starts_with("5.") {
+        text += " Run no GRANT while all nodes are down, because it would block every login.";
+    }
+    report.otherwise_ok(CHECK, text);
 }
 
 fn check_extra_connections(report: &mut Report, seen: &Observation) {
@@ -42,14 +41,17 @@ fn check_extra_connections(report: &mut Report, seen: &Observation) {
     }
 }
 
-fn warn_of_thread_pool(report: &mut Report, seen: &Observation) {
+fn warn_of_thread_pool(report: &mut Report, seen: &Observation, command: &str) {
     let text = "Waiting commits can occupy the thread pool, and keep a new leader out for a minute or more.";
     let fix = match seen.variable("extra_port") {
-        "" => "Set thread_handling = one-thread-per-connection in my.cnf, and restart the server.".to_owned(),
-        "0" => "Set extra_port in my.cnf and restart the server. Then run `kingbus source set --port` with \
-                that port, which checks of /writer must name too.".to_owned(),
+        "" => "Set thread_handling = one-thread-per-connection in my.cnf, and restart the server."
+            .to_owned(),
+        "0" => format!(
+            "Set extra_port in my.cnf and restart the server. Then run `{command} --port` with that port, \
+             which checks of /writer must name too."
+        ),
         port => format!(
-            "Connect to its extra_port: `kingbus source set --port {port}`. Checks of /writer must then \
+            "Connect to its extra_port: `{command} --port {port}`. Checks of /writer must then \
              name that port too."
         ),
     };

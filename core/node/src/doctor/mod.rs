@@ -141,8 +141,15 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
         evidence.replication,
         !evidence.candidates.is_empty() && !follows,
     );
-    if let Some(seen) = seen {
-        lockout::check_source(&mut report, &source.definition, seen);
+    let commits_wait =
+        source.definition.semi_sync && seen.is_some_and(|seen| seen.semi_sync().is_some());
+    if commits_wait && let Some(seen) = seen {
+        lockout::check_server(
+            &mut report,
+            source.definition.port,
+            seen,
+            "kingbus source set",
+        );
     }
     report.subject("failover");
     servers::check_failover(
@@ -156,6 +163,13 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
         let mut all = failover.into_iter().flat_map(|status| &status.candidates);
         let status = all.find(|one| one.host == server.host && one.port == server.port);
         servers::check_candidate(&mut report, status, observed);
+        if commits_wait && let Ok(seen) = observed {
+            let host = &server.host;
+            let command = format!(
+                "kingbus candidates remove {server}; kingbus candidates add {host} --user USER"
+            );
+            lockout::check_server(&mut report, server.port, seen, &command);
+        }
     }
     report.all
 }

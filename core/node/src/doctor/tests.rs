@@ -159,7 +159,7 @@ fn production_setup_passes() {
 #[test]
 fn each_deviation_fails_its_own_check() {
     type Deviation = fn(&mut Setup);
-    let cases: [(&str, Deviation); 33] = [
+    let cases: [(&str, Deviation); 34] = [
         ("alerts failed", |it| it.raise(Kind::NoLeader)),
         ("alerts warning", |it| it.raise(Kind::NoLease)),
         ("lockout warning", |it| it.source.privileges.clear()),
@@ -171,6 +171,12 @@ fn each_deviation_fails_its_own_check() {
         }),
         ("lockout warning", |it| {
             set(&mut it.source, "extra_port=3306 extra_max_connections=1")
+        }),
+        ("lockout warning", |it| {
+            set(
+                &mut it.candidate,
+                "thread_handling=pool-of-threads extra_port=0",
+            )
         }),
         ("voters failed", |it| it.status.members.truncate(2)),
         ("placement failed", |it| {
