@@ -58,7 +58,7 @@ pub struct DumpRequest {
     pub only: Option<GtidSet>,
 }
 
-/// Who reads a dump.
+/// The kind of client that requested a dump.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReaderKind {
     /// It pins binlog, and is listed with the replicas.

@@ -71,6 +71,19 @@ fn slow_new_leader_remembers_a_missing_table() {
 }
 
 #[test]
+fn slow_source_that_cannot_be_replicated_from_is_an_error() {
+    let mut set = start(Versions::all(V8_4), 1);
+    set.servers[1].run_translated(&["STOP REPLICA"]);
+    write(&set.servers[0]);
+    set.servers[0].kill();
+    set.wait_check(1, "warnings", "not_replicating");
+    assert_contains(
+        &refusal(&set, "set", &set.servers[1]),
+        &["replication has not started"],
+    );
+}
+
+#[test]
 fn slow_options_decide_how_a_source_restarts_only_under_promote() {
     let mut set = start(Versions::all(V8_4).source_min(V8_0), 1);
     set.servers[1].set_flags(&[SEMI_SYNC, "--super-read-only"]);

@@ -188,3 +188,17 @@ fn history_follows_a_row_with_and_without_the_index() {
         [403; 7]
     );
 }
+
+#[test]
+fn truncated_history_is_an_error() {
+    let stage = Stage::start("long-history", 1, Versions::all(Version::V8_0), &[]);
+    stage.run(&[
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY)",
+        "INSERT INTO d.t VALUES (1)",
+    ]);
+    stage.run(&["UPDATE d.t SET id = id + 1"; 40]);
+    stage
+        .node()
+        .refuses(&["history", "d.t", "1"], "some of it is left out");
+}

@@ -1,6 +1,6 @@
 //! Implements `kingbus history` and `kingbus row-index`.
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::inspection::{HistoryQuery, IndexedTables, RowIndexStatus};
@@ -11,7 +11,7 @@ use kingbus_platform::config::units::bytes;
 
 use crate::client::node_args::NodeArgs;
 use crate::client::note;
-use crate::terminal::output::{is_json, message, response, show};
+use crate::terminal::output::{Incomplete, is_json, message, response, show};
 
 /// A longer value of a change is cut, except with `--json`.
 const VALUE_CHARS_MAX: usize = 200;
@@ -77,17 +77,13 @@ impl HistoryArgs {
         if let Some(stale) = &history.stale {
             note(&format!("warning: {}", printable(stale)));
         }
-        if history.truncated {
-            note(
-                "warning: the history is too long, and some of it is left out. Narrow it with --until",
-            );
-        }
         let nothing = format!(
             "No change of this row is in the binlog from SCN {} on. Table and key must match exactly, \
              including case. --since earliest also searches the archive.",
             history.first_scn
         );
-        match history.as_of {
+        let is_listing = history.as_of.is_none();
+        let shown = match history.as_of {
             _ if is_json() => show(&format!("{}\n", String::from_utf8_lossy(&body))),
             Some(RowState { exists: None, .. }) => Err(anyhow!(
                 "The searched binlog does not show the row at that time. \
@@ -116,7 +112,17 @@ impl HistoryArgs {
                     Ok(())
                 }
             }
+        };
+        if history.truncated {
+            let text =
+                "The history is too long, and some of it is left out. Narrow it with --until.";
+            if is_listing {
+                shown?;
+                bail!(Incomplete(text.to_owned()));
+            }
+            note(&format!("warning: {text}"));
         }
+        shown
     }
 }
 

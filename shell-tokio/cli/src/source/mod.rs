@@ -235,7 +235,7 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
     if !stall.proceed(blocked)? {
         return Ok(());
     }
-    store_settings(client, force, |precheck| {
+    let is_tested = store_settings(client, force, |precheck| {
         let endpoint = if source.is_complete() {
             endpoints::SET_SOURCE
         } else {
@@ -254,8 +254,9 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
         detail(&changes(&before.value, &after.value))?;
     }
     message(&status::wait_until_streaming(client))?;
-    if !force && status::is_source_refused(client) {
-        let text = "The settings are saved, but this source is refused. See `kingbus status`.";
+    // Settings may be stored on purpose before the server or its account exists.
+    if is_tested && status::keeps_failing(client) {
+        let text = "The settings are saved, but replication has not started. See `kingbus status`.";
         bail!(Incomplete(text.to_owned()));
     }
     Ok(())

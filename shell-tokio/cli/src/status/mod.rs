@@ -27,6 +27,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// Timeout and polling interval while waiting for a new source to stream.
 const STREAMING_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 const STREAMING_POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// For about a second, the source can count kingbus's previous connection as another replica.
 const STANDBY_RECHECK_DELAY: Duration = Duration::from_secs(2);
@@ -115,9 +116,23 @@ impl StatusArgs {
     }
 }
 
-/// Whether the leader has refused the source, and will not try it again.
-pub(crate) fn is_source_refused(client: &Client) -> bool {
-    fetch_status(client).is_ok_and(|now| leaders_source(&now.status).refused)
+/// Whether the source is refused, or still fails after it has had time to catch up with the cluster.
+pub(crate) fn keeps_failing(client: &Client) -> bool {
+    let until = Instant::now() + RETRY_TIMEOUT;
+    while let Ok(NodeStatus { status, .. }) = fetch_status(client) {
+        let source = leaders_source(&status);
+        if source.refused {
+            return true;
+        }
+        if source.error.is_none() || source.state == SourceState::Paused {
+            return false;
+        }
+        if Instant::now() >= until {
+            return source.state != SourceState::Streaming;
+        }
+        sleep(STREAMING_POLL_INTERVAL);
+    }
+    false
 }
 
 /// Waits briefly for a new source to stream, and describes the outcome.
@@ -140,7 +155,7 @@ pub(crate) fn wait_until_streaming(client: &Client) -> String {
                 return "Replicating from the source.\n".to_owned();
             }
             (Some(SourceState::Failed | SourceState::Stalled), Some(error)) => {
-                // While kingbus retries, the exit code is 0, and a script may discard the output.
+                // A script may discard the output.
                 note(
                     "warning: the settings are saved, but replication has stopped. That blocks semi-sync \
                      commits",

@@ -64,11 +64,13 @@ impl ConfirmArgs {
 }
 
 /// Stores a server's connection settings. If they do not work yet, it asks first or warns.
+///
+/// Returns whether the settings passed their test.
 pub(crate) fn store_settings(
     client: &Client,
     force: bool,
     request: impl Fn(&Precheck) -> Request<Done>,
-) -> Result<()> {
+) -> Result<bool> {
     let send = |force: bool| {
         client.call(&request(&Precheck {
             force,
@@ -85,11 +87,14 @@ pub(crate) fn store_settings(
                 "warning: these settings do not work yet: {error}\n"
             ));
             confirm.proceed("Store them anyway?", || Ok(String::new()))?;
-            send(true)?
+            send(true)?;
+            Ok(false)
         }
-        sent => sent?,
-    };
-    Ok(())
+        sent => {
+            sent?;
+            Ok(!force)
+        }
+    }
 }
 
 fn is_yes(answer: &str) -> Result<bool> {
