@@ -39,6 +39,42 @@ fn new_leader_gets_past_waiting_statements_and_a_full_mysql_source() {
 }
 
 #[test]
+fn slow_named_stream_has_spares_and_checks_its_servers() {
+    let scratch = Scratch::new("stream-lockout");
+    let cluster = Cluster::start(&scratch, 3);
+    let source = MYSQL.start_source(&scratch, &[SEMI_SYNC, FEW_CONNECTIONS]);
+    let other = MYSQL.start_candidate(&scratch, "other", &[]);
+    Clients::prepare(&source);
+    Clients::prepare(&other);
+    source.semi_sync_on();
+    let configure = |command: &str, server: &Server| {
+        let line = format!(
+            "{command} --host 127.0.0.1 --port {} --user {REPL}",
+            server.port()
+        );
+        cluster.nodes[0].command(&line.split(' ').collect::<Vec<_>>(), Some(REPL))
+    };
+    wait::until("the stream exists", || {
+        configure("stream create shard", &source).1.then_some(())
+    });
+    source.run(&[INSERT]);
+    let (output, succeeded) = configure("candidates add --stream shard", &other);
+    assert!(
+        !succeeded && output.contains("another replica set"),
+        "{output}"
+    );
+
+    let mut stage = Stage {
+        stream: "shard",
+        cluster,
+        source,
+        scratch,
+    };
+    stage.during_election(Stage::fill);
+    stage.during_election(|stage| vec![stage.start_waiting(GRANT)]);
+}
+
+#[test]
 fn new_leader_ends_only_its_predecessors_dump_on_a_full_mariadb_source() {
     full_mariadb_source(MARIADB);
 }
@@ -141,6 +177,7 @@ fn slow_advice_gets_kingbus_past_mariadbs_thread_pool() {
 type Statement = JoinHandle<mysql::Result<Conn>>;
 
 struct Stage {
+    stream: &'static str,
     cluster: Cluster,
     source: Server,
     scratch: Scratch,
@@ -160,6 +197,7 @@ impl Stage {
         cluster.follow(source.port(), "earliest");
         cluster.wait_executed(&source.executed());
         Stage {
+            stream: "default",
             cluster,
             source,
             scratch,
@@ -173,7 +211,7 @@ impl Stage {
         wait::until("every node has two spares", || {
             (self.sessions(&spares) >= 6).then_some(())
         });
-        let leader = self.cluster.leader();
+        let leader = self.leader();
         for node in &mut self.cluster.nodes {
             node.process().freeze();
         }
@@ -184,6 +222,16 @@ impl Stage {
         wait_committed(waiting);
         self.cluster.nodes[leader].process().thaw();
         self.source.run(&["SET GLOBAL max_connections = 25"]);
+    }
+
+    fn leader(&self) -> usize {
+        let nodes = &self.cluster.nodes;
+        let output = nodes[0].eventually(&["leader", "--json", "--stream", self.stream]);
+        let shown: serde_json::Value = serde_json::from_str(&output).expect("JSON");
+        nodes
+            .iter()
+            .position(|node| shown["leader"] == node.id)
+            .expect("a member")
     }
 
     fn during_restart(&mut self, start: impl FnOnce(&Stage) -> Vec<Statement>) -> Vec<Statement> {
