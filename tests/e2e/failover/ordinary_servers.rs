@@ -135,16 +135,20 @@ fn fence_behind_test_commit(name: &str, has_client: bool) {
         leader.query_drop(statement).expect(statement);
     }
     thread::spawn(move || leader.query_drop("COMMIT"));
+    // Behind the client's commit, the empty one would wait in neither of these states.
+    let wait_commits = |count: u64| {
+        let query = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
+                     WHERE STATE LIKE 'Waiting for semi%' OR STATE LIKE 'waiting for handler commit'";
+        wait::until("the commits are in progress", || {
+            old.row::<u64>(query).filter(|found| *found >= count)
+        });
+    };
+    wait_commits(1);
     let client = has_client.then(|| {
         let mut conn = connect_as_app(old.port()).expect("a connection");
         thread::spawn(move || conn.query_drop(INSERT))
     });
-    wait::until("the commits are in progress", || {
-        let query = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
-                     WHERE STATE LIKE 'Waiting for semi%' OR STATE LIKE 'waiting for handler commit'";
-        old.row::<u64>(query)
-            .filter(|count| *count > has_client.into())
-    });
+    wait_commits(1 + u64::from(has_client));
     set.cluster.nodes[0].process().thaw();
 
     wait::until("it is fenced, and the lock is free", || {
