@@ -151,20 +151,29 @@ fn add_fence_hook(set: &mut ReplicaSet) {
     set.reconfigure("", &format!("[hooks]\ncommand = '{command}'\nfence = true"));
 }
 
-/// Waits until a former source replicates. If it has errant GTIDs, it is emptied and replays the whole
-/// binlog.
+/// Waits until a former source has caught up. It does not sync meanwhile, or it might never gain on the
+/// clients.
 fn restore_candidate(set: &ReplicaSet, old: usize) {
     let server = &set.servers[old];
+    wait::until("the old source is fenced", || {
+        (failover_in(&set.status()?)["fence"] == "read-only").then_some(())
+    });
+    server.run(&["SET GLOBAL sync_binlog = 0, innodb_flush_log_at_trx_commit = 2"]);
     let has_diverged = wait::until("the old source is attached, or has diverged", || {
         let status = set.status()?;
-        let fence = &failover_in(&status)["fence"];
-        (fence == "read-only").then_some(())?;
         let has_diverged = alerts_in(&status).any(|(name, _)| name == "candidate-diverged");
         (has_diverged || set.candidate_in(&status, old)?["ready"] == true).then_some(has_diverged)
     });
-    if !has_diverged {
-        return;
+    if has_diverged {
+        rebuild(set, old);
     }
+    wait_same_executed(&set.servers[1 - old], server);
+    server.run(&["SET GLOBAL sync_binlog = 1, innodb_flush_log_at_trx_commit = 1"]);
+}
+
+/// Empties a server, and lets it replay the whole binlog.
+fn rebuild(set: &ReplicaSet, old: usize) {
+    let server = &set.servers[old];
     persist(server, "rpl_semi_sync_source_enabled = OFF");
     let prepare = if server.version().is_mariadb() {
         "SET GLOBAL gtid_slave_pos = ''"
@@ -181,16 +190,14 @@ fn restore_candidate(set: &ReplicaSet, old: usize) {
         &format!("DROP USER {APP}"),
         "SET GLOBAL super_read_only = ON",
         // With its own ID, it would skip the transactions that it once wrote.
-        "SET GLOBAL server_id = 7, sync_binlog = 0, innodb_flush_log_at_trx_commit = 2",
+        "SET GLOBAL server_id = 7",
     ]);
     follow(server, &[set.follower().port()]);
     wait_same_executed(&set.servers[1 - old], server);
     let id = server.port();
     server.run_translated(&[
         "STOP REPLICA",
-        &format!(
-            "SET GLOBAL server_id = {id}, sync_binlog = 1, innodb_flush_log_at_trx_commit = 1"
-        ),
+        &format!("SET GLOBAL server_id = {id}"),
         "START REPLICA",
     ]);
 }

@@ -49,6 +49,8 @@ struct Shared {
     /// Requests that contain this text are not delivered.
     dropped_request: Mutex<Option<String>>,
     target: AtomicU16,
+    /// Held by the one thread that polls for the end of a blackhole. Thousands would use up the CPU.
+    polling: Mutex<()>,
     end: AtomicBool,
 }
 
@@ -64,6 +66,7 @@ impl Shared {
             stalls_long: AtomicBool::new(false),
             doomed_request: Mutex::new(None),
             dropped_request: Mutex::new(None),
+            polling: Mutex::new(()),
             end: AtomicBool::new(false),
         })
     }
@@ -88,6 +91,16 @@ impl Shared {
         dropped
             .as_ref()
             .is_some_and(|text| String::from_utf8_lossy(request).contains(text))
+    }
+
+    fn wait_while_blackholed(&self) {
+        if self.mode() != Mode::Blackhole {
+            return;
+        }
+        let _polling = self.polling.lock().expect("not poisoned");
+        while self.mode() == Mode::Blackhole && !self.ended() {
+            thread::sleep(POLL_INTERVAL);
+        }
     }
 
     fn ended(&self) -> bool {
@@ -225,9 +238,7 @@ fn has_port(process: u32, port: u16) -> bool {
 
 fn connect(client: TcpStream, target: u16, shared: &Arc<Shared>) {
     // While traffic is blackholed, do not even connect to the target.
-    while shared.mode() == Mode::Blackhole && !shared.ended() {
-        thread::sleep(POLL_INTERVAL);
-    }
+    shared.wait_while_blackholed();
     if shared.mode() == Mode::Closed || shared.ended() {
         return;
     }
@@ -265,7 +276,7 @@ fn pump(
     let mut buffer = vec![0; BUFFER_BYTES];
     while !shared.ended() && shared.mode() != Mode::Closed {
         if shared.mode() == Mode::Blackhole {
-            thread::sleep(POLL_INTERVAL);
+            shared.wait_while_blackholed();
             continue;
         }
         let read = match from.read(&mut buffer) {
@@ -283,9 +294,7 @@ fn pump(
         if !is_reply && shared.dooms(&buffer[..read]) {
             is_doomed.store(true, Ordering::SeqCst);
         }
-        while shared.mode() == Mode::Blackhole && !shared.ended() {
-            thread::sleep(POLL_INTERVAL);
-        }
+        shared.wait_while_blackholed();
         while read >= LONG_BYTES && shared.stalls_long.load(Ordering::SeqCst) && !shared.ended() {
             thread::sleep(POLL_INTERVAL);
         }
