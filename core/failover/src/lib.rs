@@ -46,6 +46,6 @@ pub use liveness::{GAP_MS_MAX, GAP_SEMI_SYNC_MS_MAX};
 pub use reconciler::{Output, Proposal, Reconciler, Request, Switchover};
 pub use servers::SERVERS_MAX;
 pub use summary::{Summarizer, Summary};
-pub use task::{Task, TaskResult};
+pub use task::{PERMIT_TIMEOUT_MS, Task, TaskResult};
 pub use trials::judge_test;
 pub use view::{HookOptions, LoginRules, Replica, Stream, View};

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::hooks::Hook;
 use crate::mysql::{Visit, VisitResult};
 
+/// A permit that takes longer than this is denied, since the node has probably lost its quorum.
+pub const PERMIT_TIMEOUT_MS: u64 = 2_000;
+
 /// One piece of work. A task that changes anything must ask for a permit immediately before it does.
 #[derive(Clone, Debug, Serialize)]
 pub enum Task {

@@ -49,11 +49,17 @@ pub use client::{Client, ClientOutput, Reply, SESSION_SETUP};
 pub use header_reader::HeaderReader;
 pub use login_backoff::LoginBackoff;
 pub use previous_gtids::{History, HistoryMismatch};
-pub use release::Release;
+pub use release::{Release, SECONDS_TIMEOUT_MS_MIN};
 pub use row_reader::RowReader;
-pub use session::Session;
+pub use session::{FIRST_EVENT_MS_MAX, GREETING_MS_MAX, Session};
 pub use stored_binlog::{StoredFile, number, raised};
 pub use window::Window;
+
+/// Timeout for opening a TCP connection to a server.
+pub const CONNECT_TIMEOUT_MS: u64 = 5_000;
+
+/// A replication connection is considered lost after this long without data.
+pub const READ_TIMEOUT_MS: u64 = 5_000;
 
 /// The settings of a connection to a source.
 #[derive(Clone)]

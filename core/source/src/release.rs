@@ -15,7 +15,7 @@ const ACKNOWLEDGEMENTS_AT_ANY_TIME: Release = Release([5, 7, 0]);
 /// Minimum heartbeat period for sources that measure it in seconds, in milliseconds.
 const SECONDS_HEARTBEAT_MS_MIN: u64 = 1_000;
 /// Minimum read timeout for such sources, in milliseconds.
-const SECONDS_TIMEOUT_MS_MIN: u64 = 10_000;
+pub const SECONDS_TIMEOUT_MS_MIN: u64 = 10_000;
 
 /// The first three numbers of a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -25,12 +25,12 @@ const COM_QUIT: u8 = 0x01;
 /// Longest response payload; the largest contain GTID sets.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// Timeout for the greeting. The source first does a reverse DNS lookup of the client address.
-const GREETING_MS_MAX: u64 = 30_000;
+pub const GREETING_MS_MAX: u64 = 30_000;
 /// Timeout for the login. The `connection_control` plugin delays responses after wrong passwords.
 const LOGIN_MS_MAX: u64 = 30_000;
 /// Timeout for the first event, the same as a replica's. The source is silent while it searches its
 /// binlog files, newest first, for the start position.
-const FIRST_EVENT_MS_MAX: u64 = 60_000;
+pub const FIRST_EVENT_MS_MAX: u64 = 60_000;
 /// Size limit of a compressed packet, before and after decompression: the largest that MySQL can
 /// send.
 const PACKED_BYTES_MAX: usize = PACKET_BYTES_MAX;

@@ -47,9 +47,6 @@ const TRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The heartbeat period requested from the source.
 const HEARTBEAT_MS: u64 = 250;
 
-/// The connection is considered lost after this long without data.
-const TIMEOUT_MS: u64 = 5_000;
-
 /// The identity that this node presents to a source.
 #[derive(Clone, Debug)]
 pub struct Identity {
@@ -251,7 +248,7 @@ fn settings(identity: &Identity, definition: &SourceDefinition) -> Result<Settin
             .and_then(|own| own.report_port)
             .unwrap_or(identity.port),
         heartbeat_ms: HEARTBEAT_MS,
-        timeout_ms: TIMEOUT_MS,
+        timeout_ms: kingbus_source::READ_TIMEOUT_MS,
         ..kingbus_sql_client::login_settings(definition, &identity.keys)
             .map_err(|wrong| lost(wrong.to_string()))?
     })

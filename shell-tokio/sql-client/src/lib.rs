@@ -27,7 +27,7 @@ use tokio::time::timeout;
 use crate::error::{SqlError, SqlFault};
 use crate::logins::Logins;
 
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(kingbus_source::CONNECT_TIMEOUT_MS);
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 const READ_BYTES: usize = 64 << 10;

@@ -4,7 +4,11 @@ use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::Epoch;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::{Effect, Input, SourceEffect, SourceInput};
-use kingbus_source::Failure;
+use kingbus_source::spare::Lockout;
+use kingbus_source::{
+    CONNECT_TIMEOUT_MS, FIRST_EVENT_MS_MAX, Failure, GREETING_MS_MAX, READ_TIMEOUT_MS,
+    SECONDS_TIMEOUT_MS_MIN,
+};
 
 use super::connections::Route;
 use super::servers::{TICK_US, mirror};
@@ -16,9 +20,6 @@ use crate::oracles::{self, Verdict};
 use crate::schedule::CLUSTER;
 use crate::workloads::source::give_chunks;
 use crate::workloads::source::ingest::{self, current};
-
-/// The shell's limit for silence on a connection. It is twice as long for a dump from MySQL 5.7.
-const TIMEOUT_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub(super) struct Ingest {
@@ -32,6 +33,8 @@ pub(super) struct Ingest {
 struct Connection {
     route: Route,
     epoch: Epoch,
+    /// Whether the TCP connection was accepted, which the kernel does even for a frozen server.
+    is_accepted: bool,
     session: Option<SessionId>,
 }
 
@@ -62,6 +65,7 @@ impl Workload for Ingest {
                 oracles::no_silent_merge(link.number, link.facts.as_ref(), &executed, &doubtful)?;
                 oracles::check_dump_request(&executed, source.purged(), &env.oracles.history)?;
                 let (_, known) = link.dump(source, (executed, doubtful), stored);
+                self.deadlines_ms[node] = env.clock_ms(node) + FIRST_EVENT_MS_MAX;
                 connection.request_dump(env);
                 connection.acknowledge(env, known);
             }
@@ -81,8 +85,15 @@ impl Workload for Ingest {
     }
 
     fn before_status(&mut self, env: &mut Env<'_>, node: usize) -> Verdict {
-        if env.clock_ms(node) > self.deadlines_ms[node] {
-            return self.fail(env, node, "timed out".into());
+        if let Some(connection) = self.connections[node]
+            && env.clock_ms(node) > self.deadlines_ms[node]
+        {
+            let awaits_greeting = connection.is_accepted && connection.session.is_none();
+            let failure = Failure {
+                lockout: awaits_greeting.then_some(Lockout::LoginHangs),
+                .."timed out".into()
+            };
+            return self.fail(env, node, failure);
         }
         Ok(())
     }
@@ -97,13 +108,22 @@ impl Ingest {
         let node = route.process.node;
         self.close(env, node);
         ingest::open_link(env, node, epoch, route.server.0 as u64 + 1)?;
+        let host = &env.servers[route.server];
+        let is_accepted =
+            host.mysql.is_up() && !host.suffers(Outage::CutFromMachine(env.machine_of(node)));
         let mut connection = Connection {
             route,
             epoch,
+            is_accepted,
             session: None,
         };
         self.connections[node] = Some(connection);
-        self.deadlines_ms[node] = env.clock_ms(node) + TIMEOUT_MS;
+        let timeout_ms = if is_accepted {
+            GREETING_MS_MAX
+        } else {
+            CONNECT_TIMEOUT_MS
+        };
+        self.deadlines_ms[node] = env.clock_ms(node) + timeout_ms;
         route.log_in(env, true, move |_: &mut Self, env, login| {
             let facts = facts(env, route.server);
             route.reply(env, move |this: &mut Self, env| {
@@ -146,12 +166,12 @@ impl Ingest {
         if !host.mysql.is_connected(connection.session()) || host.has(Quirk::RefusesDumps) {
             return self.fail(env, node, "the server closed the connection".into());
         }
-        let timeouts = if host.can_persist() || host.mysql.is_mariadb() {
-            1
+        let timeout_ms = if host.can_persist() || host.mysql.is_mariadb() {
+            READ_TIMEOUT_MS
         } else {
-            2
+            READ_TIMEOUT_MS.max(SECONDS_TIMEOUT_MS_MIN)
         };
-        self.deadlines_ms[node] = env.clock_ms(node) + timeouts * TIMEOUT_MS;
+        self.deadlines_ms[node] = env.clock_ms(node) + timeout_ms;
         let link = env.nodes[node].link.as_mut().expect("it is open");
         if !std::mem::replace(&mut link.begun, true) {
             super::reach(env, "ingest_began", route.server);
@@ -215,7 +235,7 @@ impl Connection {
 
 fn probe(env: &mut Env<'_>, route: Route, epoch: Epoch) {
     let node = route.process.node;
-    let deadline_ms = env.clock_ms(node) + TIMEOUT_MS;
+    let deadline_ms = env.clock_ms(node) + CONNECT_TIMEOUT_MS;
     let is_follower = epoch == Epoch(0);
     route.log_in(env, is_follower, move |_: &mut Ingest, env, login| {
         let input = match login {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_failover::mysql::{self, Conversation, Next, StoreAccount, VisitResult};
-use kingbus_failover::{Hook, Task, TaskResult};
+use kingbus_failover::{Hook, PERMIT_TIMEOUT_MS, Task, TaskResult};
 use kingbus_node::io::{Effect, Input, SourceEffect, SourceInput};
 use kingbus_source::Reply;
 
@@ -18,9 +18,6 @@ use crate::models::server::SessionId;
 use crate::oracles::Verdict;
 use crate::oracles::failover::statements_are_known::statements_are_known;
 use crate::oracles::failover::tasks_are_current::Authority;
-
-/// A permit that takes longer than this is denied.
-const PERMIT_MS: u64 = 2_000;
 
 /// Parts of statements, with the probes that are hit before one is sent and after it is executed.
 const STATEMENTS: [(&str, &str, &str); 10] = [
@@ -175,7 +172,7 @@ impl Tasks {
 
     fn ask_permit(&mut self, env: &mut Env<'_>, id: TaskId) {
         let (process, number) = id;
-        let deadline_ms = env.clock_ms(process.node) + PERMIT_MS;
+        let deadline_ms = env.clock_ms(process.node) + PERMIT_TIMEOUT_MS;
         self.permits.insert(id, deadline_ms);
         let request = Input::Source(SourceInput::AwaitsPermit { number });
         env.input(process, Channel::Local, 1, request);

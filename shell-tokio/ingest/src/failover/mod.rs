@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_failover::mysql::VisitResult;
-use kingbus_failover::{Task, TaskResult};
+use kingbus_failover::{PERMIT_TIMEOUT_MS, Task, TaskResult};
 use kingbus_node::io::SourceInput;
 use kingbus_platform::config::Config;
 use kingbus_platform::os::srv;
@@ -23,8 +23,7 @@ use tokio::time::timeout;
 
 use super::Identity;
 
-/// A permit that takes longer than this is denied, since the node has probably lost its quorum.
-const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
+const PERMIT_TIMEOUT: Duration = Duration::from_millis(PERMIT_TIMEOUT_MS);
 
 /// The current configuration, which holds the replication account and the hooks. With `None`, no
 /// tasks are run.
