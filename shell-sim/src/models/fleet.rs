@@ -230,7 +230,7 @@ impl Host {
     }
 
     pub fn log_in(&mut self, user: &str) -> Option<SessionId> {
-        if !self.is_running() {
+        if !self.is_running() || self.mysql.blocks_logins() {
             return None;
         }
         self.mysql.connect(user, "").ok()

@@ -7,6 +7,7 @@
 mod backups;
 mod channels;
 mod commits;
+mod lockouts;
 mod mariadb;
 mod queries;
 mod sessions;
@@ -22,6 +23,7 @@ use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_source::Reply;
 
 pub use self::channels::Channel;
+pub use self::lockouts::GRANT;
 use self::sessions::Session;
 pub use self::sessions::{SessionId, Slots};
 pub use self::statements::UnknownStatement;
@@ -162,6 +164,8 @@ pub struct Server {
     pub accounts: BTreeMap<String, Account>,
     /// The connection slots that other clients have left.
     pub slots: Slots,
+    /// One more session is reserved for an administrator.
+    pub max_connections: usize,
     /// Whether writes to the binlog wait for free space. A restart frees some.
     pub is_disk_full: bool,
     pub channels: Vec<Channel>,
@@ -203,6 +207,7 @@ impl Server {
             options,
             accounts: BTreeMap::new(),
             slots: Slots::Free,
+            max_connections: usize::MAX,
             is_disk_full: false,
             channels: Vec::new(),
             group: None,

@@ -60,18 +60,15 @@ impl Server {
             .get(user)
             .is_some_and(|one| one.password == password);
         let is_admin = self.user_has(user, "CONNECTION_ADMIN");
-        if let Some(account) = self
-            .accounts
-            .get_mut(user)
-            .filter(|_| self.slots != Slots::None)
-        {
+        let slots = self.free_slots();
+        if let Some(account) = self.accounts.get_mut(user).filter(|_| slots != Slots::None) {
             account.failed_logins = if is_known {
                 0
             } else {
                 account.failed_logins + 1
             };
         }
-        match self.slots {
+        match slots {
             Slots::None => return Err(error(1040, "Too many connections")),
             _ if !is_known => return Err(error(1045, format!("Access denied for user '{user}'"))),
             Slots::Reserved if !is_admin => return Err(error(1040, "Too many connections")),

@@ -104,7 +104,8 @@ impl Facts {
         }
         for (server, contact) in env.servers.ids().zip(&mut self.contacts) {
             let host = &env.servers[server];
-            let reaches = |node| host.mysql.is_up() && is_watching(env, node, server);
+            let greets = host.mysql.is_up() && !host.mysql.blocks_logins();
+            let reaches = |node| greets && is_watching(env, node, server);
             let mut voters = env.oracles.members.last().voters().map(node_index);
             contact.is_unreachable = self.leader.is_some_and(|leader| {
                 !reaches(leader) && !voters.any(|node| reaches(node) && is_heard(env, leader, node))

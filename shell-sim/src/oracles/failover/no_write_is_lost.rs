@@ -92,7 +92,7 @@ impl Writes {
             let mut connected = mysql.channels.iter().filter(|channel| channel.is_connected);
             let is_witness = connected.any(|channel| channel.source_uuid == Some(source.uuid()))
                 && facts.is_noticed(server)
-                && mysql.slots == Slots::Free
+                && mysql.free_slots() == Slots::Free
                 && mysql.accounts[KINGBUS].failed_logins == 0
                 && !source.is_disk_full;
             count_while(&mut self.connected_ms[server.0], is_witness);

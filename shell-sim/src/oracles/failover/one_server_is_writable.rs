@@ -74,7 +74,7 @@ impl Fences {
             exposure.may_commit_xa &= !facts.is_noticed(server);
             // A commit that waits for semi-sync can be ended only on MySQL, with the recommended privileges.
             let can_evict = !host.has(Quirk::MinimalGrants) && !host.mysql.is_mariadb();
-            let is_stuck = !can_evict && host.mysql.is_writing();
+            let is_stuck = !can_evict && host.mysql.is_writing() || host.mysql.blocks_logins();
             let is_rival = host.mysql.is_writable() && server != primary;
             let is_due = is_rival && is_calm && host.is_privileged() && !is_stuck;
             count_while(&mut exposure.writable_ms, is_due);

@@ -1,16 +1,17 @@
-//! Plays the applications: two write to the server that a node names, and one to any that lets it.
+//! Plays the applications: two write to the server that a node names, and one to any that lets it. Further
+//! clients can arrive at a fixed rate, each for one write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::status::Status;
 use kingbus_source::Reply;
 
 use super::checks::{Checks, checks};
-use super::{CANCELS, CLIENT_TIMEOUT_MS};
+use super::{ARRIVAL_MS, CANCELS, CLIENT_TIMEOUT_MS};
 use crate::engine::trace::Note;
 use crate::engine::{Env, PerNode, Workload};
 use crate::models::fleet::{APPLICATION, ServerId};
-use crate::models::server::SessionId;
+use crate::models::server::{SessionId, Slots};
 use crate::oracles::Verdict;
 use crate::rng::Rng;
 
@@ -27,6 +28,9 @@ pub(super) struct Applications {
     clients: [(Option<Connection>, u64); 3],
     /// The connections that wait for a reply, and when they give up.
     waiting: BTreeMap<Connection, u64>,
+    /// The connections that are closed after one statement.
+    one_shot: BTreeSet<Connection>,
+    next_arrival_us: u64,
     writers: PerNode<Option<ServerId>>,
     rng: Rng,
 }
@@ -43,6 +47,8 @@ impl Applications {
         Applications {
             clients: Default::default(),
             waiting: BTreeMap::new(),
+            one_shot: BTreeSet::new(),
+            next_arrival_us: 0,
             writers: PerNode::default(),
             rng: Rng::new(seed, "applications", 0),
         }
@@ -73,7 +79,38 @@ impl Applications {
                 self.clients[client] = (connection, env.now_us + self.rng.below(PAUSE_US_MAX));
             }
         }
+        self.arrive(env);
+        for (server, session) in self
+            .one_shot
+            .extract_if(.., |own| !self.waiting.contains_key(own))
+        {
+            env.servers[server].mysql.disconnect(session);
+        }
         Ok(())
+    }
+
+    /// Sends a new client to the primary, as a load balancer would that only a promotion redirects.
+    fn arrive(&mut self, env: &mut Env<'_>) {
+        let interval_ms = ARRIVAL_MS.get(env.settings);
+        let has_started =
+            checks(env).intents().last_id > 0 || checks(env).intents().source.uuid.is_some();
+        if interval_ms == 0
+            || !has_started
+            || env.now_us < self.next_arrival_us
+            || env.timeline.is_healed()
+        {
+            return;
+        }
+        self.next_arrival_us = env.now_us + interval_ms * 1_000;
+        let server = env.servers.primary;
+        let host = &mut env.servers[server];
+        env.probes
+            .hit_if(host.mysql.free_slots() != Slots::Free, "client_turned_away");
+        if let Some(session) = host.log_in(APPLICATION) {
+            let reply = host.mysql.write(session, 0);
+            self.one_shot.insert((server, session));
+            self.await_reply(env, (server, session), reply, 0);
+        }
     }
 
     /// Starts a write if a server is available, and returns its connection.
@@ -129,6 +166,17 @@ pub(super) fn write_slowly(env: &mut Env<'_>, server: ServerId, user: &'static s
         if let Some(session) = env.servers[server].log_in(user) {
             let reply = env.servers[server].mysql.write(session, ms);
             this.await_reply(env, (server, session), reply, ms);
+        }
+        Ok(())
+    });
+}
+
+pub(super) fn grant(env: &mut Env<'_>, server: ServerId) {
+    env.after(0, move |this: &mut Applications, env| {
+        if let Some(session) = env.servers[server].log_in(APPLICATION) {
+            let reply = env.servers[server].mysql.grant(session);
+            this.one_shot.insert((server, session));
+            this.await_reply(env, (server, session), reply, 0);
         }
         Ok(())
     });

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_source::spare::Lockout;
 use kingbus_source::{Failure, LoginBackoff, Misconfiguration, Reply, Retry};
 
 use super::servers::TICK_US;
@@ -13,6 +14,9 @@ use crate::oracles::Verdict;
 use crate::oracles::failover::no_side_effects::check_logins;
 
 pub(super) const LATENCY_US: u64 = 1_000;
+
+/// How soon a login that hangs notices that it can continue.
+const HANG_POLL_US: u64 = 100_000;
 
 pub(super) type Login = Result<SessionId, Failure>;
 
@@ -67,7 +71,13 @@ impl Route {
         then: impl FnOnce(&mut W, &mut Env<'_>, Login) -> Verdict + 'static,
     ) {
         self.send(env, move |logins: &mut Logins, env| {
-            if env.runs(self.process) {
+            if env.runs(self.process) && env.servers[self.server].mysql.blocks_logins() {
+                env.probes.hit("login_locked_out");
+                env.after(HANG_POLL_US, move |_: &mut Logins, env| {
+                    self.log_in(env, pings, then);
+                    Ok(())
+                });
+            } else if env.runs(self.process) {
                 let login = logins.attempt(env, self, pings);
                 env.after(0, |this, env| then(this, env, login));
             }
@@ -126,6 +136,9 @@ fn refusal(reply: Reply) -> Failure {
     let mut failure = Failure::from(format!("{reply:?}"));
     failure.answered = true;
     failure.retry = Retry::Soon;
+    if let Reply::Error { code: 1040, .. } = reply {
+        failure.lockout = Some(Lockout::TooManyConnections);
+    }
     if let Reply::Error { code: 1045, .. } = reply {
         failure.retry = Retry::Seldom;
         failure.cause = Some(Misconfiguration::AccessDenied);

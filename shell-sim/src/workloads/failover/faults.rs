@@ -1,6 +1,6 @@
 //! Declares and injects the faults of the MySQL servers.
 
-use super::applications::{write_in_transaction, write_slowly};
+use super::applications::{grant, write_in_transaction, write_slowly};
 use super::checks::{Checks, checks};
 use super::operator::{Operator, switch_over};
 use super::{SERVERS, mistakes};
@@ -40,6 +40,7 @@ pub(super) enum Mishap {
     FillUnreservedSlots,
     ResetConnections,
     LongWrite,
+    Grant,
     IdleTransaction,
     Xa,
     IdleAdministrator,
@@ -98,6 +99,7 @@ syntax! {
     "fill-unreserved-slots" [] => FillUnreservedSlots,
     "reset-connections" [] => ResetConnections,
     "long-write" [] => LongWrite,
+    "grant" [] => Grant,
     "idle-transaction" [] => IdleTransaction,
     "xa" [] => Xa,
     "idle-administrator" [] => IdleAdministrator,
@@ -212,6 +214,7 @@ fn strike(env: &mut Env<'_>, fault: &Fault, server: ServerId, mishap: Mishap) {
         Mishap::FillUnreservedSlots => fill_slots(env, fault, server, Slots::Reserved),
         Mishap::ResetConnections => host.mysql.disconnect_user(KINGBUS),
         Mishap::LongWrite => write_slowly(env, server, APPLICATION, fault.for_ms),
+        Mishap::Grant => grant(env, server),
         Mishap::AdministratorWrite => write_slowly(env, server, ROOT, fault.for_ms),
         Mishap::IdleTransaction => write_in_transaction(env, server, fault.for_ms, false),
         Mishap::Xa => write_in_transaction(env, server, fault.for_ms, true),

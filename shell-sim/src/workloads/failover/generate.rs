@@ -90,6 +90,41 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
         crate::workloads::streams::run_in_a_moving_stream(schedule, rng);
     }
     add_people(schedule);
+    add_lockouts(schedule);
+}
+
+/// Adds spare connections, and what makes a leader need them.
+fn add_lockouts(schedule: &mut Schedule) {
+    let rng = &mut Rng::new(schedule.seed, "failover lockouts", 0);
+    if semi_sync_variables(&schedule.settings).is_empty() || !rng.chance(400_000) {
+        return;
+    }
+    let settings = &mut schedule.settings;
+    settings.spare_connections = 1;
+    let has_crowd = rng.chance(600_000);
+    if has_crowd {
+        ARRIVAL_MS.set(settings, 100);
+        MAX_CONNECTIONS.set(settings, 2 * schedule.nodes + rng.range(8, 10));
+    }
+    let end_ms = settings.faults_ms;
+    let mut generator = Generator {
+        schedule,
+        rng,
+        now_ms: 0,
+        is_mixed: false,
+    };
+    // With CONNECTION_ADMIN, kingbus usually gets the reserved connection.
+    if has_crowd && generator.rng.chance(500_000) {
+        generator.add(None, "mysql db 1 minimal-grants", &[0]);
+    }
+    generator.now_ms = generator
+        .rng
+        .range(FIRST_FAULT_MS, end_ms.min(2 * FIRST_FAULT_MS));
+    let list = "crash leader now index all-kept, pause leader, isolate leader both";
+    generator.add(None, list, &[2_500, 7_000]);
+    if !has_crowd {
+        generator.add(None, "mysql primary grant", &[0]);
+    }
 }
 
 /// Adds clients that cancel, and an operator's mistakes.

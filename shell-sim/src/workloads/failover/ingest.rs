@@ -3,15 +3,16 @@
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::Epoch;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_node::io::{Effect, Input, SourceEffect, SourceInput};
-use kingbus_source::spare::Lockout;
+use kingbus_node::io::{Effect, Input, SourceEffect, SourceInput, Takeover};
+use kingbus_source::spare::{Gtids, Lockout};
 use kingbus_source::{
     CONNECT_TIMEOUT_MS, FIRST_EVENT_MS_MAX, Failure, GREETING_MS_MAX, READ_TIMEOUT_MS,
     SECONDS_TIMEOUT_MS_MIN,
 };
 
-use super::connections::Route;
+use super::connections::{Login, Route};
 use super::servers::{TICK_US, mirror};
+use super::spares::Spares;
 use crate::engine::{Channel, Env, PerNode, Workload};
 use crate::models::fleet::{Outage, Quirk, ServerId};
 use crate::models::server::SessionId;
@@ -27,6 +28,7 @@ pub(super) struct Ingest {
     connections: PerNode<Option<Connection>>,
     /// When each times out, by its node's clock.
     deadlines_ms: PerNode<u64>,
+    pub spares: Spares,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,8 +48,19 @@ impl Workload for Ingest {
         let open = |epoch| self.connections[node].filter(|open| open.epoch == epoch);
         match effect.clone() {
             SourceEffect::Connect {
-                epoch, definition, ..
-            } => self.connect(env, Route::new(env, node, &definition.host), epoch)?,
+                epoch,
+                definition,
+                takeover,
+                ..
+            } => self.connect(
+                env,
+                Route::new(env, node, &definition.host),
+                epoch,
+                takeover,
+            )?,
+            SourceEffect::Spare { id, order } if env.settings.spare_connections > 0 => {
+                self.spares.carry_out(env, node, id, &order)
+            }
             SourceEffect::Probe { epoch, definition } => {
                 probe(env, Route::new(env, node, &definition.host), epoch)
             }
@@ -100,18 +113,25 @@ impl Workload for Ingest {
 
     fn on_stop(&mut self, env: &mut Env<'_>, node: usize) {
         self.close(env, node);
+        self.spares.close_all(env, node);
     }
 }
 
 impl Ingest {
-    fn connect(&mut self, env: &mut Env<'_>, route: Route, epoch: Epoch) -> Verdict {
+    fn connect(
+        &mut self,
+        env: &mut Env<'_>,
+        route: Route,
+        epoch: Epoch,
+        takeover: Option<Takeover>,
+    ) -> Verdict {
         let node = route.process.node;
         self.close(env, node);
         ingest::open_link(env, node, epoch, route.server.0 as u64 + 1)?;
         let host = &env.servers[route.server];
         let is_accepted =
             host.mysql.is_up() && !host.suffers(Outage::CutFromMachine(env.machine_of(node)));
-        let mut connection = Connection {
+        let connection = Connection {
             route,
             epoch,
             is_accepted,
@@ -124,28 +144,68 @@ impl Ingest {
             CONNECT_TIMEOUT_MS
         };
         self.deadlines_ms[node] = env.clock_ms(node) + timeout_ms;
-        route.log_in(env, true, move |_: &mut Self, env, login| {
-            let facts = facts(env, route.server);
+        let Some(Takeover { spare, gtids }) = takeover else {
+            route.log_in(env, true, move |_: &mut Self, env, login| {
+                let facts = facts(env, route.server);
+                route.reply(env, move |this: &mut Self, env| {
+                    this.logged_in(env, connection, login, facts)
+                })
+            });
+            return Ok(());
+        };
+        let spare = self.spares.take(node, spare).expect("it is open");
+        assert!(spare.route == route, "the spare leads to the source");
+        env.probes.hit("spare_used");
+        self.deadlines_ms[node] = env.clock_ms(node) + READ_TIMEOUT_MS;
+        route.send(env, move |_: &mut Self, env| {
+            let login = if env.servers[route.server].mysql.is_connected(spare.session) {
+                Ok(spare.session)
+            } else {
+                Err("the spare connection is lost".into())
+            };
+            let facts = match gtids {
+                Gtids::Current => facts(env, route.server),
+                Gtids::AtLogin => spare.facts,
+            };
             route.reply(env, move |this: &mut Self, env| {
-                if this.connections[node] != Some(connection) {
-                    route.close(env, login.ok());
-                    return Ok(());
-                }
-                match login {
-                    Ok(session) => connection.session = Some(session),
-                    Err(failure) => return this.fail(env, node, failure),
-                }
-                this.connections[node] = Some(connection);
-                let link = env.nodes[node].link.as_mut().expect("it is open");
-                link.history = route.server.0;
-                link.facts = Some(facts.clone());
-                env.oracles.history.may_begin_after(GtidSet::new());
-                let facts = reported(facts);
-                let established = SourceInput::Established { epoch, facts };
-                env.tell(node, Input::Source(established));
-                Ok(())
+                this.logged_in(env, connection, login, facts)
             })
         });
+        Ok(())
+    }
+
+    fn logged_in(
+        &mut self,
+        env: &mut Env<'_>,
+        mut connection: Connection,
+        login: Login,
+        read: SourceFacts,
+    ) -> Verdict {
+        let Connection { route, epoch, .. } = connection;
+        let node = route.process.node;
+        if self.connections[node] != Some(connection) {
+            route.close(env, login.ok());
+            return Ok(());
+        }
+        let is_locked_out = login
+            .as_ref()
+            .is_err_and(|failure| failure.lockout.is_some());
+        self.spares.check_attempt(env, route, is_locked_out)?;
+        match login {
+            Ok(session) => connection.session = Some(session),
+            Err(failure) => return self.fail(env, node, failure),
+        }
+        self.connections[node] = Some(connection);
+        let actual = facts(env, route.server);
+        let link = env.nodes[node].link.as_mut().expect("it is open");
+        link.history = route.server.0;
+        link.facts = Some(actual);
+        env.oracles.history.may_begin_after(GtidSet::new());
+        let facts = reported(read);
+        env.tell(
+            node,
+            Input::Source(SourceInput::Established { epoch, facts }),
+        );
         Ok(())
     }
 
@@ -258,7 +318,7 @@ fn probe(env: &mut Env<'_>, route: Route, epoch: Epoch) {
     });
 }
 
-fn facts(env: &mut Env<'_>, server: ServerId) -> SourceFacts {
+pub(super) fn facts(env: &mut Env<'_>, server: ServerId) -> SourceFacts {
     mirror(env, server);
     let mysql = &env.servers[server].mysql;
     let semi_sync = mysql.options.has_semi_sync;

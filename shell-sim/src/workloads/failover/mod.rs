@@ -12,6 +12,7 @@ mod mistakes;
 mod operator;
 mod receivers;
 mod servers;
+mod spares;
 mod tasks;
 
 pub(crate) use self::checks::explains_alert;
@@ -35,6 +36,8 @@ pub const WORKLOAD: Registration = Registration {
         BROKEN_AFTER_HOOK,
         CLIENT_TIMEOUT_MS,
         CANCELS,
+        ARRIVAL_MS,
+        MAX_CONNECTIONS,
     ],
     faults: Some(FaultSyntax::of::<faults::ServerFault>().enabled_by(SERVERS.name)),
     probes: PROBES,
@@ -67,6 +70,10 @@ const BROKEN_AFTER_HOOK: Setting = setting("broken_after_hook", 0, 1);
 const CLIENT_TIMEOUT_MS: Setting = setting("client_timeout_ms", 600_000, 600_000);
 /// 1: it sends `KILL QUERY` first, as many drivers do.
 const CANCELS: Setting = setting("cancels", 0, 1);
+/// A new client arrives at this interval, however many are waiting. 0 for none.
+const ARRIVAL_MS: Setting = setting("arrival_ms", 0, 1_000);
+/// The servers' connection limit, or 0 for none.
+const MAX_CONNECTIONS: Setting = setting("max_connections", 0, 100);
 
 const PROBES: &[(&str, Rate)] = &[
     ("step_preparing", Expected),
@@ -108,6 +115,7 @@ const PROBES: &[(&str, Rate)] = &[
     ("xa_phase_waits", Expected),
     ("operator_intervened", Expected),
     ("commit_canceled", Expected),
+    ("client_turned_away", Expected),
     ("server_reloaded", Expected),
     ("unrelated_server_visited", Expected),
     ("old_command_refused", Expected),

@@ -10,11 +10,12 @@ use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy};
 use kingbus_node::io::AdminInput;
 
 use super::checks::{Checks, checks};
+use super::faults::{begin_outage, end_outage};
 use super::hooks::power_cycle;
 use super::{ATTACHES, BROKEN_AFTER_HOOK, FAILOVER_MS, semi_sync_variables};
 use crate::engine::trace::Note;
 use crate::engine::{Env, Workload, refusal};
-use crate::models::fleet::{KINGBUS, Quirk, ServerId};
+use crate::models::fleet::{KINGBUS, Outage, Quirk, ServerId};
 use crate::oracles::Verdict;
 use crate::oracles::failover::leader;
 
@@ -164,6 +165,16 @@ fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
         }
     } else if is(Kind::MultipleWritable) && alert.text.contains("server with SIGKILL") {
         power_cycle(env, named_server(alert));
+    } else if alert.text.contains("Too many connections") || alert.text.contains("max_connections")
+    {
+        for host in &mut env.servers.hosts {
+            host.mysql.max_connections = usize::MAX;
+        }
+    } else if let Some(server) = hung_server(env, alert) {
+        begin_outage(env, server, Outage::Killed);
+        env.after(1_000_000, move |_: &mut Operator, env| {
+            end_outage(env, server, Outage::Killed)
+        });
     } else if alert.text.contains("GRANT ") {
         for host in &mut env.servers.hosts {
             host.quirks.retain(|quirk| *quirk != Quirk::MinimalGrants);
@@ -176,6 +187,15 @@ fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
         return;
     }
     env.probes.hit("operator_intervened");
+}
+
+/// Returns a server that an alert names, and to which the operator cannot log in either.
+fn hung_server(env: &Env<'_>, alert: &AlertStatus) -> Option<ServerId> {
+    let mut named = env
+        .servers
+        .ids()
+        .filter(|server| alert.text.contains(&server.to_string()));
+    named.find(|server| env.servers[*server].mysql.blocks_logins())
 }
 
 pub(super) fn definition(server: ServerId) -> SourceDefinition {

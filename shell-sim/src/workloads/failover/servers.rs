@@ -6,7 +6,7 @@ use super::applications::Applications;
 use super::checks::Checks;
 use super::faults::{Mishap, mishap};
 use super::receivers::Receivers;
-use super::{GROUP, SERVERS, group};
+use super::{GROUP, MAX_CONNECTIONS, SERVERS, group};
 use crate::engine::Env;
 use crate::models::fleet::{
     APPLICATION, FOREIGN_CHANNEL, Host, KINGBUS, Quirk, ROOT, ServerId, TICK_MS,
@@ -112,6 +112,9 @@ fn new_host(env: &Env<'_>, server: ServerId) -> Host {
     host.update_account();
     if host.has(Quirk::PersistsReadOnly) {
         host.administer("SET PERSIST super_read_only = ON");
+    }
+    if let limit @ 1.. = MAX_CONNECTIONS.get(env.settings) {
+        host.mysql.max_connections = limit as usize;
     }
     host.mysql.apply_ms = if host.has(Quirk::Slow) { 70 } else { 1 };
     let tsid = Tsid::untagged(env.servers.hosts.first().unwrap_or(&host).mysql.uuid());

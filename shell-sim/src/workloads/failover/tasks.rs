@@ -254,6 +254,10 @@ impl Statement {
         if !host.mysql.is_connected(self.session) {
             return self.answer(tasks, env, None);
         }
+        if host.mysql.blocks_statement(&self.sql) {
+            at_next_tick(env, |tasks, env| self.execute(tasks, env));
+            return Ok(());
+        }
         let sql = &self.sql;
         self.authority.check(host, self.session, sql)?;
         let reply = statements_are_known(server, sql, host.mysql.execute(self.session, sql))?;
