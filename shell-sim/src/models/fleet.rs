@@ -40,6 +40,8 @@ pub struct Host {
     /// One for each active fault.
     pub outages: Vec<Outage>,
     pub restarts: u64,
+    /// Whether a `fence` hook or the operator has made it start read-only.
+    pub was_power_cycled: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -66,19 +66,31 @@ impl Convergence {
     /// Whether an alert may outlast the faults, because nobody repairs the servers.
     pub fn explains(&self, env: &Env<'_>, alert: &AlertStatus) -> bool {
         let is = |kind: Kind| alert.name == kind.name();
-        let any = |test: &dyn Fn(&Host) -> bool| env.servers.hosts.iter().any(test);
+        let subject = env
+            .servers
+            .ids()
+            .find(|server| alert.text.contains(&format!("{server}:")));
+        let names =
+            |test: &dyn Fn(&Host) -> bool| subject.is_some_and(|server| test(&env.servers[server]));
         let stored = env.oracles.history.executed();
         self.is_impossible
             || is(Kind::CandidateDiverged)
-                && any(&|host| !stored.contains_set(&host.mysql.received()))
-            || is(Kind::ReplicaIdConflict) && any(&|host| host.has(Quirk::SameServerId))
+                && names(&|host| !stored.contains_set(&host.mysql.received()))
+            || is(Kind::ReplicaIdConflict)
+                && env
+                    .servers
+                    .hosts
+                    .iter()
+                    .any(|host| host.has(Quirk::SameServerId))
             || is(Kind::CandidateIncomplete) && alert.text.starts_with(UNRELATED_HOST)
             || is(Kind::CandidateIncomplete)
-                && any(&|host| host.mysql.was_loaded() && is_stopped_replica(host))
-            || is(Kind::CandidateNotReplicating) && any(&is_stopped_replica)
+                && names(&|host| host.mysql.was_loaded() && is_stopped_replica(host))
+            || is(Kind::CandidateNotReplicating) && names(&is_stopped_replica)
             || is(Kind::CandidateLagging)
-                && any(&|host| !host.mysql.executed().contains_set(stored))
-            || is(Kind::SourceMisconfigured) && lacks_fence(env)
+                && names(&|host| !host.mysql.executed().contains_set(stored))
+            || is(Kind::SourceMisconfigured)
+                && alert.text.contains("has no fence")
+                && lacks_fence(env, subject)
     }
 }
 
@@ -87,10 +99,12 @@ fn is_stopped_replica(host: &Host) -> bool {
     !host.mysql.is_writable() && !channels.any(|channel| channel.is_connected && channel.applier)
 }
 
-/// Whether the primary has no fence, or a server that is gone may have been replaced without one.
-fn lacks_fence(env: &Env<'_>) -> bool {
-    let has_lost_server = env.servers.hosts.iter().any(|host| !host.mysql.is_up());
-    let is_exposed = has_lost_server || !has_semi_sync_fence(env, env.servers.primary);
+/// Whether the primary, or a former source that is gone, has no fence.
+fn lacks_fence(env: &Env<'_>, former: Option<ServerId>) -> bool {
+    let is_exposed = match former {
+        Some(server) => !env.servers[server].mysql.is_up(),
+        None => !has_semi_sync_fence(env, env.servers.primary),
+    };
     is_exposed && FENCE_HOOK.get(env.settings) == 0
 }
 
@@ -138,8 +152,7 @@ fn check_servers(env: &mut Env<'_>, facts: &Facts) -> Verdict {
     }
     // A promoted server starts writable, and an abandoned switchover leaves the source as it was.
     let started_writable = host.has(Quirk::StartsWritable) && !host.has(Quirk::PersistsReadOnly);
-    let is_managed =
-        host.can_persist() && host.mysql.group.is_none() && FENCE_HOOK.get(env.settings) == 0;
+    let is_managed = host.can_persist() && host.mysql.group.is_none() && !host.was_power_cycled;
     if is_managed
         && host.mysql.starts_read_only()
         && (facts.tenure.since_us > 0 || started_writable)

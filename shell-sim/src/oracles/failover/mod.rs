@@ -25,10 +25,11 @@ pub mod tasks_are_current;
 pub mod write_stalls_are_short;
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_log::state::intents::Intents;
+use kingbus_failover::mysql::FOREVER_MS;
+use kingbus_log::state::intents::{Intents, SemiSyncSettings};
 
 use crate::engine::{Channel, Env, node_id, node_index};
-use crate::models::fleet::{Quirk, ServerId, TICK_MS};
+use crate::models::fleet::{Host, Quirk, ServerId, TICK_MS};
 use crate::workloads::failover::SERVERS;
 
 /// A change of a server is noticed within this time, which is one check that hangs.
@@ -44,6 +45,8 @@ pub struct Facts {
     pub intents: Intents,
     /// What the source had executed when it was configured.
     pub chosen_with: GtidSet,
+    /// Whether kingbus claimed the semi-sync fence for each server when it last replaced it.
+    pub claimed_semi_sync: PerServer<bool>,
     pub tenure: Tenure,
     /// When the last fault that has started so far ends.
     pub disturbed_us: u64,
@@ -180,7 +183,7 @@ fn is_heard(env: &Env<'_>, leader: usize, voter: usize) -> bool {
     is_connected(env, leader, voter)
         && env.is_healthy(voter)
         && is_held == [false; 2]
-        && !env.is_lossy()
+        && (!env.is_lossy() || env.timeline.is_healed())
 }
 
 /// Whether a node would get an answer from a server's host.
@@ -191,17 +194,33 @@ fn is_watching(env: &Env<'_>, node: usize, server: ServerId) -> bool {
     !is_held && env.servers[server].answers(env.machine_of(node))
 }
 
-/// Whether a server's commits must wait for kingbus forever while it runs.
-fn must_wait(env: &Env<'_>, server: ServerId) -> bool {
-    let mut hosts = env.servers.hosts.iter();
-    let has_rival = server == ServerId::FIRST && hosts.any(|host| host.has(Quirk::Acknowledges));
-    let waits = env.settings.clients > 0 && env.settings.ack_timeout_ms == 0;
-    waits && !has_rival && env.servers[server].mysql.group.is_none()
+/// Whether only kingbus can end the wait of a server's commits, as things stand.
+fn has_semi_sync_fence(env: &Env<'_>, server: ServerId) -> bool {
+    let is_rival = |host: &Host| {
+        let mut channels = host.mysql.channels.iter();
+        host.has(Quirk::Acknowledges)
+            && channels.any(|channel| channel.receiver && channel.host == server.to_string())
+    };
+    waits_forever(&env.servers[server]) && !env.servers.hosts.iter().any(is_rival)
 }
 
-/// MySQL 5.7 forgets it in a restart, and a client of MariaDB can pass it with `KILL QUERY`.
-fn has_semi_sync_fence(env: &Env<'_>, server: ServerId) -> bool {
-    must_wait(env, server) && env.servers[server].can_persist()
+/// MySQL 5.7 forgets semi-sync in a restart, and a client of MariaDB can end the wait with `KILL QUERY`.
+fn waits_forever(host: &Host) -> bool {
+    host.can_persist() && semi_sync(host).is_some_and(|settings| settings.timeout_ms >= FOREVER_MS)
+}
+
+fn semi_sync(host: &Host) -> Option<SemiSyncSettings> {
+    let mysql = &host.mysql;
+    mysql
+        .is_on("rpl_semi_sync_source_enabled")
+        .then(|| SemiSyncSettings {
+            timeout_ms: mysql
+                .variable("rpl_semi_sync_source_timeout")
+                .parse()
+                .expect("a number"),
+            after_commit: mysql.variable("rpl_semi_sync_source_wait_point") == "AFTER_COMMIT",
+            waits_without_replica: mysql.is_on("rpl_semi_sync_source_wait_no_replica"),
+        })
 }
 
 /// Measures, tick by tick, for how long a condition has held.

@@ -8,9 +8,7 @@ use kingbus_failover::TaskResult;
 use kingbus_log::state::intents::{Cause, Intents, Operation, Phase, Stage};
 
 use super::one_server_is_writable::Fences;
-use super::{
-    Facts, NOTICE_MS, PerServer, count_while, has_semi_sync_fence, is_watching, must_wait,
-};
+use super::{Facts, NOTICE_MS, PerServer, count_while, has_semi_sync_fence, is_watching};
 use crate::engine::{Env, PerNode};
 use crate::models::fleet::{KINGBUS, ServerId, TICK_MS};
 use crate::models::server::Slots;
@@ -32,6 +30,8 @@ const UNWATCHED_MS_MAX: u64 = 13_000;
 pub struct Writes {
     /// Those that are not stored, each with the time of its acknowledgement.
     unstored: Vec<(Gtid, u64)>,
+    /// Those that were acknowledged under the semi-sync fence.
+    under_fence: GtidSet,
     /// What the primary had executed when it was last fenced.
     before_fence: GtidSet,
     leader: Option<usize>,
@@ -59,9 +59,15 @@ impl Writes {
     pub fn acknowledged(&mut self, env: &Env<'_>, facts: &Facts, gtid: Gtid) -> Verdict {
         let primary = env.servers.primary;
         let host = &env.servers[primary];
-        if must_wait(env, primary) && (host.can_persist() || !facts.tenure.has_restarted) {
+        let must_wait = env.settings.clients > 0
+            && env.settings.ack_timeout_ms == 0
+            && host.mysql.group.is_none();
+        if must_wait && (host.can_persist() || !facts.tenure.has_restarted) {
             let has_waited = host.mysql.is_semi_sync_active();
             require!(has_waited, "{primary} commits {gtid} without semi-sync");
+        }
+        if has_semi_sync_fence(env, primary) {
+            self.under_fence.add(gtid);
         }
         self.unstored.push((gtid, env.now_us));
         Ok(())
@@ -204,7 +210,11 @@ impl Writes {
     fn check_loss(&self, env: &mut Env<'_>, facts: &Facts, fences: &Fences, gtid: Gtid) -> Verdict {
         let primary = env.servers.primary;
         let loss = format!("a promotion loses {gtid}, although");
-        require!(!has_semi_sync_fence(env, primary), "{loss} it had to wait");
+        require!(!self.under_fence.contains(&gtid), "{loss} it had to wait");
+        require!(
+            !facts.claimed_semi_sync[primary.0],
+            "{loss} kingbus claims the semi-sync fence"
+        );
         if facts.tenure.is_forced && !env.servers[primary].mysql.is_up() {
             env.excuse("excused_forced_loss", gtid);
             return Ok(());

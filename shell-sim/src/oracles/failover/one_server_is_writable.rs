@@ -117,7 +117,7 @@ impl Fences {
         for server in env.servers.ids().filter(|server| *server != promoted) {
             let exposure = &mut self.servers[server.0];
             let contact = &facts.contacts[server.0];
-            let waits = has_semi_sync_fence(env, server);
+            let waits = facts.claimed_semi_sync[server.0] || has_semi_sync_fence(env, server);
             if env.servers[server].is_fenced() {
                 if server == env.servers.primary && !waits && !has_hook {
                     exposure.may_commit_xa = self.was_given_up;

@@ -1,6 +1,7 @@
 //! Tells the failover oracles what happens, at the moment when it does.
 
 use kingbus_api::alert::AlertStatus;
+use kingbus_api::failover::Fence;
 use kingbus_api::status::Status;
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Gtid;
@@ -160,6 +161,12 @@ impl Workload for Checks {
                     env.probes
                         .hit_if(server == env.servers.primary, "old_source_restored");
                 }
+                let fence = facts
+                    .intents
+                    .operation
+                    .as_ref()
+                    .map(|operation| operation.fence);
+                facts.claimed_semi_sync[facts.source.0] = fence == Some(Fence::SemiSync);
                 facts.source = server;
                 facts.chosen_with = env.servers[server].mysql.executed().clone();
             }

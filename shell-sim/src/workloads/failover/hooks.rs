@@ -79,6 +79,7 @@ fn act(env: &mut Env<'_>, node: usize, hook: &Hook) -> bool {
 pub(super) fn power_cycle(env: &mut Env<'_>, server: ServerId) {
     begin_outage(env, server, Outage::Killed);
     env.servers[server].mysql.make_start_read_only();
+    env.servers[server].was_power_cycled = true;
     env.after(POWER_CYCLE_US, move |_: &mut Faults, env| {
         end_outage(env, server, Outage::Killed)
     });

@@ -105,6 +105,7 @@ fn new_host(env: &Env<'_>, server: ServerId) -> Host {
         quirks,
         outages: Vec::new(),
         restarts: 0,
+        was_power_cycled: false,
     };
     host.mysql.create_account(ROOT, "", &["ALL PRIVILEGES"]);
     host.mysql.create_account(APPLICATION, "", &[]);
