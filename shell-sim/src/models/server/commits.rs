@@ -178,6 +178,15 @@ impl Server {
                 .count()
     }
 
+    /// Whether a client of this account is still connected to a commit that waits for semi-sync.
+    pub fn awaits_commit(&self, user: &str) -> bool {
+        self.sessions.iter().any(|(id, session)| {
+            matches!(session.work, Some(Work::Committing(_)))
+                && session.user == user
+                && self.is_connected(*id)
+        })
+    }
+
     pub(super) fn is_rotating(&self) -> bool {
         self.works().any(|work| matches!(work, Work::Rotating))
     }

@@ -20,7 +20,10 @@ pub mod no_write_is_lost;
 pub mod one_server_is_writable;
 pub mod only_our_channel_changes;
 pub mod outcome_is_proved;
+pub mod records_are_true;
 pub mod statements_are_known;
+pub mod steps_are_in_order;
+pub mod summaries_are_true;
 pub mod tasks_are_current;
 pub mod write_stalls_are_short;
 

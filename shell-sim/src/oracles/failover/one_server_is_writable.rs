@@ -41,7 +41,7 @@ struct Exposure {
 
 /// The transactions that a server committed while it had no fence.
 #[derive(Default)]
-pub(super) struct Unfenced {
+pub struct Unfenced {
     /// While it has none: the transactions that precede this period.
     pub before: Option<GtidSet>,
     /// The transactions of the periods that have ended.
@@ -106,7 +106,7 @@ impl Fences {
         self.was_given_up = false;
     }
 
-    pub(super) fn forgotten(&self, server: ServerId) -> &Unfenced {
+    pub fn forgotten(&self, server: ServerId) -> &Unfenced {
         &self.servers[server.0].forgotten_fence
     }
 

@@ -22,6 +22,7 @@ pub struct RunningTasks {
 
 struct Running {
     task: Task,
+    started_us: u64,
     /// The latest term that had a leader when it asked for its permit.
     term: u64,
     /// Whether its node has kept its role since it started.
@@ -37,9 +38,10 @@ pub struct Authority {
 }
 
 impl RunningTasks {
-    pub fn started(&mut self, node: usize, number: u64, task: &Task) -> Verdict {
+    pub fn started(&mut self, env: &Env<'_>, node: usize, number: u64, task: &Task) -> Verdict {
         let running = Running {
             task: task.clone(),
+            started_us: env.now_us,
             term: 0,
             is_current: true,
         };
@@ -72,12 +74,12 @@ impl RunningTasks {
         Ok(())
     }
 
-    /// Returns the server of a visit whose result the node has to heed.
-    pub fn finished(&mut self, node: usize, number: u64) -> Option<ServerId> {
+    /// Returns the server and the start of a visit whose result the node has to heed.
+    pub fn finished(&mut self, node: usize, number: u64) -> Option<(ServerId, u64)> {
         let running = self.nodes[node].remove(&number)?;
         match running.task {
             Task::Visit(server, _) if running.is_current && server.host != UNRELATED_HOST => {
-                Some(ServerId::at(&server.host))
+                Some((ServerId::at(&server.host), running.started_us))
             }
             _ => None,
         }

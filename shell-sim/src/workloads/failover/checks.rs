@@ -15,7 +15,7 @@ use super::applications::XA_RECOVERY_MS;
 use super::faults::{Mishap, mishap};
 use super::reach;
 use crate::engine::trace::Note;
-use crate::engine::{AppliedEntry, Channel, Env, Workload, node_id};
+use crate::engine::{AppliedEntry, Channel, Env, PerNode, Workload, node_id};
 use crate::models::fleet::ServerId;
 use crate::models::server::Change;
 use crate::oracles::Verdict;
@@ -30,6 +30,9 @@ pub(super) struct Checks {
     stalls: write_stalls_are_short::Stalls,
     hooks: hooks_are_steps::HookRuns,
     tasks: tasks_are_current::RunningTasks,
+    observations: PerNode<steps_are_in_order::Observations>,
+    records: records_are_true::Records,
+    summaries: summaries_are_true::Summaries,
     convergence: failover_converges::Convergence,
 
     /// The probe of the current step, and the server that is to take over.
@@ -80,7 +83,8 @@ impl Workload for Checks {
                 self.tasks.asked(env, node, *number)
             }
             Input::Source(SourceInput::TaskFinished { number, result }) => {
-                if let Some(server) = self.tasks.finished(node, *number) {
+                if let Some((server, began_us)) = self.tasks.finished(node, *number) {
+                    self.observations[node].record(server, began_us, result);
                     self.writes.observed(node, server, result);
                 }
             }
@@ -92,7 +96,10 @@ impl Workload for Checks {
         let source = self.facts.source;
         match effect {
             Effect::Source(SourceEffect::Task { number, task }) => {
-                self.tasks.started(node, *number, task)?
+                self.tasks.started(env, node, *number, task)?;
+                if leader(env) == Some(node) {
+                    self.observations[node].check_task(env, &self.facts, node, task)?;
+                }
             }
             Effect::Source(SourceEffect::Permit { number, is_granted }) if *is_granted => {
                 self.tasks.permitted(env, &self.facts, node, *number)?
@@ -106,6 +113,11 @@ impl Workload for Checks {
             Effect::Event(Event::RoleChanged { .. }) => {
                 self.tasks.role_changed(node);
                 self.writes.forget_observations(node);
+                self.observations[node] = Default::default();
+            }
+            Effect::Event(Event::FailoverSummary { text, .. }) if leader(env) == Some(node) => {
+                env.note(Note::Text(format!("node {}: {text}", node_id(node))));
+                self.summaries.check(env, &self.facts, text)?;
             }
             Effect::Event(Event::SourceError(text) | Event::Failover { text, .. }) => {
                 env.note(Note::Text(format!("node {}: {text}", node_id(node))))
@@ -115,13 +127,28 @@ impl Workload for Checks {
         Ok(())
     }
 
-    fn on_proposal(&mut self, env: &mut Env<'_>, leader: usize, _: u64, body: &[u8]) -> Verdict {
+    fn on_proposal(
+        &mut self,
+        env: &mut Env<'_>,
+        leader: usize,
+        since_us: u64,
+        body: &[u8],
+    ) -> Verdict {
         match Command::decode(body, Version::LAST) {
             Ok(Command::SetIntents(next)) => {
                 self.writes.proposed(env, &self.facts, leader, &next);
-                Ok(())
+                self.records.sample(env);
+                let evidence = records_are_true::Evidence {
+                    records: &self.records,
+                    observations: &self.observations[leader],
+                    since_us,
+                };
+                evidence.check(env, &self.facts, &next)
             }
-            Ok(Command::SetSource { .. }) => self.writes.check_decision(env, &self.facts, leader),
+            Ok(Command::SetSource { .. }) => {
+                self.observations[leader].check_decision(env, &self.facts)?;
+                self.writes.check_decision(env, &self.facts, leader)
+            }
             _ => Ok(()),
         }
     }
@@ -147,6 +174,14 @@ impl Workload for Checks {
         }
         match &entry.command {
             Some(Command::SetIntents(intents)) => {
+                // Not every proposal is checked, but what it says must at least have been true once.
+                self.records.sample(env);
+                let evidence = records_are_true::Evidence {
+                    records: &self.records,
+                    observations: &self.observations[entry.node],
+                    since_us: 0,
+                };
+                evidence.check(env, facts, intents)?;
                 let is_abandoned = facts.intents.operation.is_some() && intents.operation.is_none();
                 env.probes.hit_if(is_abandoned, "operation_abandoned");
             }
@@ -219,6 +254,11 @@ impl Checks {
         Ok(())
     }
 
+    pub fn named(&mut self, server: ServerId) -> Verdict {
+        self.summaries.was_named[server.0] = true;
+        Ok(())
+    }
+
     pub fn hook_skipped(&mut self, env: &mut Env<'_>) -> Verdict {
         self.hooks.skipped(env);
         Ok(())
@@ -227,6 +267,9 @@ impl Checks {
     pub fn hook_ended(&mut self, env: &mut Env<'_>, hook: &Hook, is_ok: bool) -> Verdict {
         if is_ok && hook.event == HookEvent::Before {
             self.fences.operation_started(env, &self.facts);
+        }
+        if is_ok {
+            self.records.hook_succeeded(hook);
         }
         self.hooks.ended(hook, is_ok)?;
         self.changes(env)
@@ -250,6 +293,9 @@ impl Checks {
 
     /// Checks a commit that a server has acknowledged to an application.
     pub fn acknowledged(&mut self, env: &mut Env<'_>, server: ServerId, gtid: Gtid) -> Verdict {
+        if !self.fences.forgotten(server).covers(gtid) {
+            self.summaries.acknowledged(server, gtid);
+        }
         if server != env.servers.primary {
             return self.fences.check_write(env, server, gtid);
         }
@@ -259,6 +305,7 @@ impl Checks {
 
     /// Checks what statements have changed on the servers.
     pub fn changes(&mut self, env: &mut Env<'_>) -> Verdict {
+        self.records.sample(env);
         for server in env.servers.ids() {
             let fence = env.servers[server].mysql.options.version.fence_variable();
             for (user, change) in std::mem::take(&mut env.servers[server].mysql.changes) {
@@ -286,6 +333,7 @@ impl Checks {
         env.sources.return_to(server.0 as u64 + 1);
         self.facts.promoted(env);
         self.fences.promoted(server);
+        self.summaries.promoted(server);
         self.writes = Default::default();
         Ok(())
     }

@@ -96,6 +96,9 @@ impl Operator {
 }
 
 pub(super) fn switch_over(env: &mut Env<'_>, to: Option<ServerId>, attaches: bool, force: bool) {
+    if let Some(server) = to {
+        env.after(0, move |checks: &mut Checks, _| checks.named(server));
+    }
     let switchover = Switchover {
         to: to.map(|server| definition(server).server()),
         force,

@@ -17,6 +17,7 @@ use crate::models::fleet::Outage;
 use crate::models::server::SessionId;
 use crate::oracles::Verdict;
 use crate::oracles::failover::statements_are_known::statements_are_known;
+use crate::oracles::failover::steps_are_in_order;
 use crate::oracles::failover::tasks_are_current::Authority;
 
 /// Parts of statements, with the probes that are hit before one is sent and after it is executed.
@@ -260,6 +261,7 @@ impl Statement {
         }
         let sql = &self.sql;
         self.authority.check(host, self.session, sql)?;
+        steps_are_in_order::check_statement(host, sql)?;
         let reply = statements_are_known(server, sql, host.mysql.execute(self.session, sql))?;
         if !host.mysql.changes.is_empty() {
             env.after(0, Checks::changes);
