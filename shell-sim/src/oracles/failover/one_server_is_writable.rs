@@ -33,6 +33,8 @@ struct Exposure {
     no_fence: Unfenced,
     /// What MySQL 5.7 or MariaDB has committed after it forgot its fence in a restart.
     forgotten_fence: Unfenced,
+    /// What it has committed after a DBA made it writable.
+    lifted_fence: Unfenced,
     /// Whether it was replaced under the fence `none` while read-only, and has not been reached since.
     may_commit_xa: bool,
     /// For how long it has been writable beside the primary without any fault.
@@ -68,6 +70,7 @@ impl Fences {
         for (server, exposure) in env.servers.ids().zip(&mut self.servers) {
             let host = &env.servers[server];
             if host.mysql.is_up() && host.is_fenced() {
+                exposure.lifted_fence.close(host.mysql.executed());
                 exposure.no_fence.close(host.mysql.executed());
                 exposure.forgotten_fence.close(host.mysql.executed());
             }
@@ -95,6 +98,17 @@ impl Fences {
             let before = &mut self.servers[server.0].forgotten_fence.before;
             before.get_or_insert_with(|| host.mysql.logged().clone());
         }
+    }
+
+    pub fn is_any_lifted(&self) -> bool {
+        self.servers
+            .iter()
+            .any(|exposure| exposure.lifted_fence.before.is_some())
+    }
+
+    pub fn lifted(&mut self, env: &Env<'_>, server: ServerId) {
+        self.servers[server.0].lifted_fence.before =
+            Some(env.servers[server].mysql.logged().clone());
     }
 
     pub fn delivered(&mut self, source: ServerId) {
@@ -153,6 +167,8 @@ impl Fences {
             env.excuse("excused_no_fence", gtid);
         } else if exposure.forgotten_fence.covers(gtid) {
             env.excuse("excused_forgotten_fence", gtid);
+        } else if exposure.lifted_fence.covers(gtid) {
+            env.excuse("excused_lifted_fence", gtid);
         } else {
             let is_xa = exposure.may_commit_xa && !env.servers[server].mysql.is_writable();
             require!(is_xa, "{server} acknowledges {gtid} beside {primary}");

@@ -37,6 +37,7 @@ pub(super) struct Checks {
 
     /// The probe of the current step, and the server that is to take over.
     step: Option<(&'static str, ServerId)>,
+    is_promotion_unnoticed: bool,
 }
 
 pub(super) fn checks<'a>(env: &'a Env<'_>) -> &'a Checks {
@@ -208,11 +209,17 @@ impl Workload for Checks {
             _ => return Ok(()),
         }
         facts.intents = env.oracles.commands.behind(entry.row.index).intents.clone();
+        self.is_promotion_unnoticed &=
+            facts.source != env.servers.primary || facts.intents.promotion.is_some();
         self.check_step(env)
     }
 }
 
 impl Checks {
+    pub fn source(&self) -> ServerId {
+        self.facts.source
+    }
+
     pub fn intents(&self) -> &Intents {
         &self.facts.intents
     }
@@ -280,6 +287,21 @@ impl Checks {
         self.writes.tick(env, &self.facts);
         self.fences.tick(env, &self.facts)?;
         self.stalls.tick(env, &self.facts)
+    }
+
+    pub fn promoted_by_dba(&mut self, env: &mut Env<'_>, server: ServerId) -> Verdict {
+        self.is_promotion_unnoticed = true;
+        self.set_primary(env, server)
+    }
+
+    /// Whether kingbus has yet to follow or fence a server that a DBA has made writable.
+    pub fn has_unnoticed_writer(&self) -> bool {
+        self.is_promotion_unnoticed || self.fences.is_any_lifted()
+    }
+
+    pub fn fence_lifted(&mut self, env: &mut Env<'_>, server: ServerId) -> Verdict {
+        self.fences.lifted(env, server);
+        Ok(())
     }
 
     pub fn restarted(&mut self, env: &mut Env<'_>, server: ServerId, was_fenced: bool) -> Verdict {

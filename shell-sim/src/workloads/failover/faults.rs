@@ -2,6 +2,7 @@
 
 use super::applications::{grant, write_in_transaction, write_slowly};
 use super::checks::{Checks, checks};
+use super::dba::{self, Intervention};
 use super::operator::{Operator, switch_over};
 use super::{SERVERS, mistakes};
 
@@ -58,6 +59,7 @@ pub(super) enum Mishap {
     SetAsSource,
     /// The operator means it, but adds the primary of another replica set with `--force`.
     Mistype,
+    Dba(Intervention),
     /// To this server, or from the primary to the best one. With 1, the old source is attached.
     Switchover(u64),
     Quirk(Quirk),
@@ -112,6 +114,7 @@ syntax! {
     "reload" [] => Reload,
     "set-as-source" [] => SetAsSource,
     "mistype" [] => Mistype,
+    "dba" [what] => Dba(what),
     "switchover" ["attach" attach] => Switchover(attach),
     else Quirk(Quirk),
 }
@@ -166,6 +169,8 @@ fn is_admissible(env: &Env<'_>, server: ServerId, mishap: Mishap) -> bool {
     let is_down = |host: &Host| !host.mysql.is_up();
     let is_standalone = host.mysql.group.is_none();
     match mishap {
+        // Nothing can protect the writes on a server that kingbus does not know to be writable.
+        _ if checks(env).has_unnoticed_writer() => false,
         // A group has to keep its quorum.
         Mishap::Destroy if !is_standalone && env.servers.hosts.iter().any(is_down) => false,
         // kingbus cannot restore a role that it has never seen.
@@ -182,6 +187,7 @@ fn is_admissible(env: &Env<'_>, server: ServerId, mishap: Mishap) -> bool {
         // Without the recommended privileges, kingbus can neither see nor stop it.
         Mishap::Xa => is_standalone && !host.has(Quirk::MinimalGrants),
         Mishap::FillDisk | Mishap::ReadLock | Mishap::BackupLock => is_standalone,
+        Mishap::Dba(what) => dba::is_admissible(env, server, what),
         Mishap::Reload => mistakes::can_reload(env, server),
         Mishap::SetAsSource | Mishap::Mistype => {
             operator.is_done(env) && !env.oracles.history.executed().is_empty()
@@ -230,6 +236,7 @@ fn strike(env: &mut Env<'_>, fault: &Fault, server: ServerId, mishap: Mishap) {
                 channel.has_conflict = true;
             }
         }
+        Mishap::Dba(what) => dba::intervene(env, fault, server, what),
         Mishap::Reload => mistakes::reload(env, fault, server),
         Mishap::SetAsSource => mistakes::set_as_source(env, server),
         Mishap::Mistype => mistakes::add_unrelated_server(env),

@@ -43,6 +43,10 @@ const MISHAPS: &str = "kill, kill, power-off, freeze, partition from leader, par
     partition from nodes, reset-connections, reset-connections, fill-slots, change-password, revoke, \
     long-write, stall-dump, read-lock, backup-lock";
 
+const ROLE_CHANGES: &str = "mysql db N dba promotes + mysql db 3 dba promotes, \
+    mysql db N dba promotes + mysql db 2 dba promotes, mysql db N dba sets-writable, \
+    mysql primary dba sets-read-only, mysql primary dba sets-read-only + mysql primary switchover attach 1";
+
 /// The settings that are taken over from a mixed schedule.
 const MIXED_SETTINGS: &str = "learners spares segment_bytes checkpoint_bytes recent_rows_max loss_ppm \
     duplicate_ppm reorder_ppm survive_ppm hot_bytes scrub_s archive archiver_ms archive_fault_ppm \
@@ -91,6 +95,39 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
     }
     add_people(schedule);
     add_lockouts(schedule);
+    add_dba(schedule);
+}
+
+/// Adds changes that kingbus is not told of. Roles change last, when the servers are steady.
+fn add_dba(schedule: &mut Schedule) {
+    let rng = &mut Rng::new(schedule.seed, "dba", 0);
+    let end_ms = schedule.settings.faults_ms;
+    let now_ms = rng.range(FIRST_FAULT_MS, end_ms);
+    let mut generator = Generator {
+        schedule,
+        rng,
+        now_ms,
+        is_mixed: false,
+    };
+    if generator.rng.chance(100_000) {
+        generator.add(
+            None,
+            "mysql db N dba stops-replica, mysql db N dba resets-replica",
+            &[2_500, 7_000],
+        );
+    }
+    if generator.rng.chance(100_000) {
+        generator.now_ms = FIRST_FAULT_MS;
+        let step = choose(generator.rng, "step_preparing, step_fencing, step_detached");
+        let list = "mysql involved dba stops-replica, mysql involved dba resets-replica";
+        generator.add(Some(step), list, &[300, 7_000]);
+    }
+    if generator.rng.chance(200_000) {
+        generator.now_ms = generator.schedule.settings.faults_ms + NOTICE_MS;
+        generator.add(None, ROLE_CHANGES, &[4_000]);
+        generator.now_ms += generator.rng.range(1, 3_000);
+        generator.add(None, NODE_FAULTS, &[300, 2_500]);
+    }
 }
 
 /// Adds spare connections, and what makes a leader need them.

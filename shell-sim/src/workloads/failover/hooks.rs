@@ -90,6 +90,12 @@ fn promote(env: &mut Env<'_>, node: usize, server: ServerId) -> bool {
         return false;
     }
     reach(env, "promote_hook_ran", server);
+    make_primary(env, server);
+    env.servers[server].mysql.is_writable()
+}
+
+/// Removes a server's own channels, enables semi-sync and makes it writable.
+pub(super) fn make_primary(env: &mut Env<'_>, server: ServerId) {
     let host = &mut env.servers[server];
     let (replica, scope) = if host.can_persist() {
         ("REPLICA", "PERSIST")
@@ -106,5 +112,4 @@ fn promote(env: &mut Env<'_>, node: usize, server: ServerId) -> bool {
         let name = host.mysql.spelled(name);
         host.administer(&format!("SET {scope} {name} = {value}"));
     }
-    host.mysql.is_writable()
 }

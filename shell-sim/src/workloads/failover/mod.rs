@@ -3,6 +3,7 @@
 mod applications;
 mod checks;
 mod connections;
+mod dba;
 mod faults;
 mod generate;
 mod group;
@@ -119,9 +120,13 @@ const PROBES: &[(&str, Rate)] = &[
     ("server_reloaded", Expected),
     ("unrelated_server_visited", Expected),
     ("old_command_refused", Expected),
+    ("dba_changed_a_channel", Expected),
+    ("dba_changed_a_role", Expected),
+    ("dba_promoted", Expected),
     ("candidate_refused", Rare),
     ("excused_no_fence", Excuse(30_000)),
     ("excused_forgotten_fence", Excuse(10_000)),
+    ("excused_lifted_fence", Excuse(20_000)),
     ("excused_xa_before_contact", Excuse(5_000)),
     ("excused_asynchronous_lag", Excuse(30_000)),
     ("excused_forced_loss", Excuse(10_000)),
