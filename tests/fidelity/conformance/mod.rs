@@ -4,9 +4,12 @@
 //! `KINGBUS_CONFORMANCE_SEEDS=1..20` plays those seeds instead of the gate's sequence.
 
 mod cancel;
+mod held_back;
+mod lockout;
 mod model;
 mod player;
 mod real;
+mod reload;
 mod sequence;
 mod view;
 
@@ -87,6 +90,17 @@ fn conforms(version: Version) {
             assert!(views.iter().any(has), "no step led to {name} = {value}");
         }
     }
+}
+
+/// Returns the versions that are installed, and reports the others.
+fn installed(versions: &[Version]) -> impl Iterator<Item = Version> {
+    versions.iter().copied().filter(|version| {
+        let is_installed = binaries::is_installed(*version);
+        if !is_installed {
+            report::skipped(&format!("{version} is not installed"));
+        }
+        is_installed
+    })
 }
 
 fn seeds() -> Range<u64> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kingbus_harness::mysqld::Version;
-use kingbus_sim::models::server::{self, Options, Server, SessionId};
+use kingbus_sim::models::server::{self, GRANT, Options, Server, SessionId};
 use kingbus_source::Reply;
 
 use super::player::{Response, Subject};
@@ -20,7 +20,7 @@ const LONG_WRITE_MS: u64 = 600_000;
 const CANNOT_CONNECT: u16 = 2003;
 
 pub struct Model {
-    server: Server,
+    pub server: Server,
     /// The replies that did not have to wait.
     replies: BTreeMap<u64, Reply>,
 }
@@ -29,7 +29,7 @@ impl Model {
     /// `tls_version` depends on the build of the real server.
     pub fn start(version: Version, tls_version: &str) -> Model {
         let series = match version {
-            Version::Maria10_11 | Version::Maria11_8 => panic!("only MySQL is modeled"),
+            Version::Maria10_11 | Version::Maria11_8 => server::Version::MariaDb,
             Version::V5_7 => server::Version::V5_7,
             Version::V8_0 => server::Version::V8_0,
             Version::V8_4 => server::Version::V8_4,
@@ -69,6 +69,8 @@ impl Subject for Model {
         let id = SessionId(session);
         let reply = match sql {
             WRITE => self.server.write(id, 0),
+            GRANT => self.server.grant(id),
+            _ if self.server.blocks_statement(sql) => None,
             LONG_WRITE => self.server.write(id, LONG_WRITE_MS),
             _ => self
                 .server

@@ -50,14 +50,14 @@ enum State {
 }
 
 pub struct Player<S> {
-    subject: S,
+    pub subject: S,
     version: Version,
     store: StoreAccount,
     clients: BTreeMap<Role, (u64, State)>,
     /// The XA transactions whose application has given up.
     abandoned: BTreeSet<Role>,
     /// The latest observation.
-    seen: Observation,
+    pub seen: Observation,
     /// The distinct boot values so far.
     boots: Vec<i64>,
 }

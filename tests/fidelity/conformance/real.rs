@@ -14,6 +14,7 @@ use kingbus_harness::scratch::Scratch;
 use kingbus_harness::wait::{self, seconds};
 use kingbus_protocol::auth::Password;
 use kingbus_protocol::encryption::{PublicKey, SslMode};
+use kingbus_sim::models::server::privilege_names;
 use kingbus_source::{Client, ClientOutput, Reply, Settings};
 use mysql::Conn;
 use mysql::prelude::Queryable;
@@ -32,6 +33,9 @@ const FLAGS_5_7: &[&str] = &[
     "--relay-log-info-repository=TABLE",
 ];
 
+/// The server ID is part of every GTID.
+const FLAGS_MARIADB: &[&str] = &[SEMI_SYNC, "--server-id=1"];
+
 const CLOSE_GATE: &str = "DO GET_LOCK('gate', 60)";
 
 pub struct Real {
@@ -41,7 +45,7 @@ pub struct Real {
     /// The session of a long write that may not have reached the gate yet.
     approaching: Option<u64>,
     started: Instant,
-    server: Server,
+    pub server: Server,
     /// The source of every channel. It is bound but does not listen, so it refuses connections.
     source: Socket,
     _scratch: Scratch,
@@ -58,6 +62,8 @@ impl Real {
         let scratch = Scratch::new(&format!("conformance-{version}"));
         let flags = if version == Version::V5_7 {
             FLAGS_5_7
+        } else if version.is_mariadb() {
+            FLAGS_MARIADB
         } else {
             FLAGS
         };
@@ -70,13 +76,18 @@ impl Real {
             "CREATE USER app",
             "GRANT INSERT ON d.* TO app",
             &format!("CREATE USER {ADMINISTRATOR}"),
-            &format!("GRANT ALL ON *.* TO {ADMINISTRATOR}"),
+            &format!("GRANT ALL ON *.* TO {ADMINISTRATOR} WITH GRANT OPTION"),
         ]
         .map(str::to_owned)
         .to_vec();
         // A read-only server refuses REVOKE, so each missing privilege has an account of its own.
         for revoked in accounts() {
-            let (user, granted) = (account(revoked), privileges(version, revoked).join(", "));
+            let user = account(revoked);
+            let mut granted = privileges(version, revoked);
+            if version.is_mariadb() {
+                granted = granted.into_iter().filter_map(privilege_names).collect();
+            }
+            let granted = granted.join(", ");
             setup.extend([
                 format!("CREATE USER {user}"),
                 format!("GRANT {granted} ON *.* TO {user}"),
@@ -113,6 +124,13 @@ impl Real {
             password: "it's a \\ secret".to_owned(),
             compression: Some("zstd".to_owned()),
         }
+    }
+
+    /// Whether a new connection gets no greeting within `patience`.
+    pub fn blocks_logins(&self, patience: Duration) -> bool {
+        let stream = Connection::open(self.server.port(), "app").stream;
+        stream.set_read_timeout(Some(patience)).expect("a timeout");
+        stream.peek(&mut [0]).is_err()
     }
 
     pub fn tls_version(&self) -> String {
@@ -234,21 +252,7 @@ impl Subject for Real {
 
 impl Connection {
     fn open(port: u16, user: &str) -> Connection {
-        let client = Client::new(Settings {
-            user: user.to_owned(),
-            password: Password::new(""),
-            server_id: 0,
-            uuid: Uuid::default(),
-            report_host: String::new(),
-            port: 0,
-            heartbeat_ms: 0,
-            timeout_ms: 0,
-            semi_sync: false,
-            compression: Default::default(),
-            ssl_mode: SslMode::Disabled,
-            public_key: PublicKey::None,
-            rsa_encrypt: |_, _| unreachable!("the password is empty"),
-        });
+        let client = Client::new(settings(user));
         let stream = TcpStream::connect(("127.0.0.1", port)).expect("the server listens");
         Connection {
             stream,
@@ -289,5 +293,23 @@ impl Connection {
                 .receive(&mut self.input)
                 .map_err(|failure| failure.text)?;
         }
+    }
+}
+
+pub fn settings(user: &str) -> Settings {
+    Settings {
+        user: user.to_owned(),
+        password: Password::new(""),
+        server_id: 0,
+        uuid: Uuid::default(),
+        report_host: String::new(),
+        port: 0,
+        heartbeat_ms: 0,
+        timeout_ms: 0,
+        semi_sync: false,
+        compression: Default::default(),
+        ssl_mode: SslMode::Disabled,
+        public_key: PublicKey::None,
+        rsa_encrypt: |_, _| unreachable!("the password is empty"),
     }
 }

@@ -7,9 +7,14 @@ use super::commits::Work;
 use super::{Server, SessionId, Version, error, syntax_error};
 
 impl Server {
-    /// Starts loading a dump with the GTIDs that it has, which sets `gtid_purged` before the first row.
+    /// Starts loading a dump with the GTIDs that it has, which sets `gtid_purged` before the first row. On
+    /// MariaDB it sets `gtid_slave_pos`, and leaves the binlog state empty.
     pub fn begin_load(&mut self) {
-        self.assign("super_read_only", "OFF");
+        if self.is_mariadb() {
+            self.replicated = self.executed.clone();
+        } else {
+            self.assign("super_read_only", "OFF");
+        }
         self.channels.clear();
         self.purged = self.executed.clone();
         self.filtered = self.executed.clone();
@@ -17,7 +22,7 @@ impl Server {
 
     pub fn end_load(&mut self) {
         self.filtered.subtract(&self.purged);
-        self.assign("super_read_only", "ON");
+        self.assign(self.options.version.fence_variable(), "ON");
     }
 
     pub fn was_loaded(&self) -> bool {

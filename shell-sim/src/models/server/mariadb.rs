@@ -43,7 +43,7 @@ impl Server {
         } else if sql == GTIDS {
             let applied = position(&self.replicated.intersection(&self.executed));
             let row = vec![
-                state_text(&self.logged),
+                state_text(&self.logged.minus(&self.purged)),
                 String::new(),
                 state_text(&applied),
             ];
@@ -78,7 +78,7 @@ impl Server {
 }
 
 /// Returns MariaDB's equivalent of a privilege of MySQL 8.
-pub(super) fn privilege_names(name: &str) -> Option<&str> {
+pub fn privilege_names(name: &str) -> Option<&str> {
     Some(match name {
         "REPLICATION CLIENT" => "BINLOG MONITOR, SLAVE MONITOR",
         "REPLICATION_SLAVE_ADMIN" => "REPLICATION SLAVE ADMIN",

@@ -24,6 +24,7 @@ use kingbus_source::Reply;
 
 pub use self::channels::Channel;
 pub use self::lockouts::GRANT;
+pub use self::mariadb::privilege_names;
 use self::sessions::Session;
 pub use self::sessions::{SessionId, Slots};
 pub use self::statements::UnknownStatement;

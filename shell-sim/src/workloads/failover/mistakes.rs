@@ -86,10 +86,7 @@ pub(super) fn can_reload(env: &Env<'_>, server: ServerId) -> bool {
     let is_replica = matches!(&mysql.channels[..], [channel] if channel.port == NODE_PORT);
     let is_clean = env.oracles.history.executed().contains_set(mysql.logged());
     let is_idle = !mysql.is_writable() && !mysql.is_writing();
-    let is_eligible = server != env.servers.primary
-        && host.is_running()
-        && host.is_promotable()
-        && !mysql.is_mariadb();
+    let is_eligible = server != env.servers.primary && host.is_running() && host.is_promotable();
     is_calm && is_replica && is_clean && is_idle && is_eligible
 }
 
