@@ -180,7 +180,7 @@ impl Record {
     }
 
     fn follow(&mut self, view: &View<'_>, operation: &Operation) {
-        if operation.id != self.id {
+        if operation.id != self.id || operation.to != self.to {
             self.choice = format!("a fallback, because the promotion of {} failed", self.to);
             self.id = operation.id;
             self.to = operation.to.clone();
