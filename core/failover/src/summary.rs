@@ -80,6 +80,7 @@ impl Summarizer {
         }
         if let Some(record) = &mut self.current {
             record.leads = leads;
+            record.resume_promotion(view);
             if view.intents.promotion.as_ref().is_some_and(|promotion| {
                 promotion.id == record.id && promotion.stage == Stage::Finishing
             }) {
@@ -191,6 +192,19 @@ impl Record {
         }
         if operation.phase > Phase::Preparing || operation.cause != Cause::Switchover {
             self.writes_stopped.get_or_insert(view.now);
+        }
+    }
+
+    /// Returns to the new source if the operation that would have replaced it was abandoned.
+    fn resume_promotion(&mut self, view: &View<'_>) {
+        if view.intents.operation.is_none()
+            && let Some(promotion) = &view.intents.promotion
+            && promotion.origin.as_ref() == Some(&self.from)
+            && let Some(source) = view.source().filter(|source| *source != self.to)
+        {
+            self.choice = format!("kept, because the change to {} was abandoned", self.to);
+            self.id = promotion.id;
+            self.to = source;
         }
     }
 
