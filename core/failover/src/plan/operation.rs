@@ -9,7 +9,7 @@ use tracing::debug;
 use super::Planner;
 use crate::checks::{self, gtids, matters_when_following};
 use crate::hooks::{Hook, HookEvent, HookRuns};
-use crate::mysql::Action;
+use crate::mysql::{Action, Privilege};
 use crate::servers::Reach;
 
 /// The longest time for each of the two phases in which a live source takes no writes.
@@ -234,9 +234,11 @@ impl Planner<'_> {
         // Waiting helps only if no other server takes writes yet.
         let is_leaky = operation.promotes && seen.is_some_and(|seen| seen.may_commit_xa());
         if is_stopped && is_stored && (!is_leaky || operation.force) {
+            let is_incomplete = !is_leaky && self.has_incomplete_fence(operation);
             self.intents().operation = Some(Operation {
                 phase: Phase::Detached,
-                fence: if is_leaky {
+                fence_hook_done: is_incomplete,
+                fence: if is_leaky || is_incomplete {
                     Fence::None
                 } else {
                     Fence::ReadOnly
@@ -245,6 +247,21 @@ impl Planner<'_> {
             });
         }
         Ok(())
+    }
+
+    /// Whether a DBA has made the source read-only without `super_read_only`, or without persisting it. The
+    /// promotion completes that fence, so it needs no hook, and an abandoned switchover has nothing to undo.
+    fn has_incomplete_fence(&self, operation: &Operation) -> bool {
+        let topology = self.topology();
+        let source = topology.current(&self.source());
+        let target = topology.current(&operation.to);
+        operation.promotes
+            && target.is_none_or(|seen| !seen.is_writable())
+            && source.is_some_and(|seen| {
+                seen.group.is_none()
+                    && !seen.is_fenced()
+                    && seen.has(Privilege::SystemVariablesAdmin)
+            })
     }
 
     /// Lets the target apply the rest, and configures it as the source.

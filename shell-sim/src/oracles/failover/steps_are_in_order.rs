@@ -96,7 +96,7 @@ impl Observations {
         );
         let needs_hook = FENCE_HOOK.get(env.settings) > 0 && operation.fence < Fence::Hook;
         require!(
-            !needs_hook,
+            !needs_hook || operation.fence_hook_done,
             "{target} takes over before the `fence` hook has run"
         );
         if operation.force {
