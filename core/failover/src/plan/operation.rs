@@ -208,6 +208,10 @@ impl Planner<'_> {
             };
             return Err(Setback::Other(text.to_owned()));
         }
+        // Only an observation of the target shows that the election has taken place.
+        if is_grouped && self.topology().current(to).is_none() {
+            return Ok(());
+        }
         let target = self
             .topology()
             .current(to)
