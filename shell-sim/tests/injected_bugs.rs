@@ -62,6 +62,12 @@ fn every_injected_core_bug_is_still_caught() {
 }
 
 #[test]
+fn a_missed_probe_is_not_a_catch() {
+    let schedule = Schedule::parse("expect: purged\nnodes: 1\nset faults_ms 1000").unwrap();
+    assert_eq!(caught(Bug::OwnDiskCountedEarly, &schedule), None);
+}
+
+#[test]
 fn a_panic_says_which_node_it_was() {
     let named = |line: &&str| line.starts_with("index-not-refilled\t");
     let line = TABLE.lines().find(named).expect("it makes a node panic");

@@ -246,6 +246,20 @@ impl Oracles {
         self.committed.supported_version(node, index, known);
     }
 
+    /// Checks a commit index to which a node has just advanced, if it is a follower. It applies only what is
+    /// on its own disk, which would hide that it has counted that disk too early.
+    pub fn follower_commits(&mut self, node: usize, index: Index) -> Result<(), Violation> {
+        let term = self.logs.of(node).written.term;
+        if self
+            .elections
+            .leader_of(term)
+            .is_none_or(|leader| leader == node)
+        {
+            return Ok(());
+        }
+        self.leader_commits(node, index, term)
+    }
+
     /// Checks a commit index that a leader announces.
     pub fn leader_commits(
         &mut self,

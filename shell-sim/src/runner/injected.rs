@@ -88,10 +88,15 @@ pub fn search(
     found.into_iter().map(|(_, detection)| detection).collect()
 }
 
-/// Returns the oracle that catches a bug in a run of this schedule.
+/// Returns the oracle that catches a bug in a run of this schedule. A missed probe does not count, since
+/// any change of timing can cause that.
 pub fn caught(bug: Bug, schedule: &Schedule) -> Option<String> {
+    let schedule = Schedule {
+        expect: Vec::new(),
+        ..schedule.clone()
+    };
     plant(Some(bug));
-    let failure = run(schedule, None, Print::Nothing).failure;
+    let failure = run(&schedule, None, Print::Nothing).failure;
     plant(None);
     failure.map(|failure| oracle(&failure))
 }

@@ -40,7 +40,8 @@ pub fn step(env: &mut Env<'_>, process: ProcessId, input: Input) -> Verdict {
     }
     observe(env, node, &input)?;
     let core = env.nodes[node].core.as_mut().expect("it runs");
-    let known = peers::announced_commit(&input).map(|announced| announced.max(core.commit()));
+    let commit_before = core.commit();
+    let known = peers::announced_commit(&input).map(|announced| announced.max(commit_before));
     *env.acting = Some(node);
     core.step(input);
     *env.acting = None;
@@ -48,12 +49,18 @@ pub fn step(env: &mut Env<'_>, process: ProcessId, input: Input) -> Verdict {
         known.is_some_and(|known| known < core.commit()),
         "follower_found_a_commit",
     );
-    env.oracles.knows_committed(node, core.commit());
+    let commit = core.commit();
+    env.oracles.knows_committed(node, commit);
     env.stream.inputs += 1;
     if env.stream.inputs.is_multiple_of(BOUNDS_INPUTS) {
         memory_is_bounded(node, &core.bounds())?;
     }
-    drain(env, process)
+    drain(env, process)?;
+    // Only the effects show which membership changes the node has applied in this step.
+    if commit > commit_before && env.runs(process) {
+        env.oracles.follower_commits(node, commit)?;
+    }
+    Ok(())
 }
 
 /// Returns the dump that an effect is for.
