@@ -156,8 +156,14 @@ impl Env<'_> {
 
     /// Whether a node is running without delays, and has its data.
     pub fn is_responsive(&self, node: usize) -> bool {
+        self.is_responsive_or_paused(node) && self.machine(node).is_prompt()
+    }
+
+    pub(super) fn is_responsive_or_paused(&self, node: usize) -> bool {
         let member = &self.nodes[node];
-        member.is_running() && self.machine(node).is_prompt() && !member.corrupt && !member.wiped
+        let machine = self.machine(node);
+        let is_delayed = machine.stopped > 0 || !machine.held.is_empty();
+        member.is_running() && !is_delayed && !member.corrupt && !member.wiped
     }
 
     /// Whether a node is responsive and has a healthy disk.
@@ -196,7 +202,19 @@ impl Env<'_> {
 
     /// Whether a leader has been receiving this member's reports since `since_us`.
     pub fn is_in_contact(&self, leader: usize, node: usize, since_us: u64) -> bool {
+        self.known_since(leader, node, since_us) == Some(since_us)
+    }
+
+    /// Returns the time since which a fact about a member must have held for the leader to know it. That is
+    /// `since_us`, or earlier after a short pause or partition. Returns `None` if they may have lost contact.
+    pub fn known_since(&self, leader: usize, node: usize, since_us: u64) -> Option<u64> {
+        if node == leader {
+            return Some(since_us);
+        }
         let ends = (self.machine_of(node), self.machine_of(leader));
+        let since_us = self
+            .timeline
+            .uninterrupted_window(ends, since_us, self.now_us)?;
         let loses_messages = self.is_lossy()
             && self
                 .timeline
@@ -204,8 +222,11 @@ impl Env<'_> {
                 .is_none_or(|healed_us| since_us <= healed_us);
         let is_reliable = !loses_messages && self.timeline.is_link_reliable(ends, since_us);
         let is_member = self.oracles.members.of(leader).get(node_id(node)).is_some();
-        node == leader
-            || is_reliable && is_member && self.nodes[node].impaired.unresponsive_us < since_us
+        let impaired_us = self.nodes[node]
+            .impaired
+            .out_of_contact_us
+            .max(self.nodes[leader].impaired.unhealthy_us);
+        (is_reliable && is_member && impaired_us < since_us).then_some(since_us)
     }
 
     /// Whether any disk has been short of space in this run.

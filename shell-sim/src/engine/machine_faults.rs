@@ -265,6 +265,7 @@ fn jump(env: &mut Env<'_>, node: usize, by_ms: u64) -> Verdict {
         return Ok(());
     }
     env.nodes[node].impaired.unresponsive_us = env.now_us;
+    env.nodes[node].impaired.out_of_contact_us = env.now_us;
     env.nodes[node].impaired.unhealthy_us = env.now_us;
     env.probes.hit(if env.is_leader(node) {
         "leader_clock_jumped"

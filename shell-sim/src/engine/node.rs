@@ -78,6 +78,8 @@ pub struct Reported {
 #[derive(Default)]
 pub struct Impaired {
     pub unresponsive_us: u64,
+    /// It was unresponsive for another reason than a pause.
+    pub out_of_contact_us: u64,
     pub unhealthy_us: u64,
     pub short_of_space_us: Option<u64>,
     /// The time since which it has been down or paused.

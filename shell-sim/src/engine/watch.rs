@@ -104,6 +104,15 @@ pub(super) fn mark_impaired(env: &mut Env<'_>) {
         if !env.is_responsive(node) {
             env.nodes[node].impaired.unresponsive_us = env.now_us;
         }
+        if !env.is_responsive_or_paused(node) {
+            env.nodes[node].impaired.out_of_contact_us = env.now_us;
+        }
+        if env.machine(node).paused > 0 {
+            for other in 0..env.machines.len() {
+                env.timeline
+                    .mark_interrupted((env.machine_of(node), other), env.now_us);
+            }
+        }
         if !env.is_healthy(node) {
             env.nodes[node].impaired.unhealthy_us = env.now_us;
         }
@@ -119,7 +128,8 @@ pub(super) fn mark_impaired(env: &mut Env<'_>) {
         for to in env.nodes.indexes() {
             if env.is_cut(from, to) {
                 let ends = (env.machine_of(from), env.machine_of(to));
-                env.timeline.mark_link_unreliable(ends, env.now_us);
+                env.timeline.mark_interrupted(ends, env.now_us);
+                env.timeline.unreliable_us = env.timeline.unreliable_us.max(env.now_us);
             }
         }
     }

@@ -6,6 +6,7 @@ use kingbus_log::members::Role;
 use kingbus_node::config::PROMOTION_LAG_ENTRIES_MAX;
 use kingbus_node::envelope::{ENVELOPE_ONLY, Envelope, entry_span};
 use kingbus_node::io::{Input, PeerInput};
+use kingbus_node::links::IDLE_MS_MAX;
 use kingbus_node::links::{Channel as LinkChannel, LINK_TICKS, Meter};
 use raft::eraftpb::{Message, MessageType};
 
@@ -22,7 +23,7 @@ use crate::oracles::{
 };
 
 /// A sender notices a broken connection within this time.
-const UNNOTICED_US_MAX: u64 = 3_000_000;
+const UNNOTICED_US_MAX: u64 = IDLE_MS_MAX * 1_000;
 /// A message in the tail of the latencies that takes longer than this disturbs the cluster.
 const LATE_US: u64 = 200_000;
 

@@ -31,12 +31,10 @@ pub(super) fn check_pins(
         &settings_from(env, verified_at),
         first,
     ));
-    for node in env
-        .nodes
-        .indexes()
-        .filter(|node| env.is_in_contact(leader, *node, since_us))
-    {
-        pins.extend(pins_at(env, node, since_us));
+    for node in env.nodes.indexes() {
+        if let Some(since_us) = env.known_since(leader, node, since_us) {
+            pins.extend(pins_at(env, node, since_us));
+        }
     }
     let configured = env.settings.limits();
     let mut limits = in_force.iter().map(|set| set.limits.unwrap_or(configured));
